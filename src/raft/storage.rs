@@ -454,6 +454,12 @@ pub trait NodeStorage: Storage {
     fn usage(&self) -> StorageUse {
         StorageUse::default()
     }
+
+    /// Whether the next start would open another directory than the one that this process writes to.
+    #[doc(hidden)]
+    fn is_directory_replaced(&self) -> bool {
+        false
+    }
 }
 
 /// The last entry that the newest snapshot covers, `0@0` without a snapshot.

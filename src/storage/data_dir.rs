@@ -3,7 +3,7 @@
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::ErrorKind::NotFound;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt as _, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -318,7 +318,6 @@ impl Directory for DataDir {
         MappedFile::map(file)
     }
 
-    /// The kernel keeps the names of open files in memory, so this does not wait for a local disk.
     fn lacks(&self, name: &str) -> bool {
         matches!(statat(&self.handle, name, AtFlags::empty()), Err(Errno::NOENT | Errno::STALE))
     }
@@ -326,6 +325,11 @@ impl Directory for DataDir {
     fn is_replaced(&self, name: &str, file: &Arc<File>) -> bool {
         let Ok(named) = statat(&self.handle, name, AtFlags::empty()) else { return false };
         fstat(file).is_ok_and(|open| open.st_ino != named.st_ino)
+    }
+
+    fn is_path_replaced(&self) -> bool {
+        let Ok(named) = fs::metadata(&self.path) else { return false };
+        self.handle.metadata().is_ok_and(|open| open.dev() != named.dev() || open.ino() != named.ino())
     }
 
     fn create_scratch(&mut self, size: usize) -> io::Result<MappedFile> {
@@ -381,7 +385,6 @@ impl Directory for DataDir {
         self.opened.elapsed()
     }
 
-    /// Local file systems keep these numbers in memory, so this does not wait for the disk.
     fn space(&self) -> Option<DiskSpace> {
         let disk = rustix::fs::fstatvfs(&*self.handle).ok()?;
         Some(DiskSpace { bytes: disk.f_blocks * disk.f_frsize, free_bytes: disk.f_bavail * disk.f_frsize })

@@ -1,4 +1,4 @@
-//! Backups, secrets and access files on file systems that lack features, such as exFAT and network shares. `strace` plays
+//! Nodes, backups, secrets and access files on file systems such as exFAT and network shares. `strace` plays
 //! such a file system.
 
 use std::fs;
@@ -7,8 +7,9 @@ use std::process::Command;
 
 use crate::program::{outcome, read, write};
 use crate::secrets::create;
-use support::cluster::{Cluster, ClusterOptions, report};
-use support::disks::{file_names, put};
+use support::caller::Running;
+use support::cluster::{Cluster, ClusterOptions, report, wait_for};
+use support::disks::{file_names, get, put};
 use support::launch;
 
 /// No permissions, owners, locks, syncs or reserved space.
@@ -153,4 +154,28 @@ fn a_writable_file_of_another_user_is_overwritten_unless_its_directory_is_sticky
         errors.contains("belongs to another user") && errors.contains("other users can read"),
         "{errors}"
     );
+}
+
+/// On a network share, each of these calls hangs while the server does.
+#[test]
+fn the_thread_that_answers_reads_does_not_inspect_the_files() {
+    if !can_run("the_thread_that_answers_reads_does_not_inspect_the_files") {
+        return;
+    }
+    let mut cluster = Cluster::start(1);
+    let pid = cluster.node(0).pid();
+    let log = cluster.directory().join("calls");
+    let mut strace = launch::command("strace");
+    strace.args(["-qf", "--trace=%%stat,%%statfs", &format!("--attach={pid}"), "-o"]).arg(&log);
+    let _strace = Running(strace.spawn().expect("it starts"));
+
+    let subjects = ["keva.id", "\"seg-", "\"spare-", "statfs"];
+    let calls = wait_for("two inspections", || {
+        assert_eq!(get(&mut cluster.client(0), "/metrics").status, 200);
+        let calls = fs::read_to_string(&log).ok()?;
+        subjects.iter().all(|subject| calls.matches(subject).count() >= 2).then_some(calls)
+    });
+    for call in calls.lines().filter(|call| call.starts_with(&format!("{pid} "))) {
+        assert!(!subjects.iter().any(|subject| call.contains(subject)), "{call}");
+    }
 }

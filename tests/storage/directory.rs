@@ -12,6 +12,7 @@ use keva::raft::types::{Index, Term};
 use keva::storage::region::Writer;
 use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions};
 
+use support::cluster::wait_until;
 use support::disks::file_names;
 use support::storage_fixture::{append, append_synced, contents, options, set_term};
 
@@ -215,6 +216,13 @@ fn other_files_are_left_alone() {
     );
 }
 
+/// Starts an inspection, and takes its findings after the next batch.
+fn inspect(storage: &mut LogStorage<DataDir>) {
+    storage.maintain(true).unwrap();
+    storage.sync().unwrap();
+    storage.prepare().unwrap();
+}
+
 #[test]
 fn a_replaced_file_is_lost_and_a_renamed_directory_is_not() {
     for prefix in ["hard-state", "seg-"] {
@@ -224,14 +232,21 @@ fn a_replaced_file_is_lost_and_a_renamed_directory_is_not() {
         let path = scratch.path().join("new");
         fs::rename(scratch.path().join("old"), &path).unwrap();
         set_term(&mut storage, 1);
-        append_synced(&mut storage, 1, &[[7; 1_000].as_slice(); 100]);
-        storage.maintain(true).unwrap();
+        // Each inspection meets queued renames.
+        for _ in 0..100 {
+            append(&mut storage, 1, &[7; 1_000]).unwrap();
+            inspect(&mut storage);
+        }
+        assert!(!storage.is_directory_replaced());
         assert!(!storage.has_lost_files());
 
         let name = file_names(&path).into_iter().filter(|name| name.starts_with(prefix)).max().unwrap();
         fs::copy(path.join(&name), path.join("copy")).unwrap();
         fs::rename(path.join("copy"), path.join(&name)).unwrap();
-        storage.maintain(true).unwrap();
-        assert!(storage.has_lost_files() && storage.is_full(), "{name}");
+        wait_until("the loss", || {
+            inspect(&mut storage);
+            storage.has_lost_files()
+        });
+        assert!(storage.is_full(), "{name}");
     }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake, is_full};
+use crate::storage::disk::inspection::{DirectoryState, Findings, Inspection, NeededFile};
 use crate::storage::disk::region::{Region, Writer};
 
 /// The file that every started node has, and that never changes its name.
@@ -69,6 +70,12 @@ pub trait Directory: Clone + 'static {
     /// Whether this name now belongs to another file than `file`.
     #[doc(hidden)]
     fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
+        false
+    }
+
+    /// Whether the path under which this directory was opened now leads to another one. An error proves nothing.
+    #[doc(hidden)]
+    fn is_path_replaced(&self) -> bool {
         false
     }
 
@@ -148,6 +155,33 @@ pub trait Helper<D: Directory> {
     /// # Errors
     /// As [`Helper::poll`].
     fn wait(&mut self) -> io::Result<bool>;
+
+    /// Starts an inspection, which ends before any later batch begins.
+    #[doc(hidden)]
+    fn inspect(&mut self, directory: &D, inspection: Inspection<D::Writer>) {
+        inspect(directory, inspection);
+    }
+}
+
+/// Makes the system calls of an inspection, and sends its findings.
+pub(super) fn inspect<D: Directory>(directory: &D, inspection: Inspection<D::Writer>) {
+    let Inspection { needed, mut spares, includes_directory, reply } = inspection;
+    let lost = needed.into_iter().find(|file| is_gone(directory, file)).map(|file| file.name);
+    spares.retain(|name| directory.lacks(name));
+
+    let mut findings = Findings { lost, missing_spares: spares, directory: None };
+    if includes_directory {
+        let is_replaced = directory.is_path_replaced();
+        findings.directory = Some(DirectoryState { space: directory.space(), is_replaced });
+    }
+    // A node that stops no longer waits for them.
+    let _ = reply.send(findings);
+}
+
+/// Whether the file is missing, or is not the one that the node writes to.
+pub(super) fn is_gone<D: Directory>(directory: &D, file: &NeededFile<D::Writer>) -> bool {
+    let NeededFile { name, writer } = file;
+    directory.lacks(name) || writer.as_ref().is_some_and(|writer| directory.is_replaced(name, writer))
 }
 
 /// An operation on the disk.

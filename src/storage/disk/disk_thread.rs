@@ -6,12 +6,19 @@ use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread::JoinHandle;
 
 use crate::raft::storage::Wake;
-use crate::storage::disk::directory::{Directory, DiskChange, Helper};
+use crate::storage::disk::directory::{Directory, DiskChange, Helper, inspect};
+use crate::storage::disk::inspection::Inspection;
+
+/// One piece of the thread's work. At most one of each kind is unfinished.
+enum Task<D: Directory> {
+    Batch(Vec<DiskChange<D>>),
+    Inspection(Inspection<D::Writer>),
+}
 
 /// The event loop's handle to the thread.
 pub(crate) struct DiskThread<D: Directory> {
     /// `None` only during `drop`.
-    batches: Option<Sender<Vec<DiskChange<D>>>>,
+    tasks: Option<Sender<Task<D>>>,
     /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to
     /// fill a file.
     results: Receiver<io::Result<bool>>,
@@ -20,44 +27,59 @@ pub(crate) struct DiskThread<D: Directory> {
 
 impl<D: Directory + Send> DiskThread<D>
 where
-    DiskChange<D>: Send,
+    D::Writer: Send,
 {
     /// Starts the thread.
     ///
     /// # Errors
     /// When a system call fails.
     pub(crate) fn start(directory: D, wake: Wake) -> io::Result<DiskThread<D>> {
-        let (batches, inbox) = channel();
+        let (tasks, inbox) = channel();
         let (outbox, results) = channel();
-        let work = move || execute_batches(directory, inbox, outbox, wake);
+        let work = move || execute_tasks(directory, inbox, outbox, wake);
         let thread = std::thread::Builder::new().name("disk".into()).spawn(work)?;
-        Ok(DiskThread { batches: Some(batches), results, thread: Some(thread) })
+        Ok(DiskThread { tasks: Some(tasks), results, thread: Some(thread) })
     }
 }
 
 /// The thread's work. It ends when the handle is dropped.
-fn execute_batches<D: Directory>(
+fn execute_tasks<D: Directory>(
     mut directory: D,
-    inbox: Receiver<Vec<DiskChange<D>>>,
+    inbox: Receiver<Task<D>>,
     outbox: Sender<io::Result<bool>>,
     wake: Wake,
 ) {
-    for batch in inbox {
-        let result = DiskChange::execute(&batch, &mut directory);
-        // Close the files before the result is reported.
-        drop(batch);
-        let sent = outbox.send(result);
-        if sent.is_err() {
-            return;
+    for task in inbox {
+        match task {
+            Task::Inspection(inspection) => inspect(&directory, inspection),
+            Task::Batch(batch) => {
+                let result = DiskChange::execute(&batch, &mut directory);
+                // Close the files before the result is reported.
+                drop(batch);
+                let sent = outbox.send(result);
+                if sent.is_err() {
+                    return;
+                }
+            }
         }
         wake();
     }
 }
 
+impl<D: Directory> DiskThread<D> {
+    fn send(&self, task: Task<D>) {
+        let tasks = self.tasks.as_ref().expect("the sender exists until drop");
+        tasks.send(task).expect("the thread lives as long as its handle");
+    }
+}
+
 impl<D: Directory> Helper<D> for DiskThread<D> {
     fn begin(&mut self, batch: Vec<DiskChange<D>>) {
-        let batches = self.batches.as_ref().expect("the sender exists until drop");
-        batches.send(batch).expect("the thread lives as long as its handle");
+        self.send(Task::Batch(batch));
+    }
+
+    fn inspect(&mut self, _directory: &D, inspection: Inspection<D::Writer>) {
+        self.send(Task::Inspection(inspection));
     }
 
     fn poll(&mut self) -> Option<io::Result<bool>> {
@@ -76,7 +98,7 @@ impl<D: Directory> Helper<D> for DiskThread<D> {
 impl<D: Directory> Drop for DiskThread<D> {
     /// Waits for the thread, because it holds the directory's lock.
     fn drop(&mut self) {
-        self.batches = None;
+        self.tasks = None;
         if let Some(thread) = self.thread.take() {
             // A panic in the thread has already ended the process.
             let _ = thread.join();

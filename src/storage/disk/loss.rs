@@ -6,8 +6,6 @@
 
 use std::cell::Cell;
 
-use crate::storage::disk::directory::Directory;
-
 /// Whether files were lost. Both queues of a directory share it.
 #[derive(Default, Debug)]
 pub(super) struct Loss {
@@ -18,20 +16,16 @@ pub(super) struct Loss {
 }
 
 impl Loss {
-    /// Records a loss if the file `name` is missing, or is not the one that the node writes to.
-    pub(super) fn expect<D: Directory>(&self, directory: &D, name: &str, writer: Option<D::Writer>) {
+    /// Records that the needed file at `path` is gone.
+    pub(super) fn record(&self, path: &str) {
         if !self.is_possible.get() || self.has_happened.get() {
-            return;
-        }
-        if !directory.lacks(name) && !writer.is_some_and(|writer| directory.is_replaced(name, &writer)) {
             return;
         }
 
         self.has_happened.set(true);
         log::error!(
-            "{} was deleted or replaced, so this node loses its data when it stops. Run keva backup now; keva status says \
-             what to do next",
-            directory.path(name)
+            "{path} was deleted or replaced, so this node loses its data when it stops. Run keva backup now; keva status says \
+             what to do next"
         );
     }
 }

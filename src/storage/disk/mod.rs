@@ -3,6 +3,7 @@
 pub(crate) mod directory;
 pub(crate) mod disk_thread;
 pub(crate) mod dry_run;
+pub(crate) mod inspection;
 pub(crate) mod loss;
 mod queue;
 pub mod region;

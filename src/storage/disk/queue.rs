@@ -2,8 +2,10 @@
 
 use std::io;
 use std::rc::Rc;
+use std::sync::mpsc::{Receiver, channel};
 
-use crate::storage::disk::directory::{Directory, DiskChange, Helper};
+use crate::storage::disk::directory::{Directory, DiskChange, Helper, inspect};
+use crate::storage::disk::inspection::{Findings, Inspection, NeededFile};
 use crate::storage::disk::loss::Loss;
 
 pub(super) struct Queue<D: Directory> {
@@ -25,6 +27,8 @@ pub(super) struct Queue<D: Directory> {
     /// The next result of `WriteBehind::take_mismatch`.
     pub(super) has_mismatch: bool,
     pub(super) loss: Rc<Loss>,
+    /// Where the findings of the running inspection arrive.
+    pub(super) findings: Option<Receiver<Findings>>,
 }
 
 impl<D: Directory> Queue<D> {
@@ -89,6 +93,36 @@ impl<D: Directory> Queue<D> {
             self.begin()?;
         }
         Ok(())
+    }
+
+    pub(super) fn begin_inspection(
+        &mut self,
+        mut needed: Vec<NeededFile<D::Writer>>,
+        mut spares: Vec<String>,
+        includes_directory: bool,
+    ) {
+        if self.findings.is_some() {
+            return;
+        }
+        needed.retain(|file| !self.affects(&file.name));
+        spares.retain(|name| !self.affects(name));
+
+        let (reply, findings) = channel();
+        self.findings = Some(findings);
+        let inspection = Inspection { needed, spares, includes_directory, reply };
+        match &mut self.helper {
+            Some(helper) => helper.inspect(&self.directory, inspection),
+            None => inspect(&self.directory, inspection),
+        }
+    }
+
+    pub(super) fn take_findings(&mut self) -> Option<Findings> {
+        let findings = self.findings.as_ref()?.try_recv().ok()?;
+        self.findings = None;
+        if let Some(name) = &findings.lost {
+            self.loss.record(&self.directory.path(name));
+        }
+        Some(findings)
     }
 
     fn finish_batch(&mut self, result: io::Result<bool>) -> io::Result<()> {

@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::raft::storage::{DiskSpace, StorageError, Wake};
-use crate::storage::disk::directory::{Directory, DiskChange, HARD_STATE_NAME, damaged, io_error};
+use crate::storage::disk::directory::{Directory, DiskChange, HARD_STATE_NAME, damaged, io_error, is_gone};
+use crate::storage::disk::inspection::{Findings, NeededFile};
 use crate::storage::disk::queue::Queue;
 
 use crate::storage::disk::region::{Region, Unreadable, chunks};
@@ -70,6 +71,7 @@ impl<D: Directory> WriteBehind<D> {
             failure: None,
             has_mismatch: false,
             loss: Rc::default(),
+            findings: None,
         })))
     }
 
@@ -105,12 +107,30 @@ impl<D: Directory> WriteBehind<D> {
         !queue.affects(name) && queue.directory.lacks(name)
     }
 
-    /// Records a [loss](crate::storage::disk::loss) if the directory [lacks](WriteBehind::lacks) this file.
-    pub(crate) fn expect_file(&self, name: &str) {
+    /// Records a [loss](crate::storage::disk::loss) if one of these files is gone. This call waits for the disk.
+    pub(crate) fn expect_now(&self, needed: &[NeededFile<D::Writer>]) {
         let queue = self.0.borrow();
-        if !queue.affects(name) {
-            queue.loss.expect(&queue.directory, name, None);
+        for file in needed {
+            if !queue.affects(&file.name) && is_gone(&queue.directory, file) {
+                queue.loss.record(&queue.directory.path(&file.name));
+            }
         }
+    }
+
+    /// Starts an [inspection](crate::storage::disk::inspection), unless the last one still runs. No other queue may
+    /// rename or remove the needed files.
+    pub(crate) fn inspect_files(&self, needed: Vec<NeededFile<D::Writer>>, spares: Vec<String>) {
+        self.0.borrow_mut().begin_inspection(needed, spares, false);
+    }
+
+    /// Like [`WriteBehind::inspect_files`], and also looks at the directory itself.
+    pub(crate) fn inspect_directory(&self, needed: Vec<NeededFile<D::Writer>>) {
+        self.0.borrow_mut().begin_inspection(needed, Vec::new(), true);
+    }
+
+    /// The findings of an inspection that has ended since the last call. A loss among them is recorded.
+    pub(crate) fn take_findings(&self) -> Option<Findings> {
+        self.0.borrow_mut().take_findings()
     }
 
     pub(crate) fn has_lost_files(&self) -> bool {
@@ -119,7 +139,7 @@ impl<D: Directory> WriteBehind<D> {
 
     /// Creates a file of zeros: see [`Directory::create`]. After a loss of files, the disk seems to be full.
     pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
-        self.expect_file(HARD_STATE_NAME);
+        self.expect_now(&[NeededFile::named(HARD_STATE_NAME)]);
         let created = if self.has_lost_files() {
             Err(io::ErrorKind::StorageFull.into())
         } else {
@@ -342,13 +362,10 @@ impl<D: Directory> OpenFile<D> {
         self.region.will_read(offset, len);
     }
 
-    /// Records a [loss](crate::storage::disk::loss) unless this file still has its name.
-    pub(crate) fn expect_name(&self) {
-        let queue = self.queue.borrow();
-        if !queue.affects(&self.name) {
-            let writer = if self.is_sealed { None } else { Some(D::writer(&self.region)) };
-            queue.loss.expect(&queue.directory, &self.name, writer);
-        }
+    /// This file, as one that must keep its name.
+    pub(crate) fn as_needed(&self) -> NeededFile<D::Writer> {
+        let writer = if self.is_sealed { None } else { Some(D::writer(&self.region)) };
+        NeededFile { name: self.name.clone(), writer }
     }
 
     /// See [`Region::release`].

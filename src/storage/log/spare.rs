@@ -147,6 +147,16 @@ impl<D: Directory> SpareFiles<D> {
         self.files.iter().any(|file| file.name == name)
     }
 
+    /// The names of the files of the usual size.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.files.iter().map(|file| file.name.clone()).collect()
+    }
+
+    /// Forgets files that another program has deleted, such as one that cleans up temporary files.
+    pub(crate) fn forget(&mut self, missing: &[String]) {
+        self.files.retain(|file| file.is_filling() || !missing.contains(&file.name));
+    }
+
     /// Whether the disk had no space for a usual segment at the last attempt.
     pub(crate) fn is_full(&self) -> bool {
         self.no_space.is_some_and(|no_space| no_space.size <= self.usual)
@@ -343,8 +353,6 @@ impl<D: Directory> SpareFiles<D> {
     /// When the disk fails. A full disk is not an error.
     pub(crate) fn maintain(&mut self) -> Result<(), StorageError> {
         self.remove_large()?;
-        // A program that cleans up temporary files may have taken the reserve.
-        self.files.retain(|file| file.is_filling() || !self.directory.lacks(&file.name));
         // A failure to create a large file is forgotten with that file.
         if !self.is_full() {
             self.no_space = None;

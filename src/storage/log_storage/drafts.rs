@@ -121,8 +121,10 @@ impl<D: Directory> LogStorage<D> {
             self.directory.settle()?;
         }
 
-        // If the draft was deleted together with other files, its rename must not end the process.
-        self.expect_files();
+        // If the draft was deleted together with other files, its rename must not end the process. That cannot
+        // wait for an inspection, and the helper has just shown that the disk answers.
+        self.directory.expect_now(&self.needed_files());
+        self.background.expect_now(&self.snapshots.needed_files());
         let progress = self.snapshots.advance_finish(owner, expected)?;
         if let SnapshotProgress::Done(meta) = progress {
             self.install(meta, is_received)?;

@@ -5,11 +5,13 @@ use crate::limits::SCRUB_BYTES_PER_SECOND;
 use crate::raft::storage::{ErasureStage, FileRights, NodeStorage, Storage, StorageError, StorageUse, Wake};
 use crate::raft::types::{Index, ProcessId};
 use crate::storage::disk::directory::Directory;
+use crate::storage::disk::inspection::{DirectoryState, NeededFile};
 use crate::storage::hard_state::Exclusion;
 use crate::storage::identity::IDENTITY_NAME;
 
 impl<D: Directory> NodeStorage for LogStorage<D> {
     fn start_helper(&mut self, wake: Wake) -> Result<(), StorageError> {
+        self.inspected = Some(DirectoryState { space: self.directory.space(), is_replaced: false });
         self.directory.start_helper(wake.clone())?;
         self.background.start_helper(wake)
     }
@@ -59,6 +61,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
 
     fn prepare(&mut self) -> Result<(), StorageError> {
         self.try_write(|storage| {
+            storage.take_findings();
             let is_busy = storage.poll_background()?;
             if is_busy || storage.has_lost_files() {
                 return Ok(());
@@ -88,7 +91,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
             }
             storage.snapshots.release();
 
-            storage.expect_files();
+            storage.inspect();
             if storage.has_lost_files() {
                 // Damage would end the process, which may have the last copy.
                 return Ok(());
@@ -137,19 +140,54 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn usage(&self) -> StorageUse {
-        StorageUse { space: self.directory.space(), ..self.usage.clone() }
+        let space = match self.inspected {
+            Some(state) => state.space,
+            None => self.directory.space(),
+        };
+        StorageUse { space, ..self.usage.clone() }
+    }
+
+    fn is_directory_replaced(&self) -> bool {
+        self.inspected.is_some_and(|state| state.is_replaced)
     }
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Checks that the files exist which the next start needs.
-    pub(super) fn expect_files(&self) {
-        self.hard_state_file.file.expect_name();
-        self.directory.expect_file(IDENTITY_NAME);
-        for segment in &self.log.segments {
-            segment.file.expect_name();
+    /// The files that the next start needs, except for the snapshot.
+    pub(super) fn needed_files(&self) -> Vec<NeededFile<D::Writer>> {
+        let mut needed = vec![self.hard_state_file.file.as_needed(), NeededFile::named(IDENTITY_NAME)];
+        needed.extend(self.log.segments.iter().map(|segment| segment.file.as_needed()));
+        needed
+    }
+
+    /// Lets each helper look at the files that it renames. The path may lead to another disk by now, so the log's
+    /// helper does not wait for that.
+    fn inspect(&mut self) {
+        self.directory.inspect_files(self.needed_files(), self.log.spare.names());
+        self.background.inspect_directory(self.snapshots.needed_files());
+        self.take_findings();
+    }
+
+    fn take_findings(&mut self) {
+        // After a loss, no spare file can be created, so the node keeps their names and replaces them with memory.
+        if let Some(findings) = self.directory.take_findings()
+            && !self.has_lost_files()
+        {
+            self.log.spare.forget(&findings.missing_spares);
         }
-        self.snapshots.expect_file();
+        let Some(state) = self.background.take_findings().and_then(|findings| findings.directory) else {
+            return;
+        };
+        if state.is_replaced && !self.is_directory_replaced() {
+            log::error!(
+                "{} is no longer the directory that this node writes to, so the next start would lose writes. Run \
+                 keva backup now; keva status says what to do next",
+                self.directory.path("")
+            );
+        }
+        if let Some(inspected) = &mut self.inspected {
+            *inspected = state;
+        }
     }
 
     /// Removes the files that were set aside, and returns whether there were any. Called when the node has

@@ -12,6 +12,7 @@ use crate::raft::storage::{
 };
 use crate::raft::types::{EntryId, HardState, Index, NodeId, ProcessId, Term};
 use crate::storage::disk::directory::{Directory, damaged};
+use crate::storage::disk::inspection::DirectoryState;
 use crate::storage::disk::stamp::{HARD_STATE_ADVICE, RESTART_ADVICE, RESTORE_ADVICE, with_advice};
 use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::hard_state::{Exclusion, HARD_STATE_NAME, HardStateFile, Slot};
@@ -73,6 +74,8 @@ pub struct LogStorage<D: Directory> {
     received_snapshot_failed: bool,
     /// Files were removed since both helpers were last idle, so a full disk may have space again.
     is_freeing: bool,
+    /// What the last inspection has seen. `None` until the helpers start.
+    inspected: Option<DirectoryState>,
     /// Counters for the metrics.
     usage: StorageUse,
     /// When the sync in flight started.
@@ -134,6 +137,7 @@ impl<D: Directory> LogStorage<D> {
             own_snapshot_failed: false,
             received_snapshot_failed: false,
             is_freeing: false,
+            inspected: None,
             usage: StorageUse::default(),
             sync_began: None,
             failed: false,

@@ -15,6 +15,7 @@ use crate::limits::SNAPSHOT_BYTES_MAX;
 use crate::raft::storage::{SnapshotMeta, SnapshotProgress, StorageError};
 use crate::raft::types::{EntryId, NodeId};
 use crate::storage::disk::directory::Directory;
+use crate::storage::disk::inspection::NeededFile;
 use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::snapshot::draft::{Draft, DraftStage};
 use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapshot_name};
@@ -104,13 +105,12 @@ impl<D: Directory> Snapshots<D> {
         }
     }
 
-    /// See [`WriteBehind::expect_file`].
-    pub(crate) fn expect_file(&self) {
-        // While a draft gets its name, the newest snapshot gives up its own.
-        if let Some(newest) = &self.newest
-            && !self.is_at(DraftStage::Name)
-        {
-            self.background.expect_file(&newest.file.name);
+    /// The file of the newest snapshot, if it must exist now.
+    pub(crate) fn needed_files(&self) -> Vec<NeededFile<D::Writer>> {
+        match &self.newest {
+            // While a draft gets its name, the newest snapshot gives up its own.
+            Some(newest) if !self.is_at(DraftStage::Name) => vec![NeededFile::named(&newest.file.name)],
+            _ => Vec::new(),
         }
     }
 
