@@ -59,6 +59,11 @@ impl<S: Storage> Raft<S> {
         if id == self.config.id { self.storage.has_lost_files() } else { self.without_files.contains(&id) }
     }
 
+    /// Whether this node or a peer has lost its files.
+    pub(crate) fn knows_of_lost_files(&self) -> bool {
+        self.storage.has_lost_files() || !self.without_files.is_empty()
+    }
+
     /// Replaces the peers that have lost their files. The leader treats them as full.
     pub(crate) fn set_peers_without_files(&mut self, peers: impl Iterator<Item = NodeId>) {
         let peers: BTreeSet<NodeId> = peers.collect();

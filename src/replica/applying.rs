@@ -168,7 +168,7 @@ impl<S: NodeStorage> Replica<S> {
         let Some(applied) = applied else { return Ok(None) };
 
         self.snapshots.on_applied(bytes);
-        self.leadership.count_applied(bytes, self.raft.storage());
+        self.leadership.count_applied(bytes, &self.raft);
         let has_forgotten =
             traits.forgotten.is_some() && matches!(applied, Applied::Written | Applied::Deleted(_));
         if let Some(name) = &traits.forgotten

@@ -3,8 +3,9 @@
 //! Every node applies the leader's rules (`leader/reserve.rs`), because a rejection by the leader costs an entry too.
 
 use crate::kv::command::{Command, Write};
+use crate::raft::quorum::majority;
 use crate::raft::storage::NodeStorage;
-use crate::replica::leader::reserve::{is_majority_full, leaves_no_majority};
+use crate::replica::leader::reserve::{COUNTED_ENTRY_BYTES_MAX, is_majority_full, leaves_no_majority};
 use crate::replica::needs_space::is_small_lock;
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
@@ -16,13 +17,34 @@ impl<S: NodeStorage> Replica<S> {
             return false;
         }
 
-        let (pending, _) = self.writes.in_flight();
-        let has_budget = self.leadership.has_budget(pending, self.raft.storage());
+        let (pending, pending_bytes) = self.writes.in_flight();
+        let storage = self.raft.storage();
         if self.leadership.grows(&self.store, write) {
-            return !is_small_lock(&write.command) || !has_budget;
+            return !is_small_lock(&write.command) || !self.leadership.has_budget(pending, storage);
         }
-        // Without files, the log never gets space back. The entries that replace this node must still fit.
-        self.raft.storage().has_lost_files() && !has_budget && !matches!(write.command, Command::Renew(_))
+        if matches!(write.command, Command::Renew(_)) || !self.needs_node_without_files(now) {
+            return false;
+        }
+        // Without files, a log never gets space back. The entries that replace its node must still fit.
+        !self.leadership.has_budget(pending + pending_bytes / COUNTED_ENTRY_BYTES_MAX, storage)
+    }
+
+    /// Whether a node that has lost its files must store this node's writes: this one, or one that the majority needs.
+    fn needs_node_without_files(&self, now: Millis) -> bool {
+        if !self.raft.knows_of_lost_files() {
+            return false;
+        }
+        if self.raft.storage().has_lost_files() {
+            return true;
+        }
+
+        let troubles = self.troubles(now);
+        let is_silent = |id| troubles.iter().any(|trouble| trouble.id == id && trouble.silent_ms.is_some());
+        let configuration = self.raft.configuration();
+        let quorum = majority(configuration.voters().count());
+        let alive = || configuration.voters().filter(|id| !is_silent(*id));
+        let intact = alive().filter(|id| !self.raft.has_lost_files(*id));
+        intact.count() < quorum && alive().count() >= quorum
     }
 
     /// Gives locks their whole budget, unless space is short.
@@ -38,7 +60,10 @@ impl<S: NodeStorage> Replica<S> {
         let is_leader_stuck = self.raft.leader_is_full() && !self.has_successor(now);
         let lacks_majority =
             is_majority_full(&self.raft, now) || leaves_no_majority(&self.raft, &self.leader_troubles);
-        self.raft.storage().is_full() || is_leader_stuck || lacks_majority
+        self.raft.storage().is_full()
+            || is_leader_stuck
+            || lacks_majority
+            || self.needs_node_without_files(now)
     }
 
     /// Whether a healthy voter can take over from the leader.

@@ -14,12 +14,12 @@ use crate::util::time::Millis;
 /// Locks pass until the log has grown by this many bytes during a shortage, under one leader.
 const LOCKS_LOG_BYTES_MAX: usize = 1 << 20;
 /// More than the entry of a small lock has. One large write that was on its way must not use up the budget.
-const COUNTED_ENTRY_BYTES_MAX: usize = 2 << 10;
+pub(in crate::replica) const COUNTED_ENTRY_BYTES_MAX: usize = 2 << 10;
 
 impl Leadership {
-    pub(in crate::replica) fn count_applied(&mut self, bytes: usize, storage: &impl NodeStorage) {
+    pub(in crate::replica) fn count_applied(&mut self, bytes: usize, raft: &Raft<impl NodeStorage>) {
         // Without files, no snapshot ever frees these bytes.
-        let is_capped = bytes > COUNTED_ENTRY_BYTES_MAX && !storage.has_lost_files();
+        let is_capped = bytes > COUNTED_ENTRY_BYTES_MAX && !raft.knows_of_lost_files();
         self.shortage_bytes =
             self.shortage_bytes.saturating_add(if is_capped { COUNTED_ENTRY_BYTES_MAX } else { bytes });
     }

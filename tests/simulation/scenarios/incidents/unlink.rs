@@ -15,7 +15,12 @@ const NOTICE_MS: u64 = 3_000;
 pub(super) fn run(site: &mut Site) -> Mark {
     site.world.env.plan.segment_bytes = 32 << 10;
     site.found(&[1, 3, 3]);
-    let victims = if site.rng.bool() { vec![site.any_node()] } else { (0..site.size).collect() };
+    let node = site.any_node();
+    let victims = match site.rng.u32(..3) {
+        0 => vec![node],
+        1 if site.size > 1 => site.others(node),
+        _ => (0..site.size).collect(),
+    };
     let pattern =
         site.rng.choice(["", "", "", "seg-", "hard-state", "keva.id", ".tmp"]).expect("there are some");
 
@@ -80,14 +85,15 @@ fn check_keys(site: &mut Site, keys: &[String]) {
 fn check_refusals(site: &mut Site, victims: &[usize]) {
     let outcome = site.write(victims[0], put("new", "value"));
     assert!(matches!(outcome, Outcome::NotApplied(NotApplied::DiskFull | NotApplied::Behind)), "{outcome:?}");
-    if victims.len() < site.size {
+    if 2 * victims.len() < site.size {
         let leader = site.leader().expect("a node leads");
         assert_ne!(leader, victims[0], "a node without files keeps leadership");
         site.put(leader, "new", "value");
     } else {
         // These do not grow the data, but must leave the space for the repair.
+        let node = (0..site.size).find(|node| !victims.contains(node)).unwrap_or(0);
         for _ in 0..500 {
-            site.write(victims[0], delete(&"x".repeat(500)));
+            site.write(node, delete(&"x".repeat(500)));
         }
     }
 }
