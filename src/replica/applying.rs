@@ -1,6 +1,7 @@
 //! Applies committed entries and installed snapshots to the state machine, and answers the writes that wait
 //! for them.
 
+use crate::kv::attribution::Writer;
 use crate::kv::command::{Command, Write};
 use crate::kv::key_marks::Keys;
 use crate::kv::outcome::Applied;
@@ -15,6 +16,7 @@ use crate::replica::io::Outcome;
 use crate::replica::lines::waits::LineStep;
 use crate::replica::replica::Replica;
 use crate::replica::restore::apply_without_command;
+use crate::replica::token_log::log_token_change;
 use crate::util::cache::Batch;
 use crate::util::time::Millis;
 
@@ -39,6 +41,8 @@ fn cannot_apply(entry: Entry<'_>, error: &PayloadError) -> StorageError {
 /// What a node must remember of a write while the state machine consumes it.
 struct CommandTraits {
     is_token_change: bool,
+    /// The client that changes a token, if the format level records it.
+    token_writer: Option<Writer>,
     /// A write that becomes a renewal if its value is unchanged.
     is_rewrite: bool,
     line_step: Option<LineStep>,
@@ -52,6 +56,10 @@ impl CommandTraits {
         let command = &write.command;
         CommandTraits {
             is_token_change: matches!(command, Command::Token(_)),
+            token_writer: match (command, &write.attribution) {
+                (Command::Token(_), Some(attribution)) => Some(attribution.writer.clone()),
+                _ => None,
+            },
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
             line_step: LineStep::of(write),
             is_for_prefix: matches!(command, Command::DeletePrefix { .. } | Command::ForgetPrefix { .. }),
@@ -208,6 +216,9 @@ impl<S: NodeStorage> Replica<S> {
         if let Some(old_tokens) = old_tokens {
             self.raft.keep_committed(index)?;
             self.read_rights.on_change(index, &old_tokens, self.store.tokens());
+            if index > self.committed_at_start {
+                log_token_change(index, traits.token_writer.as_deref(), &old_tokens, self.store.tokens());
+            }
         }
         Ok(Some(work))
     }

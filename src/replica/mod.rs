@@ -50,6 +50,7 @@ mod shutdown;
 pub(crate) mod snapshots;
 mod status;
 pub(crate) mod submission;
+mod token_log;
 mod unapplied_work;
 mod write_cache;
 mod writes;

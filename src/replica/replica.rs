@@ -65,6 +65,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) store: Store,
     /// The last applied entry that has changed keys. Renewals and ticks do not count.
     pub(super) changed_at: Index,
+    /// The commit index at this start. Earlier processes have logged the entries up to it.
+    pub(super) committed_at_start: Index,
     /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced
     /// `store`.
     pub(super) restoring: Option<Restoring>,
@@ -198,6 +200,7 @@ impl<S: NodeStorage> Replica<S> {
             transferred_in: None,
             store,
             changed_at: Index(0),
+            committed_at_start: raft.storage().hard_state().commit_index,
             restoring: None,
             raft,
         };

@@ -178,7 +178,8 @@ impl<S: NodeStorage> Node<S> {
             return self.refuse(ticket, tokens_unconfirmed());
         }
         if denial.problem.status == Status::UNAUTHORIZED {
-            self.context.warn_of_token(self.now, &denial.problem.detail);
+            let address = self.clients.waiting.get(&ticket).map(|pending| &*pending.address);
+            self.context.warn_of_token_from(self.now, address, &denial.problem.detail);
         }
         self.refuse(ticket, denial.problem.clone());
     }

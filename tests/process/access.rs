@@ -97,6 +97,28 @@ fn watch(cluster: &Cluster, node: usize, token: &str) -> Connection {
 }
 
 #[test]
+fn the_log_has_each_change_of_a_token_once_and_the_address_of_a_refused_client() {
+    let mut cluster = start(ClusterOptions::new(1));
+    succeed(&cluster, "access add web --write app/");
+    let token = bearer(&cluster, "web.access");
+    for words in
+        ["access change web --write app", "access add web --write app --replace", "access remove web"]
+    {
+        assert_eq!(outcome(&mut command(&cluster, words)).0, 0, "{words}");
+    }
+    stop(&mut cluster, 0);
+    cluster.start_node(0);
+    assert_refused(&cluster, 0, &token);
+    stop(&mut cluster, 0);
+
+    let log = cluster.node(0).log_since(0);
+    for action in ["added", "changed the rights of", "replaced", "removed"] {
+        assert_eq!(log.matches(&format!("root has {action} the token \"web\"")).count(), 1, "{log}");
+    }
+    assert!(log.contains("(from 127.") && !log.contains(&token["Bearer ".len()..]), "{log}");
+}
+
+#[test]
 fn tokens_come_and_go_while_nodes_are_killed() {
     let mut cluster = start(ClusterOptions::new(3));
     // Each node is killed once, so the leader is among them.

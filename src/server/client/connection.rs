@@ -110,6 +110,11 @@ impl ClientConnection {
         self.inbox.is_plaintext = is_plaintext;
     }
 
+    /// Sets the client's IP address, for the log.
+    pub(super) fn set_address(&mut self, address: Rc<str>) {
+        self.inbox.address = Some(address);
+    }
+
     /// Sets whether the client uses TLS.
     pub fn set_tls(&mut self, is_tls: bool) {
         self.inbox.is_tls = is_tls;

@@ -80,6 +80,8 @@ pub(crate) struct Inbox {
     is_ended: bool,
     /// The client's traffic crosses the network unencrypted.
     pub(crate) is_plaintext: bool,
+    /// The client's IP address, for the log.
+    pub(crate) address: Option<Rc<str>>,
     /// The client uses TLS.
     pub(crate) is_tls: bool,
     /// The client of the latest request with a valid token.
@@ -313,7 +315,7 @@ impl Inbox {
                 self.route(&head, framing, form, context, grant)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
-            Err(problem) => Err(refuse_token(now, &head, context, problem)),
+            Err(problem) => Err(refuse_token(now, self.address.as_deref(), &head, context, problem)),
         };
         self.input.consume(end);
 
@@ -417,6 +419,7 @@ impl Inbox {
 /// Refuses a request whose token is not accepted.
 fn refuse_token(
     now: Millis,
+    address: Option<&str>,
     head: &RequestHead<'_, '_>,
     context: &ClientContext,
     problem: Problem,
@@ -424,7 +427,7 @@ fn refuse_token(
     let refusal = context.access.refusal(token_of(head), problem);
     // The node logs a denial only when it has proved true.
     if let Action::Answer(Err(problem)) = &refusal {
-        context.warn_of_token(now, &problem.detail);
+        context.warn_of_token_from(now, address, &problem.detail);
     }
     refusal
 }

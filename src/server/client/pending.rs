@@ -15,7 +15,7 @@ pub struct PendingRequest {
     pub(super) call: CallId,
     pub(crate) client_id: ClientId,
     /// The client's IP address, as text.
-    pub(super) address: Rc<str>,
+    pub(crate) address: Rc<str>,
     /// How long the request may have waited so far: unread during a standstill, in the queue of large writes,
     /// or for a read barrier.
     pub(crate) waited_ms: u64,

@@ -92,9 +92,11 @@ fn parsing_effort(call: &Call) -> usize {
 }
 
 impl ClientSocket {
-    pub(crate) fn new(socket: Box<dyn Socket>, connection: ClientConnection) -> ClientSocket {
+    pub(crate) fn new(socket: Box<dyn Socket>, mut connection: ClientConnection) -> ClientSocket {
+        let address: Rc<str> = socket.remote_ip().to_string().into();
+        connection.set_address(Rc::clone(&address));
         ClientSocket {
-            address: socket.remote_ip().to_string().into(),
+            address,
             socket,
             connection,
             calls: VecDeque::new(),

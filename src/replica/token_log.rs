@@ -1,0 +1,22 @@
+//! Logs each change of a stored token, because the history records only keys. No line has a token or its hash.
+
+use crate::kv::tokens::Tokens;
+use crate::raft::types::Index;
+
+/// Logs what the entry at `index` has changed. `writer` is the name of the client's token, or else its address.
+pub(super) fn log_token_change(index: Index, writer: Option<&str>, before: &Tokens, after: &Tokens) {
+    let writer = writer.unwrap_or("a client");
+    for (_, token) in after.missing_from(before) {
+        let action = match before.get(&token.name) {
+            None => "added",
+            Some(old) if old.sha256 == token.sha256 => "changed the rights of",
+            Some(_) => "replaced",
+        };
+        log::info!("{writer} has {action} the token {:?} at revision {index}", token.name);
+    }
+    for (_, token) in before.missing_from(after) {
+        if after.get(&token.name).is_none() {
+            log::info!("{writer} has removed the token {:?} at revision {index}", token.name);
+        }
+    }
+}
