@@ -3,7 +3,7 @@
 //! `discovery.rs` lists all events that change the table.
 
 use crate::limits::NODES_MAX;
-use crate::peer::greeting::Hello;
+use crate::peer::greeting::{FileFaults, Hello};
 use crate::peer::link::{Direction, LinkError};
 use crate::peer::peer::{Peer, PeerKind, has_joined};
 use crate::peer::peers::{PeerEvent, Peers};
@@ -37,10 +37,10 @@ impl Peers {
         self.replace_links(now, |peer| !peer.is_wanted() || has_just_joined);
     }
 
-    /// Greets all peers again, to tell them that this node has lost its files.
-    pub(crate) fn announce_lost_files(&mut self, now: Millis) {
-        if !self.has_lost_files {
-            self.has_lost_files = true;
+    /// Sets what this node's greetings say about its files. After a change, it greets all peers again.
+    pub(crate) fn set_file_faults(&mut self, now: Millis, faults: FileFaults) {
+        if self.file_faults != faults {
+            self.file_faults = faults;
             self.replace_links(now, |_| true);
         }
     }

@@ -13,7 +13,7 @@
 //! If the nodes share a secret, an opening and its answer come first, and everything after them is encrypted:
 //! see [`seal`](super::seal).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -90,6 +90,28 @@ pub(super) struct Additions {
     /// The sender's files were deleted while it ran.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) lost_files: bool,
+    /// The sender's path leads to another directory than the one that it writes to.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) replaced_directory: bool,
+    /// This hello is a probe, for this reason. A clone never dials its original, which learns of it only in this way.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) duplicate: Option<Duplicate>,
+}
+
+/// Two processes that use the ID of one node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Duplicate {
+    /// The process that has the links.
+    pub(super) known: ProcessId,
+    pub(super) known_address: SocketAddr,
+    pub(super) newcomer_address: SocketAddr,
+}
+
+/// What has happened to the files of a node while it ran.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
+pub(crate) struct FileFaults {
+    pub(crate) has_lost_files: bool,
+    pub(crate) is_directory_replaced: bool,
 }
 
 /// The body of a hello or welcome.
@@ -186,7 +208,8 @@ impl Identity {
         check_level(hello.membership, own)?;
         if other.id == own.id {
             return Err(format!(
-                "{} and {} run on copies of one working directory: empty the directory of the new node",
+                "{} and {} run on copies of one working directory: stop the new node, save its keys with keva backup \
+                 --working-directory, and empty its directory",
                 other.name, own.name
             ));
         }
@@ -356,6 +379,10 @@ impl Greeting {
 }
 
 impl Additions {
+    pub(super) fn file_faults(self) -> FileFaults {
+        FileFaults { has_lost_files: self.lost_files, is_directory_replaced: self.replaced_directory }
+    }
+
     /// Those in the bytes of a valid greeting.
     pub(super) fn of(greeting: &[u8]) -> Additions {
         if !matches!(u16_at(greeting, 6), KIND_HELLO | KIND_WELCOME) {

@@ -155,7 +155,14 @@ impl Peers {
         };
         let remote = self.link_mut(key).remote.ip();
         let hello = self.identity.hello(to, remote);
-        let additions = Additions { yields: true, living: None, lost_files: self.has_lost_files };
+        let probe = self.probes.iter().find(|probe| probe.link == Some(key));
+        let additions = Additions {
+            yields: true,
+            living: None,
+            lost_files: self.file_faults.has_lost_files,
+            replaced_directory: self.file_faults.is_directory_replaced,
+            duplicate: probe.map(|probe| probe.duplicate),
+        };
         greeting(hello).encode_with(Some(additions), self.link_mut(key).output.tail());
     }
 
@@ -168,6 +175,12 @@ impl Peers {
         let Member { id, process_id, .. } = hello.member;
         let mut source = self.link_mut(key).remote;
         source.set_port(hello.member.keva_port);
+
+        if let Some(duplicate) = self.link_mut(key).additions.duplicate
+            && duplicate.known == self.identity.own.process_id
+        {
+            self.duplicates.record(now, self.identity.own.id, duplicate);
+        }
 
         // This process has dialled itself through a contact. The dialling end handles that when it gets the
         // welcome.
@@ -219,7 +232,7 @@ impl Peers {
 
         self.send_greeting(key, Some(id), Greeting::Welcome);
         self.link_mut(key).handle_greeted(now, id, process_id);
-        self.peer_mut(id).has_lost_files = self.link_mut(key).additions.lost_files;
+        self.peer_mut(id).file_faults = self.link_mut(key).additions.file_faults();
         let peer = self.peer_mut(id);
         peer.incoming = Some(key);
         peer.version = Some(hello.version.clone());
@@ -313,7 +326,7 @@ impl Peers {
         link.handle_greeted(now, id, process_id);
         link.header_form = HeaderForm::for_level(hello.member.level_max);
         link.reads_reports = hello.member.level_max >= REPORTS_LEVEL;
-        self.peer_mut(id).has_lost_files = link.additions.lost_files;
+        self.peer_mut(id).file_faults = link.additions.file_faults();
         self.reported = None;
         self.record_connected(now, hello, remote);
         Ok(())

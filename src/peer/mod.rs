@@ -17,6 +17,7 @@
 //! | how they are encoded | [`frame`], `short_header.rs` |
 //! | how a link starts, and which nodes are refused | [`greeting`] (format, checks), `handshake.rs` (steps) |
 //! | how a restarted node is told from a clone of a running one | `succession.rs` |
+//! | how the status learns of a clone that keeps trying | `duplicates.rs` |
 //! | how each node learns the roles and links of the others | `reports.rs` |
 //! | what happens when `keva recover` has split a cluster | `related_clusters.rs` |
 //! | how the status learns of a second cluster that calls | `foreign_callers.rs` |
@@ -29,6 +30,7 @@ pub(crate) mod addresses;
 mod admission;
 mod debug_log;
 pub(crate) mod discovery;
+mod duplicates;
 mod foreign_callers;
 pub mod frame;
 pub mod greeting;

@@ -6,6 +6,7 @@ use crate::limits::{PEER_SILENCE_FACTOR_MAX, PEER_SILENCE_MS_MAX};
 use crate::net::slab::Key;
 use crate::net::throttle::Throttle;
 use crate::peer::addresses::Addresses;
+use crate::peer::greeting::FileFaults;
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use crate::util::time::Millis;
@@ -74,7 +75,7 @@ pub(super) struct Peer {
     /// The last new process whose predecessor did not answer a probe.
     pub(super) successor: Option<ProcessId>,
     /// From its last greeting.
-    pub(super) has_lost_files: bool,
+    pub(super) file_faults: FileFaults,
     /// The peer's program version, from its last greeting.
     pub(super) version: Option<String>,
     /// The peer's latest incarnation according to the log or to other nodes.
@@ -105,7 +106,7 @@ impl Peer {
             membership: None,
             process_id: None,
             successor: None,
-            has_lost_files: false,
+            file_faults: FileFaults::default(),
             version: None,
             reported_incarnation: member.process_id.incarnation,
             last_contact: None,

@@ -16,8 +16,9 @@ use crate::net::socket::{Network, Readiness, Socket};
 use crate::net::source::Source;
 use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
+use crate::peer::duplicates::Duplicates;
 use crate::peer::frame::{decode_frame, queue_frame};
-use crate::peer::greeting::{Additions, Greeting, GreetingError, Identity};
+use crate::peer::greeting::{Additions, Duplicate, FileFaults, Greeting, GreetingError, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
 use crate::raft::members::{Member, Membership};
@@ -98,7 +99,7 @@ pub(super) struct ForeignCall {
 pub(super) struct Probe {
     pub(super) peer: NodeId,
     pub(super) newcomer: ProcessId,
-    pub(super) known: ProcessId,
+    pub(super) duplicate: Duplicate,
     /// `None` if it could not be opened.
     pub(super) link: Option<Key>,
     pub(super) until: Millis,
@@ -118,8 +119,9 @@ pub struct Peers {
     /// The other processes with this node's ID that peers have found alive in this turn, each with the
     /// membership of that peer.
     pub(crate) rivals: Vec<(ProcessId, Membership)>,
-    /// See [`Additions::lost_files`].
-    pub(super) has_lost_files: bool,
+    pub(crate) duplicates: Duplicates,
+    /// What this node's greetings say about its files.
+    pub(super) file_faults: FileFaults,
     /// Links whose sockets may have more to read.
     readable: VecDeque<Key>,
     /// Events for the replica, oldest first.
@@ -183,7 +185,8 @@ impl Peers {
             links: Slab::default(),
             probes: Vec::new(),
             rivals: Vec::new(),
-            has_lost_files: false,
+            duplicates: Duplicates::default(),
+            file_faults: FileFaults::default(),
             readable: VecDeque::new(),
             events: VecDeque::new(),
             is_about_to_found: false,

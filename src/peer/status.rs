@@ -66,7 +66,15 @@ impl Peers {
 
     /// The peers whose last greeting has said that they have lost their files.
     pub(crate) fn without_files(&self) -> impl Iterator<Item = NodeId> {
-        self.peers.iter().filter(|peer| peer.has_lost_files).map(|peer| peer.id)
+        self.peers.iter().filter(|peer| peer.file_faults.has_lost_files).map(|peer| peer.id)
+    }
+
+    /// Whether the working directory of this node, or of a peer, was replaced while it ran.
+    pub(crate) fn is_directory_replaced(&self, id: NodeId) -> bool {
+        if id == self.identity.own.id {
+            return self.file_faults.is_directory_replaced;
+        }
+        self.peers.iter().any(|peer| peer.id == id && peer.file_faults.is_directory_replaced)
     }
 
     /// When the last link to the peer was lost. Its last message may be much older: followers exchange none.

@@ -19,7 +19,7 @@
 use std::net::SocketAddr;
 
 use crate::net::slab::Key;
-use crate::peer::greeting::{Additions, Greeting, Hello};
+use crate::peer::greeting::{Additions, Duplicate, Greeting, Hello};
 use crate::peer::link::{Direction, LinkError, LinkStage};
 use crate::peer::peers::{PEER_GREETINGS_MAX, Peers, Probe};
 use crate::raft::types::ProcessId;
@@ -66,6 +66,7 @@ impl Peers {
     ) -> Result<(), LinkError> {
         let peer = hello.member.id;
         let newcomer = hello.member.process_id;
+        let newcomer_address = SocketAddr::new(self.link_mut(key).remote.ip(), hello.member.keva_port);
         self.link_mut(key).held = Some(Box::new(hello));
         if self.probes.iter().any(|probe| probe.peer == peer && probe.newcomer == newcomer) {
             return Ok(());
@@ -77,14 +78,15 @@ impl Peers {
         let socket = self.network.connect(known.listener);
         let link =
             socket.and_then(|socket| self.add_link(now, socket, known.listener, Direction::Probe)).ok();
-        let mut until = now;
+        let until = if link.is_some() { now.after(PROBE_TIMEOUT_MS) } else { now };
+        let duplicate =
+            Duplicate { known: known.process_id, known_address: known.listener, newcomer_address };
+        self.probes.push(Probe { peer, newcomer, duplicate, link, until });
         if let Some(link) = link {
             let secret = self.peer_mut(peer).attempts.accepted_secret;
             // Every release answers a hello without a receiver, and keeps the link that it has.
             self.send_first_greeting(link, None, secret);
-            until = now.after(PROBE_TIMEOUT_MS);
         }
-        self.probes.push(Probe { peer, newcomer, known: known.process_id, link, until });
         Ok(())
     }
 
@@ -95,11 +97,13 @@ impl Peers {
         key: Key,
         hello: &Hello,
     ) -> Result<(), LinkError> {
-        let is_proven = |probe: &Probe| probe.link == Some(key) && probe.known == hello.member.process_id;
+        let is_proven =
+            |probe: &Probe| probe.link == Some(key) && probe.duplicate.known == hello.member.process_id;
         if let Some(position) = self.probes.iter().position(is_proven) {
             let probe = self.probes.remove(position);
+            self.duplicates.record(now, probe.peer, probe.duplicate);
             while let Some((held, newcomer)) = self.take_held(&probe) {
-                self.refuse_newcomer(now, held, &newcomer.member.name, probe.known);
+                self.refuse_newcomer(now, held, &newcomer.member.name, probe.duplicate.known);
             }
         }
         Err(LinkError::Replaced)
@@ -167,7 +171,7 @@ impl Peers {
 
 fn runs_twice(name: &str) -> String {
     format!(
-        "{name} already runs on another copy of the same working directory: stop the cloned host, or empty its \
-         directory and give its node another name"
+        "{name} already runs on another copy of the same working directory: stop Keva on the cloned host; see keva \
+         help disks"
     )
 }

@@ -10,6 +10,7 @@ use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, MAINTENANCE_PAUSE_MS, SHUTD
 use crate::metrics::TurnTimes;
 use crate::net::socket::{Network, Readiness};
 use crate::net::source::Source;
+use crate::peer::greeting::FileFaults;
 use crate::peer::{PeerEvent, Peers};
 use crate::raft::message::Envelope;
 use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
@@ -339,9 +340,11 @@ impl<S: NodeStorage> Node<S> {
             self.peers.set_members(self.now, configuration.members());
         }
 
-        if raft.storage().has_lost_files() {
-            self.peers.announce_lost_files(self.now);
-        }
+        let faults = FileFaults {
+            has_lost_files: raft.storage().has_lost_files(),
+            is_directory_replaced: raft.storage().is_directory_replaced(),
+        };
+        self.peers.set_file_faults(self.now, faults);
         self.peers.send_reports(self.now, raft.role(), raft.is_disk_full());
 
         let leader_changed = self.tracker.update(self.now, &self.replica);

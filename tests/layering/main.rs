@@ -1,6 +1,7 @@
 //! The rules of the source tree: which module may import which, what the deterministic core must not use, where unsafe code
 //! may be, and the form of files. A planted violation of each rule tests the checker.
 
+mod advice;
 mod circles;
 mod client;
 mod leader;

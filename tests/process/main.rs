@@ -17,6 +17,7 @@ mod cli;
 #[cfg(feature = "tls")]
 mod clients;
 mod commands;
+mod dangers;
 mod deliver;
 mod disks;
 mod dropped_answers;

@@ -33,6 +33,8 @@ pub(crate) enum ProblemCode {
     ClusterReplaced,
     TwoClusters,
     LinkDown,
+    RunsTwice,
+    DirectoryReplaced,
 }
 
 /// One problem, as `/v1/cluster` shows it.
@@ -67,6 +69,8 @@ pub(crate) fn problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
     }
 
     problems.extend(troubled_members(view));
+    problems.extend(view.members.iter().filter_map(second_process));
+    problems.extend(view.members.iter().filter_map(replaced_directory));
     problems.extend(missing_links(view).into_iter().map(link_down));
     problems.extend(own_problems(view));
     problems.extend(missing_votes(view));
@@ -232,15 +236,38 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
 
 fn lost_files<'a>(view: &NodeView<'_>, name: &'a str) -> ClusterProblem<'a> {
     let next_step = if view.voters().all(|voter| voter.identity == name) {
-        format!("stop {name}, empty its working directory, and restore that backup")
+        "restore that backup"
     } else {
-        format!("stop {name}, empty its working directory, and start it; repair one node at a time")
+        "start it; repair one node at a time, and first those that are behind"
     };
     let text = format!(
         "files of {name} were deleted, so it loses its data when it stops. First run keva backup FILE. Then \
-         {next_step}; see keva help disks"
+         stop {name}, empty its working directory, and {next_step}; see keva help disks"
     );
     ClusterProblem::of_node(ProblemCode::FilesLost, name, text)
+}
+
+fn second_process<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {
+    let name = member.identity;
+    let [accepted, refused] = member.runs_twice_at?;
+    let text = format!(
+        "{name} runs twice, on copies of one working directory. The process at {refused} is refused, but replaces \
+         the one at {accepted} when that stops. Stop Keva on the cloned host; see keva help disks"
+    );
+    Some(ClusterProblem::of_node(ProblemCode::RunsTwice, name, text))
+}
+
+fn replaced_directory<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {
+    // If the old directory is gone too, it cannot be put back.
+    if !member.is_directory_replaced || !member.connected || member.has_lost_files {
+        return None;
+    }
+    let name = member.identity;
+    let text = format!(
+        "the working directory of {name} was replaced, but {name} still writes to the old one, so its next start \
+         loses writes. First run keva backup FILE. Then put the old directory back; see keva help disks"
+    );
+    Some(ClusterProblem::of_node(ProblemCode::DirectoryReplaced, name, text))
 }
 
 /// What keeps this node from joining, from serving TLS, or from having its writes accepted.

@@ -56,7 +56,8 @@ fn outage(view: &NodeView<'_>) -> Option<String> {
 
     let leader = view.status.leader.and_then(|leader| view.member(leader));
     let has_leader = leader.is_some_and(|leader| leader.connected);
-    let outage = if has_leader && view.has_majority() { write_outage(view) } else { Some(full_outage(view)) };
+    let outage =
+        if has_leader && view.has_majority() { outage_with_leader(view) } else { Some(full_outage(view)) };
 
     // A cluster that is not founded yet explains an outage best.
     if outage.is_some()
@@ -67,7 +68,26 @@ fn outage(view: &NodeView<'_>) -> Option<String> {
     outage
 }
 
-/// Why writes do not work, although there is a leader and a majority answers. `None`: they work.
+/// What does not work, although there is a leader and a majority answers. `None`: reads and writes work.
+///
+/// A leader confirms reads only after it has committed an entry. A follower without such an entry may just be behind,
+/// so it speaks only of its own reads.
+fn outage_with_leader(view: &NodeView<'_>) -> Option<String> {
+    let writes = write_outage(view);
+    let name = view.own_identity();
+    let lacks_commit = view.member(view.status.id).is_some_and(|own| own.lacks_commit_in_term);
+    if !lacks_commit {
+        return Some(format!("reads work, {}", writes?));
+    }
+    if view.status.role != RoleName::Leader {
+        return Some(format!("reads do not work at {name}, and {}", writes?));
+    }
+    Some(format!(
+        "reads and writes do not work: no majority has stored an entry of the new leader {name} yet"
+    ))
+}
+
+/// What is wrong with writes, as the end of a sentence about reads. `None`: they work.
 fn write_outage(view: &NodeView<'_>) -> Option<String> {
     let status = &view.status;
     let writable = || view.voters().filter(|voter| voter.is_up() && !voter.is_full());
@@ -80,18 +100,18 @@ fn write_outage(view: &NodeView<'_>) -> Option<String> {
             Some(member) => format!("files of {} were deleted", member.identity),
             None => String::from("the disks of too many nodes are full"),
         };
-        return Some(format!("reads work, writes do not: {cause}"));
+        return Some(format!("writes do not: {cause}"));
     }
 
     let behind = writable().filter(|voter| voter.trouble.lag.is_some());
     let behind: Vec<&str> = behind.map(|voter| voter.identity).collect();
     let caught_up_count = writable().count() - behind.len();
     if caught_up_count < view.quorum() {
-        return Some(format!("reads work, writes wait for {} to catch up", behind.join(" and ")));
+        return Some(format!("writes wait for {} to catch up", behind.join(" and ")));
     }
 
     if view.members.iter().any(|member| member.trouble.is_out_of_memory) {
-        let text = "reads work, writes that add data do not: a node has reached its memory limit";
+        let text = "writes that add data do not: a node has reached its memory limit";
         return Some(String::from(text));
     }
     None

@@ -1,6 +1,6 @@
 //! A node's view of itself and its cluster: the input of all status responses.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Serialize, Serializer};
 
@@ -183,6 +183,15 @@ pub struct Member<'a> {
     /// Its files were deleted while it ran.
     #[serde(skip)]
     pub(crate) has_lost_files: bool,
+    /// Its path leads to another directory than the one that it writes to.
+    #[serde(skip)]
+    pub(crate) is_directory_replaced: bool,
+    /// The address of its accepted process, and that of a second one which keeps being refused.
+    #[serde(skip)]
+    pub(crate) runs_twice_at: Option<[SocketAddr; 2]>,
+    /// It has no committed entry of the current term, so it can answer only stale reads. Known only for this node.
+    #[serde(skip)]
+    pub(crate) lacks_commit_in_term: bool,
     /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
@@ -255,6 +264,9 @@ impl<'a> Member<'a> {
             down_ms: answered_at.max(heard_at).map(|time| now - time),
             runs_without_data: false,
             has_lost_files: false,
+            is_directory_replaced: false,
+            runs_twice_at: None,
+            lacks_commit_in_term: false,
             trouble: Trouble::none(node.id),
             patience: None,
             cluster_name: None,

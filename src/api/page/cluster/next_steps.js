@@ -49,6 +49,14 @@ function nextStep({ code: problem, node }) {
         helpLink("disks", "deleted-files", "disks"),
         ".",
       ];
+    case "runs-twice":
+      return [`Stop the clone before you restart ${host}: see `, helpLink("disks", "cloned-host", "disks"), "."];
+    case "directory-replaced":
+      return [
+        `Take a backup before you stop ${host}: see `,
+        helpLink("disks", "move-the-working-directory", "disks"),
+        ".",
+      ];
     case "out-of-memory":
       return [
         "Find large folders under ",
