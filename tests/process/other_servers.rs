@@ -6,13 +6,18 @@ use std::io::{self, BufReader, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::thread;
+
+use keva::client::system::System;
+use keva::client::{Client, ClientSetup};
+use keva::secrets::AccessFile;
 
 use crate::access::{GUARDED, bearer, start, succeed};
 use crate::exit_codes::client_commands;
 use crate::program::{outcome, read, read_request, write};
 use support::caller::Running;
-use support::cluster::{Cluster, ClusterOptions, node_table, wait_until};
+use support::cluster::{Cluster, ClusterOptions, PATIENCE, node_table, wait_until};
 use support::disks::stop;
 use support::launch;
 use support::network;
@@ -232,9 +237,29 @@ fn stripping_proxy(node: SocketAddr) -> String {
         });
         // The responses have the same form as requests, because no stream is asked for.
         while let Some(response) = read_request(&mut responses) {
-            let kept: String =
-                response.split_inclusive("\r\n").filter(|line| !line.starts_with("Keva-")).collect();
-            client.write_all(kept.as_bytes())?;
+            client.write_all(without_keva_headers(&response).as_bytes())?;
+        }
+        Ok(())
+    })
+}
+
+fn without_keva_headers(response: &str) -> String {
+    response.split_inclusive("\r\n").filter(|line| !line.starts_with("Keva-")).collect()
+}
+
+/// Like [`stripping_proxy`], but only for the paths with this prefix. It answers all others itself, with `status`.
+fn narrow_proxy(node: SocketAddr, prefix: &'static str, status: u16) -> String {
+    listen(move |mut client| {
+        let mut requests = BufReader::new(client.try_clone()?);
+        while let Some(request) = read_request(&mut requests) {
+            if request.split(' ').nth(1).is_some_and(|target| target.starts_with(prefix)) {
+                let mut to_node = TcpStream::connect(node)?;
+                to_node.write_all(request.as_bytes())?;
+                let response = read_request(&mut BufReader::new(to_node)).unwrap_or_default();
+                client.write_all(without_keva_headers(&response).as_bytes())?;
+            } else {
+                write!(client, "HTTP/1.1 {status} x\r\nContent-Length: 0\r\n\r\n")?;
+            }
         }
         Ok(())
     })
@@ -339,6 +364,34 @@ fn a_proxy_may_remove_the_headers() {
     }
     let refused = "keva --detailed-exit-codes put app/a 2 --if-absent";
     assert_eq!(outcome(site.shell(refused).env("KEVA_ENDPOINT", &proxy)).0, 115);
+}
+
+#[test]
+fn a_narrow_proxy_may_remove_the_headers() {
+    let site = Site::start();
+    for status in [404, 403, 302, 200] {
+        let proxy = narrow_proxy(site.cluster.client_address(0), "/v1/storage/", status);
+        for command in ["keva get ", "keva put ", "keva delete ", "keva txn ", "keva lock "] {
+            let row = ROWS.into_iter().find(|(run, _)| run.starts_with(command));
+            site.assert_done(row.expect("each command has a row"), &proxy);
+        }
+    }
+}
+
+/// The proof for one path must not make the web server's page the value of another key.
+#[test]
+fn a_narrow_proxy_grants_nothing_to_its_web_server() {
+    let site = Site::start();
+    let proxy = narrow_proxy(site.cluster.client_address(0), "/v1/storage/key/app", 200);
+    let setup = ClientSetup {
+        endpoints: vec![proxy, site.node()],
+        access: AccessFile::read(&site.path("root.access")).ok(),
+        access_path: None,
+        timeout: PATIENCE,
+    };
+    let mut client = Client::new(Arc::new(System::default()), setup).expect("valid endpoints");
+    assert!(client.call().get("app/a").expect("it passes the proxy").is_some());
+    assert!(client.call().get("missing").expect("the node answers").is_none());
 }
 
 #[test]

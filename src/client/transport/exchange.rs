@@ -275,8 +275,9 @@ impl Call<'_> {
         exchange: &mut Exchange<'_>,
         is_stream: bool,
     ) -> Option<(OpenAttempt, Result<Reply, AttemptError>)> {
+        let request = &exchange.prepared.request;
         for position in 0..exchange.open.len() {
-            if let Some(result) = exchange.open[position].advance(self.client, is_stream) {
+            if let Some(result) = exchange.open[position].advance(self.client, request, is_stream) {
                 return Some((exchange.open.remove(position), result.map_err(AttemptError::Unknown)));
             }
         }

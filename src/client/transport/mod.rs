@@ -28,6 +28,7 @@ pub(super) mod line;
 mod members;
 pub(super) mod nodes;
 mod open_attempt;
+mod proof;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(super) mod retry;

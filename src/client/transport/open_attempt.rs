@@ -2,25 +2,14 @@
 //! waiting for one node while it asks the next.
 
 use std::io;
-use std::time::Duration;
 
 use crate::client::call::Client;
 use crate::client::host::BootTime;
 use crate::client::transport::attempt::{Attempt, Wakeups, receive};
-use crate::client::transport::channel::Channel;
-use crate::client::transport::connection::{CONNECT_TIMEOUT, Connection};
+use crate::client::transport::connection::Connection;
+use crate::client::transport::proof::{Proof, Proven};
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
-use crate::client::transport::retry::AttemptTimes;
-
-/// A node answers `/v1/cluster` without asking the others.
-const PROOF_TIMES: AttemptTimes = AttemptTimes {
-    connect: CONNECT_TIMEOUT,
-    silence: Duration::from_secs(1),
-    node: Duration::from_secs(1),
-    patience: Duration::ZERO,
-    reply: Duration::from_secs(2),
-};
 
 #[derive(Debug)]
 pub(super) struct OpenAttempt {
@@ -28,8 +17,8 @@ pub(super) struct OpenAttempt {
     pub(super) connection: Connection,
     /// When the node counts as silent.
     pub(super) ends_at: BootTime,
-    /// A reply without Keva's headers, while the channel asks whether Keva is behind its address.
-    unproven: Option<(Reply, Channel)>,
+    /// A reply without Keva's headers, while the client asks whether Keva is behind its address.
+    unproven: Option<(Reply, Proof)>,
 }
 
 impl OpenAttempt {
@@ -39,7 +28,12 @@ impl OpenAttempt {
 
     /// Returns the result once a reply has come, or the time is up. With `is_stream`, the body of a successful reply
     /// is left unread.
-    pub(super) fn advance(&mut self, client: &mut Client, is_stream: bool) -> Option<io::Result<Reply>> {
+    pub(super) fn advance(
+        &mut self,
+        client: &mut Client,
+        request: &Request,
+        is_stream: bool,
+    ) -> Option<io::Result<Reply>> {
         let node = self.attempt.node;
         if self.unproven.is_none() {
             if !self.connection.has_input() && !client.host().has_passed(self.ends_at) {
@@ -52,26 +46,26 @@ impl OpenAttempt {
             if !reply.needs_proof() {
                 return Some(Ok(reply));
             }
-            self.unproven = Some((reply, Channel::beside(node)));
+            self.unproven = Some((reply, Proof::new(node)));
         }
 
-        let (_, channel) = self.unproven.as_mut()?;
-        let is_keva = match channel.ask(client, &Request::get("/v1/cluster"), &PROOF_TIMES) {
-            Ok(None) if !client.host().has_passed(self.ends_at) => return None,
-            Ok(Some(proof)) => proof.proves_removed_headers(),
-            Ok(None) | Err(_) => false,
+        let (_, proof) = self.unproven.as_mut()?;
+        let proven = match proof.advance(client, request) {
+            Some(proven) => proven,
+            None if client.host().has_passed(self.ends_at) => Proven::Nothing,
+            None => return None,
         };
-        if is_keva {
+        if proven == Proven::Address {
             client.nodes.endpoint_mut(node).trust(node.address);
         }
         let (mut reply, _) = self.unproven.take()?;
-        reply.head.is_trusted = is_keva;
+        reply.head.is_trusted = proven != Proven::Nothing;
         Some(Ok(reply))
     }
 
     pub(super) fn add_wakeups<'a>(&'a self, wakeups: &mut Wakeups<'a>) {
         match &self.unproven {
-            Some((_, channel)) => channel.add_wakeups(BootTime::default(), wakeups),
+            Some((_, proof)) => proof.add_wakeups(wakeups),
             None => wakeups.on_input(self.connection.socket()),
         }
     }

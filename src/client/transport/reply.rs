@@ -70,7 +70,7 @@ impl Reply {
         if self.is_positive() { !self.head.is_trusted } else { !self.is_problem() }
     }
 
-    /// Whether it would count if its address showed Keva's `/v1/cluster`.
+    /// Whether it would count if Keva were proven to be behind its address: see `proof`.
     pub(super) fn needs_proof(&self) -> bool {
         self.is_positive() && self.is_foreign()
     }
@@ -80,6 +80,16 @@ impl Reply {
     pub(super) fn proves_removed_headers(&self) -> bool {
         let has_kevas_body = serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem();
         has_kevas_body && !self.head.has_keva_header()
+    }
+
+    /// Whether this is an error of Keva that has lost its headers.
+    pub(super) fn is_problem_without_headers(&self) -> bool {
+        self.is_problem() && !self.head.has_keva_header()
+    }
+
+    /// Whether another server has refused the request, as a proxy does with a path that it does not pass.
+    pub(super) fn is_foreign_refusal(&self) -> bool {
+        self.is_foreign() && !self.is_positive()
     }
 
     fn is_positive(&self) -> bool {
