@@ -21,7 +21,7 @@ use rustls::{
 };
 pub use rustls::{ServerConfig, ServerConnection};
 
-use crate::os::files::AUTHORITIES_FILE;
+use crate::os::files::AUTHORITIES_FILES;
 use crate::secrets::certificate::NODE_NAME;
 use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
 use crate::secrets::pin::Pin;
@@ -173,10 +173,16 @@ fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
 
 /// The CA certificates from `SSL_CERT_FILE`, or those of the system.
 fn trusted_certificates() -> io::Result<Vec<CertificateDer<'static>>> {
-    let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| AUTHORITIES_FILE.into());
+    let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| system_authorities_file().into());
     let text = read_pem(Path::new(&file), &CERTIFICATE);
     let text = text.map_err(|problem| io::Error::other(format!("{problem}; or {NAME_AUTHORITY}")))?;
     Ok(CertificateDer::pem_slice_iter(&text).filter_map(Result::ok).collect())
+}
+
+/// The file with the system's CA certificates. If there is none: the usual path, for the error message.
+fn system_authorities_file() -> &'static str {
+    let found = AUTHORITIES_FILES.iter().find(|file| Path::new(file).exists());
+    found.unwrap_or(&AUTHORITIES_FILES[0])
 }
 
 /// The algorithms for clients and servers. rustls's own list of key exchanges starts with P-384, which is

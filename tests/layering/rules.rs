@@ -66,7 +66,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("kv", &["util", "limits", "raft::types"]),
     ("replica", &["raft", "kv", "util", "limits"]),
     ("storage", &["raft::types", "raft::entry", "raft::storage", "os", "util", "limits"]),
-    ("secrets", &["os::files::AUTHORITIES_FILE", "util", "limits"]),
+    ("secrets", &["os::files::AUTHORITIES_FILES", "util", "limits"]),
     ("config", &["raft::types", "raft::members", "secrets", "util", "limits"]),
     ("logging", &["os", "util", "limits"]),
     ("help", &["util"]),

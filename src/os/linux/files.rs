@@ -21,9 +21,19 @@ const ATTRIBUTE_BYTES_MAX: usize = 64 << 10;
 /// The errors of a read by which a disk or a file system says that the data is lost.
 pub(crate) const DAMAGE_ERRORS: &[Errno] = &[Errno::IO, Errno::NODATA, Errno::BADMSG, Errno::UCLEAN];
 
-/// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
+/// Where systems keep their CA certificates. The first file that exists counts, unless `SSL_CERT_FILE` is set.
 #[cfg(feature = "tls")]
-pub(crate) const AUTHORITIES_FILE: &str = "/etc/ssl/certs/ca-certificates.crt";
+pub(crate) const AUTHORITIES_FILES: &[&str] = &[
+    // Debian, Ubuntu, Arch and Gentoo.
+    "/etc/ssl/certs/ca-certificates.crt",
+    // Fedora and Red Hat.
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    // SUSE.
+    "/etc/ssl/ca-bundle.pem",
+    // Alpine and OpenWrt.
+    "/etc/ssl/cert.pem",
+];
 
 pub(crate) const ROOT_HOME: &str = "/root";
 /// The folders in which each user has a home.

@@ -17,9 +17,9 @@ use rustix::io::Errno;
 /// The errors of a read by which a disk or a file system says that the data is lost.
 pub(crate) const DAMAGE_ERRORS: &[Errno] = &[Errno::IO, Errno::NODATA, Errno::BADMSG];
 
-/// The system's CA certificates. `SSL_CERT_FILE` overrides this path.
+/// Where systems keep their CA certificates. The first file that exists counts, unless `SSL_CERT_FILE` is set.
 #[cfg(feature = "tls")]
-pub(crate) const AUTHORITIES_FILE: &str = "/etc/ssl/cert.pem";
+pub(crate) const AUTHORITIES_FILES: &[&str] = &["/etc/ssl/cert.pem"];
 
 pub(crate) const ROOT_HOME: &str = if cfg!(target_os = "macos") { "/var/root" } else { "/root" };
 /// The folders in which each user has a home.
