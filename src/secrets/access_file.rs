@@ -68,9 +68,10 @@ impl AccessFile {
     /// are the user's.
     fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
         let had_pins = !old.pins.is_empty();
-        let has_pins = !self.pins.is_empty();
-        let loses_pins = had_pins && !has_pins;
-        let notes = old.notes.updated(&self.notes, &self.pins);
+        let has_pins = !self.pins.is_empty() && !old.is_for_proxy();
+        let loses_pins = (had_pins && !has_pins) || old.is_for_proxy();
+        let keys = if old.is_for_proxy() { self.node_keys() } else { self.pins.clone() };
+        let notes = old.notes.updated(&self.notes, &keys);
         let has_new_notes = notes != old.notes;
 
         let mut updated = Vec::new();
@@ -114,6 +115,12 @@ impl AccessFile {
         }
         updated.extend(added.bytes());
         updated
+    }
+
+    /// Whether the user has deleted the pins, as the client of a TLS proxy must. Keva itself writes a CA only
+    /// together with its pin.
+    fn is_for_proxy(&self) -> bool {
+        self.pins.is_empty() && !self.notes.authorities.is_empty()
     }
 
     /// The keys that only this cluster's nodes have: the pinned ones, or else those that its CAs certify.

@@ -269,3 +269,25 @@ fn an_update_names_the_proxy_that_it_drops() {
     assert!(code == 0 && errors.ends_with("# keva-endpoint: proxy.invalid:443\n"), "{errors}");
     assert_eq!(read(directory.join("web.access")), text);
 }
+
+#[test]
+fn an_update_adds_no_pins_to_the_file_of_a_proxys_client() {
+    let cluster = start(ClusterOptions::new(1));
+    let path = cluster.directory().join("web.access");
+    succeed(&cluster, "access add web");
+    // With the forgotten line `insecure`, curl would send the token to any server.
+    let edited: String =
+        read(&path).split_inclusive('\n').filter(|line| !line.starts_with("pinnedpubkey")).collect();
+    write(&path, &edited);
+    succeed(&cluster, "access add web");
+    assert_eq!(read(&path), edited.replace("insecure\n", ""));
+
+    run(cluster.directory(), "secret --rotate keva.secret");
+    for words in ["access add web", "access add web --replace"] {
+        succeed(&cluster, words);
+        let text = read(&path);
+        assert!(!text.contains("pinnedpubkey") && !text.contains("insecure"), "{words}: {text}");
+        let authorities = succeed(&cluster, "access show web.access --ca");
+        assert_eq!(authorities.matches("BEGIN CERTIFICATE").count(), 2, "the proxy needs both");
+    }
+}

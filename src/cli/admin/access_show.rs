@@ -48,11 +48,12 @@ impl Show {
     }
 }
 
-/// The CA of each pinned key, as PEM. With only a part of them, a client would fail in the middle of a
+/// The CA of each key of the nodes, as PEM. With only a part of them, a client would fail in the middle of a
 /// rotation.
 fn authorities(file: &AccessFile, path: &Path) -> Result<String, Failure> {
     let shown = path.display();
-    if file.pins.is_empty() {
+    let keys = file.node_keys();
+    if keys.is_empty() {
         return Err(Failure::failed(format!(
             "{shown} has no CA, because it was not created from a secret; if the nodes have a \
              certificate_file, use the CA of that certificate"
@@ -60,7 +61,7 @@ fn authorities(file: &AccessFile, path: &Path) -> Result<String, Failure> {
     }
 
     let mut pem = String::new();
-    for pin in &file.pins {
+    for pin in &keys {
         let Some(authority) = file.notes.authority(pin) else {
             return Err(Failure::failed(format!(
                 "{shown} lacks the CA of a pinned key; update it with keva access add NAME {shown} \
