@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::client::error::Error;
 use crate::client::host::{BootTime, Host};
 use crate::client::observer::{Observer, Silent};
-use crate::client::transport::endpoint::Endpoint;
+use crate::client::transport::endpoint::{Endpoint, remote_hosts};
 use crate::client::transport::nodes::Nodes;
 use crate::client::transport::retry::RetryPolicy;
 use crate::client::write_count::WriteCount;
@@ -119,9 +119,12 @@ impl Client {
         }
     }
 
-    /// A client for one other node of the same cluster.
-    pub(crate) fn for_node(&self, address: &str) -> Result<Client, Error> {
-        let endpoint = self.endpoint().for_node(address)?;
+    /// A client for one other node of the same cluster. Its certificate may have its `host_name`, or the name
+    /// of any node that this client knows.
+    pub(crate) fn for_node(&self, address: &str, host_name: Option<&str>) -> Result<Client, Error> {
+        let mut endpoint = self.endpoint().for_node(address)?;
+        endpoint.other_names = remote_hosts(self.nodes.endpoints());
+        endpoint.other_names.extend(host_name.map(String::from));
         Ok(Client { nodes: self.nodes.only(endpoint), ..self.sibling() })
     }
 

@@ -88,6 +88,17 @@ pub trait Host: Send + Sync + Debug {
     /// Begins to connect, with TLS if there is an `identity`.
     fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>>;
 
+    /// Like [`Host::dial`] with TLS. Without pins, the certificate may have one of the other names instead.
+    #[doc(hidden)]
+    fn dial_with_names(
+        &self,
+        address: SocketAddr,
+        identity: NodeIdentity<'_>,
+        _other_names: &[String],
+    ) -> io::Result<Box<dyn Socket>> {
+        self.dial(address, Some(identity))
+    }
+
     /// Waits until one of this host's `sockets` has input, has ended, or can advance its connect. It may return early.
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration);
 

@@ -125,18 +125,24 @@ impl Host for System {
     }
 
     fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>> {
-        let tcp = TcpStream::from(mio::net::TcpStream::connect(address)?);
-        tcp.set_nodelay(true).map_err(|error| connection_error_or(&tcp, error))?;
-        let stream = match identity {
-            None => Stream::Plain(tcp),
+        match identity {
+            None => Ok(SystemSocket::connecting(Stream::Plain(dial_tcp(address)?))),
             #[cfg(feature = "tls")]
-            Some(NodeIdentity { name, pins }) => {
-                Stream::Encrypted(Box::new(tls::client_stream(tcp, name, pins)?), pins.to_vec())
-            }
+            Some(identity) => self.dial_with_names(address, identity, &[]),
             #[cfg(not(feature = "tls"))]
-            Some(_) => return Err(io::Error::new(ErrorKind::Unsupported, "keva was built without TLS")),
-        };
-        Ok(Box::new(SystemSocket { stream, is_accepted: false, is_nonblocking: true, timeout: None }))
+            Some(_) => Err(io::Error::new(ErrorKind::Unsupported, "keva was built without TLS")),
+        }
+    }
+
+    #[cfg(feature = "tls")]
+    fn dial_with_names(
+        &self,
+        address: SocketAddr,
+        identity: NodeIdentity<'_>,
+        other_names: &[String],
+    ) -> io::Result<Box<dyn Socket>> {
+        let stream = tls::client_stream(dial_tcp(address)?, identity.name, other_names, identity.pins)?;
+        Ok(SystemSocket::connecting(Stream::Encrypted(Box::new(stream), identity.pins.to_vec())))
     }
 
     fn wait_for_input(&self, sockets: &[&dyn Socket], timeout: Duration) {
@@ -177,6 +183,13 @@ impl Host for System {
     }
 }
 
+/// Begins to connect, and does not wait.
+fn dial_tcp(address: SocketAddr) -> io::Result<TcpStream> {
+    let tcp = TcpStream::from(mio::net::TcpStream::connect(address)?);
+    tcp.set_nodelay(true).map_err(|error| connection_error_or(&tcp, error))?;
+    Ok(tcp)
+}
+
 /// Replaces a file in one step. It is not synced, because a renewal may be waiting.
 fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     // Under sudo, the home may be that of a user who could not replace root's files.
@@ -213,6 +226,10 @@ struct SystemSocket {
 }
 
 impl SystemSocket {
+    fn connecting(stream: Stream) -> Box<dyn Socket> {
+        Box::new(SystemSocket { stream, is_accepted: false, is_nonblocking: true, timeout: None })
+    }
+
     fn tcp(&self) -> &TcpStream {
         match &self.stream {
             Stream::Plain(tcp) => tcp,

@@ -3,10 +3,10 @@
 //! Sessions are never resumed. A full handshake costs a node only 0.2 ms, and this avoids keeping session
 //! state.
 
-use std::io;
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::{io, iter};
 
 use rustls::CertificateError::{ExpiredContext, NotValidForNameContext};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -45,7 +45,8 @@ const UPDATE_PINS: &str = "its key differs from the access file or the secret; i
 /// The same, if the certificate is not derived from any secret. A rotation cannot be the cause then.
 const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy there ends TLS, let it pass TLS \
      through, or use a copy of the access file without the lines pinnedpubkey and insecure. If the nodes have \
-     got a certificate_file, update the file with keva access add NAME FILE";
+     got a certificate_file, update the file with keva access add NAME FILE --config-file keva.toml \
+     --secret-file keva.secret";
 
 /// Like [`server`], with the operator's certificate and key files. Also returns the certificate's validity
 /// period.
@@ -108,16 +109,22 @@ pub fn server(certificate: &[u8], key: &[u8]) -> Result<Arc<ServerConfig>, Strin
 /// # Errors
 /// The node is not trusted, or the connection closes.
 pub fn connect(stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
-    let mut stream = client_stream(stream, host, pins)?;
+    let mut stream = client_stream(stream, host, &[], pins)?;
     advance_handshake(&mut stream, pins)?;
     Ok(stream)
 }
 
-/// The first half of [`connect`]. It sends nothing.
-pub(crate) fn client_stream(stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<ClientStream> {
+/// The first half of [`connect`]. It sends nothing. Without pins, the certificate may have one of `other_names`
+/// instead of `host`.
+pub(crate) fn client_stream(
+    stream: TcpStream,
+    host: &str,
+    other_names: &[String],
+    pins: &[Pin],
+) -> io::Result<ClientStream> {
     let verifier = if pins.is_empty() {
         let trusted = trusted_certificates()?;
-        Verifier::of_certificates(trusted).map_err(io::Error::other)?
+        Verifier::of_certificates(trusted, other_names).map_err(io::Error::other)?
     } else {
         Verifier::Pins(pins.to_vec())
     };
@@ -224,16 +231,25 @@ enum Verifier {
     /// Nodes whose certificate is signed by a CA, or is itself in `known`. The second case is for
     /// `openssl req -x509`, whose certificates claim to be a CA but are used by servers. Names and dates are
     /// checked.
-    Certificates { authorities: Arc<WebPkiServerVerifier>, known: Vec<CertificateDer<'static>> },
+    Certificates {
+        authorities: Arc<WebPkiServerVerifier>,
+        known: Vec<CertificateDer<'static>>,
+        /// The names that count besides the one that the client has dialled.
+        other_names: Vec<ServerName<'static>>,
+    },
 }
 
 impl Verifier {
-    fn of_certificates(known: Vec<CertificateDer<'static>>) -> Result<Verifier, String> {
+    fn of_certificates(
+        known: Vec<CertificateDer<'static>>,
+        other_names: &[String],
+    ) -> Result<Verifier, String> {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(known.iter().cloned());
         let authorities = WebPkiServerVerifier::builder_with_provider(Arc::new(store), provider()).build();
         let authorities = authorities.map_err(|error| error.to_string())?;
-        Ok(Verifier::Certificates { authorities, known })
+        let other_names = other_names.iter().filter_map(|name| name.clone().try_into().ok()).collect();
+        Ok(Verifier::Certificates { authorities, known, other_names })
     }
 }
 
@@ -248,7 +264,9 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<ServerCertVerified, Error> {
         match self {
             Verifier::Pins(pins) => verify_pin(certificate, pins),
-            Verifier::Certificates { authorities, known } => {
+            Verifier::Certificates { authorities, known, other_names } => {
+                let mut names = iter::once(name).chain(other_names);
+                let name = names.find(|name| verify_name(certificate, name).is_ok()).unwrap_or(name);
                 let result =
                     authorities.verify_server_cert(certificate, intermediates, name, ocsp_response, now);
                 if let Err(Error::InvalidCertificate(reason)) = &result
@@ -301,7 +319,7 @@ fn verify_pin(certificate: &CertificateDer<'_>, pins: &[Pin]) -> Result<ServerCe
     }
 }
 
-/// Checks only the name, for a certificate that the client was given.
+/// Checks only the name. That is enough for a certificate that the client was given.
 fn verify_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result<ServerCertVerified, Error> {
     if !has_common_name(certificate, &name.to_str()) {
         let parsed = ParsedCertificate::try_from(certificate)?;
@@ -375,7 +393,7 @@ mod tests {
         let unnamed = make(4096, &[]);
 
         let is_trusted = |known: &CertificateDer<'static>, shown: &CertificateDer<'static>, name: &str| {
-            let trusting = Verifier::of_certificates(vec![known.clone()]).unwrap();
+            let trusting = Verifier::of_certificates(vec![known.clone()], &[]).unwrap();
             let name = ServerName::try_from(name.to_owned()).unwrap();
             trusting.verify_server_cert(shown, &[], &name, &[], UnixTime::now()).is_ok()
         };

@@ -166,7 +166,7 @@ fn ask_leader(client: &Client, cluster: &ClusterView, timeout: Duration) -> Opti
 
     let member = cluster.members.iter().find(|member| member.identity == *leader)?;
     let address = host_and_port(&member.address, member.user_port);
-    let mut leader_client = client.for_node(&address).ok()?;
+    let mut leader_client = client.for_node(&address, member.host_name.as_deref()).ok()?;
     let view = leader_client.call().within(timeout).single_round().cluster().ok()?;
 
     // From this host, the address may lead to a different node.

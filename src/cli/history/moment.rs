@@ -139,7 +139,8 @@ fn leader_time(client: &mut Client) -> Option<Duration> {
     let view = client.call().cluster().ok()?;
     let leader = view.leader.filter(|leader| *leader != view.node)?;
     let member = view.members.iter().find(|member| member.identity == leader)?;
-    let mut leader_client = client.for_node(&host_and_port(&member.address, member.user_port)).ok()?;
+    let address = host_and_port(&member.address, member.user_port);
+    let mut leader_client = client.for_node(&address, member.host_name.as_deref()).ok()?;
     leader_client.call().within(LEADER_TIMEOUT).single_round().wall_clock().ok()
 }
 

@@ -41,6 +41,9 @@ pub(crate) struct Endpoint {
     /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by
     /// a CA that the system trusts or that is in the file `SSL_CERT_FILE`.
     pub(crate) access: Option<AccessFile>,
+    /// Without pins: the hosts that the certificate may name instead of `host`. The client would send its token
+    /// to each of them anyway. An operator's certificate rarely has both the name and the address of a node.
+    pub(crate) other_names: Vec<String>,
     /// Which of the host's addresses is tried next.
     pub(crate) address_index: usize,
     /// The result of the last successful name lookup.
@@ -81,6 +84,7 @@ impl Endpoint {
             port,
             is_encrypted,
             access,
+            other_names: Vec::new(),
             address_index: 0,
             addresses: Vec::new(),
             source: EndpointSource::Listed,
@@ -155,7 +159,10 @@ impl Endpoint {
             return Err(io::Error::new(ErrorKind::NotFound, "the host name has no IP address"));
         };
         if !matches!(self.source, EndpointSource::Learned { .. }) {
-            return host.dial(address, self.identity());
+            return match self.identity() {
+                Some(identity) => host.dial_with_names(address, identity, &self.other_names),
+                None => host.dial(address, None),
+            };
         }
 
         // Any host can get a certificate from a CA that the system trusts.
@@ -205,7 +212,7 @@ impl Endpoint {
         Ok(Endpoint { is_encrypted: self.is_encrypted, ..other })
     }
 
-    pub(super) fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
@@ -260,6 +267,12 @@ impl Endpoint {
         // The C library refuses this name without asking a name server.
         Endpoint { host: String::from("no name"), addresses, ..endpoint }
     }
+}
+
+/// The hosts of these endpoints, for [`Endpoint::other_names`]. `localhost` identifies no node on another host.
+pub(crate) fn remote_hosts<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Vec<String> {
+    let remote = endpoints.into_iter().filter(|endpoint| !endpoint.is_local());
+    remote.map(|endpoint| endpoint.host.clone()).collect()
 }
 
 /// Known addresses keep their order, so that each gets its turn even if a name server rotates them.

@@ -8,7 +8,7 @@ use std::{iter, mem};
 
 use crate::client::error::Error;
 use crate::client::host::Host;
-use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint, EndpointSource};
+use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint, EndpointSource, remote_hosts};
 use crate::client::transport::members::{ListedNode, Members, find, list_text};
 use crate::secrets::{AccessFile, Pin};
 use crate::util::hash::fnv1a_64;
@@ -180,10 +180,18 @@ impl FileNodes {
                 };
                 endpoint.is_alias = *listed != node.address;
                 endpoint.asks_for_members = !self.keys.is_empty() || is_guess;
+                if !is_guess && file.is_some_and(|file| file.pins.is_empty()) {
+                    endpoint.other_names = self.listed_hosts();
+                }
                 endpoints.push(endpoint);
             }
         }
         endpoints
+    }
+
+    /// All addresses and names in the file's list.
+    fn listed_hosts(&self) -> Vec<String> {
+        remote_hosts(self.listed.iter().flat_map(|node| iter::once(&node.address).chain(&node.name)))
     }
 
     fn source_of(&self, endpoint: &Endpoint) -> EndpointSource {
