@@ -11,7 +11,11 @@ mod authority;
 #[cfg(feature = "tls")]
 pub mod certificate;
 mod curl_config;
+#[cfg(feature = "tls")]
+mod inspection;
 pub(crate) mod keyring;
+#[cfg(not(feature = "tls"))]
+mod no_inspection;
 #[cfg(feature = "tls")]
 mod pem_file;
 mod pin;
@@ -27,8 +31,13 @@ pub use self::access_file::AccessFile;
 pub use self::access_notes::AccessNotes;
 pub(crate) use self::access_notes::{split_name, with_name};
 pub use self::authority::Authority;
+#[cfg(feature = "tls")]
+pub(crate) use self::inspection::inspect_certificate;
 pub use self::keyring::{Keyring, is_public};
+#[cfg(not(feature = "tls"))]
+pub(crate) use self::no_inspection::inspect_certificate;
 pub use self::pin::{Pin, sha256_base64};
 pub use self::secret::{Secret, SecretId};
 pub use self::token::{Token, TokenHash};
+pub(crate) use self::validity::CertificateState;
 pub use self::validity::Validity;

@@ -1,6 +1,11 @@
-//! The validity period of a certificate.
+//! The validity period of a certificate, and what a client finds when it verifies one.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A certificate is due for renewal only within this many seconds of its end: seven days.
+const RENEWAL_SECONDS: u64 = 7 * 86_400;
+/// It must also be in this last fraction of its period, because some certificates last only for a day.
+const RENEWAL_DIVISOR: u64 = 10;
 
 /// A period in seconds since 1970. Both ends are included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,6 +24,14 @@ impl Validity {
         self.problem(since_1970.as_secs())
     }
 
+    /// The seconds that are left at this time, if the certificate is still valid, but due for renewal.
+    #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS has certificates"))]
+    pub(super) fn left_if_due(self, second: u64) -> Option<u64> {
+        let left = self.ends.checked_sub(second)?;
+        let period = self.ends.saturating_sub(self.begins);
+        if left < RENEWAL_SECONDS && left < period / RENEWAL_DIVISOR { Some(left) } else { None }
+    }
+
     /// Why clients refuse the certificate at this time, and what to do.
     #[must_use]
     pub fn problem(self, second: u64) -> Option<&'static str> {
@@ -30,4 +43,19 @@ impl Validity {
         }
         None
     }
+}
+
+/// What a client without pins finds when it verifies a server's certificate.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS has certificates"))]
+pub(crate) enum CertificateState {
+    Valid,
+    /// It is valid, but due for renewal.
+    ExpiresIn(Duration),
+    Expired,
+    NotValidYet,
+    /// It has none of the names that the client expects.
+    OtherName,
+    /// No trusted CA has signed it, or it has another defect.
+    Untrusted,
 }

@@ -50,6 +50,8 @@ mod metrics;
 mod once;
 #[cfg(feature = "tls")]
 mod other_servers;
+#[cfg(feature = "tls")]
+mod own_certificate;
 #[cfg(posix_back_end)]
 mod posix;
 mod previews;

@@ -11,6 +11,7 @@ pub(crate) mod init;
 pub(crate) mod pending_file;
 pub(crate) mod remove;
 pub(crate) mod status;
+mod status_certificates;
 mod status_check;
 mod status_wait;
 pub(crate) mod token;

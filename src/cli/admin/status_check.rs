@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::cli::admin::status_certificates::add_certificate_findings;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::client::cluster::{ClusterView, Problem};
@@ -23,6 +24,8 @@ const VIEW_TIMEOUT_DIVISOR: u32 = 5;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a request on a new connection, with one to spare.
 const ROUND_TRIPS: u32 = 4;
+/// The shortest time that an endpoint gets to show its certificate.
+const CERTIFICATE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The code of the problem that a member is not connected.
 const NODE_DOWN: &str = "node-down";
@@ -52,6 +55,10 @@ fn is_same_problem(one: &Problem, other: &Problem) -> bool {
     one.text == other.text
 }
 
+fn view_timeout(client: &Client) -> Duration {
+    READY_TIMEOUT.max(client.timeout() / VIEW_TIMEOUT_DIVISOR)
+}
+
 /// A readiness check, and a node's view from right after it.
 struct Report {
     ready: Result<(), Error>,
@@ -67,7 +74,7 @@ impl Report {
     /// only be slow.
     fn fetch(client: &mut Client, deadline: BootTime) -> Result<Report, Error> {
         let second_ready_timeout = READY_TIMEOUT.max(client.timeout() / READY_TIMEOUT_DIVISOR);
-        let view_timeout = READY_TIMEOUT.max(client.timeout() / VIEW_TIMEOUT_DIVISOR);
+        let view_timeout = view_timeout(client);
 
         let first = Report::fetch_once(client, READY_TIMEOUT, view_timeout, deadline)?;
         if !first.ready.as_ref().is_err_and(Error::is_unanswered) || !first.cluster.works {
@@ -124,6 +131,11 @@ impl Check {
             cluster.works = false;
             cluster.summary = format!("unknown: {} cannot confirm that reads and writes work", cluster.node);
         }
+
+        // Even a late check gets some time, or it would pass because it has seen no certificate.
+        let limit = if is_strict { view_timeout(client) } else { leader_timeout };
+        let certificate_timeout = limit.min(deadline.time_left()).max(CERTIFICATE_TIMEOUT_MIN);
+        add_certificate_findings(client, &mut cluster, certificate_timeout);
 
         let failure = judge(ready, &cluster, is_strict).err();
         Ok(Check { cluster, asked_at, failure })

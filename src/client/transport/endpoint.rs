@@ -175,6 +175,17 @@ impl Endpoint {
         host.dial(address, Some(NodeIdentity { name: &self.host, pins: &pins }))
     }
 
+    /// Whether the user or the access file has named this endpoint, and a CA must have signed its certificate.
+    pub(crate) fn needs_signed_certificate(&self) -> bool {
+        self.source == EndpointSource::Listed
+            && self.identity().is_some_and(|identity| identity.pins.is_empty())
+    }
+
+    /// The current addresses of the host. Empty if the lookup fails.
+    pub(crate) fn resolve(&self, host: &dyn Host, timeout: Duration) -> Vec<SocketAddr> {
+        host.look_up(&self.host, self.port, timeout).unwrap_or_default()
+    }
+
     /// `None` without TLS.
     fn identity(&self) -> Option<NodeIdentity<'_>> {
         let is_encrypted = cfg!(feature = "tls") && self.is_encrypted.unwrap_or(self.access.is_some());

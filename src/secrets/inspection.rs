@@ -1,0 +1,57 @@
+//! Looks at an operator's certificate: as a server shows it to a client without pins, and in its file.
+
+use std::io;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, Error};
+
+use crate::secrets::tls::client_stream;
+use crate::secrets::validity::CertificateState;
+use crate::secrets::x509::Certificate;
+
+/// Runs a TLS handshake with `host` at `address`, and sends nothing else. The certificate may also have one of
+/// `other_names`. `timeout` is for each step. Returns `None` if the server shows no certificate.
+pub(crate) fn inspect_certificate(
+    address: SocketAddr,
+    host: &str,
+    other_names: &[String],
+    timeout: Duration,
+) -> Option<CertificateState> {
+    let tcp = TcpStream::connect_timeout(&address, timeout).ok()?;
+    tcp.set_read_timeout(Some(timeout)).ok()?;
+    tcp.set_write_timeout(Some(timeout)).ok()?;
+
+    let mut stream = client_stream(tcp, host, other_names, &[]).ok()?;
+    while stream.conn.is_handshaking() {
+        if let Err(error) = stream.conn.complete_io(&mut stream.sock) {
+            return state_of_refused(&error);
+        }
+    }
+    stream.conn.peer_certificates().map(state_of_accepted)
+}
+
+fn state_of_refused(error: &io::Error) -> Option<CertificateState> {
+    let Error::InvalidCertificate(reason) = error.get_ref()?.downcast_ref()? else { return None };
+    Some(match reason {
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => CertificateState::Expired,
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            CertificateState::NotValidYet
+        }
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
+            CertificateState::OtherName
+        }
+        _ => CertificateState::Untrusted,
+    })
+}
+
+/// An intermediate certificate can expire before the server's own. One that has expired already was not needed.
+fn state_of_accepted(chain: &[CertificateDer<'_>]) -> CertificateState {
+    let now = UnixTime::now().as_secs();
+    let periods = chain.iter().filter_map(|bytes| Certificate::parse(bytes)?.validity());
+    match periods.filter_map(|period| period.left_if_due(now)).min() {
+        Some(seconds) => CertificateState::ExpiresIn(Duration::from_secs(seconds)),
+        None => CertificateState::Valid,
+    }
+}
