@@ -128,6 +128,11 @@ impl Client {
         Ok(Client { nodes: self.nodes.only(endpoint), ..self.sibling() })
     }
 
+    /// Lets the certificate of a node on this host have one of these names. No public CA certifies 127.0.0.1.
+    pub(crate) fn accept_local_names(&mut self, names: &[String]) {
+        self.nodes.accept_local_names(names);
+    }
+
     /// An independent client for each single node.
     pub(crate) fn for_each_node(&self) -> Vec<Client> {
         let for_one = |endpoint| Client { nodes: self.nodes.only(endpoint), ..self.another() };

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::node::{host_and_port, parse_host_and_port};
 use crate::limits::USER_PORT_DEFAULT;
-use crate::secrets::{Keyring, Pin};
+use crate::secrets::{Keyring, Pin, split_name};
 use crate::util::loopback::is_localhost;
 
 /// How clients verify the nodes.
@@ -58,6 +58,31 @@ pub fn nodes_for_clients(
         nodes.insert(0, answered.to_owned());
     }
     nodes
+}
+
+/// Puts host names before the members in `nodes`, the list of an access file without pins. Clients compare the
+/// host that they dial with the certificate, which often has only names. The addresses stay, for a certificate
+/// that has only those.
+///
+/// `given` are further names, each with its port. They come before the members' own names.
+pub(crate) fn put_names_first(nodes: &mut Vec<String>, given: Vec<String>, is_member: impl Fn(&str) -> bool) {
+    let mut names = given;
+    for node in nodes.iter() {
+        if let (address, Some(name)) = split_name(node)
+            && let Some((_, port)) = parse_host_and_port(address, USER_PORT_DEFAULT)
+        {
+            names.push(host_and_port(name, port));
+        }
+    }
+
+    let mut position = nodes.iter().take_while(|node| !is_member(split_name(node).0)).count();
+    for name in names {
+        let is_valid = parse_host_and_port(&name, USER_PORT_DEFAULT).is_some();
+        if is_valid && !is_local(&name) && !nodes.contains(&name) {
+            nodes.insert(position, name);
+            position += 1;
+        }
+    }
 }
 
 fn is_local(address: &str) -> bool {

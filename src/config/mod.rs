@@ -24,6 +24,7 @@ pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint
 pub(crate) use self::address::parse_address;
 use self::check::check_host_name;
 pub use self::check::check_identity;
+pub(crate) use self::clients::put_names_first;
 pub use self::clients::{Trust, member_address, nodes_for_clients};
 #[doc(hidden)]
 pub use self::config_file::ConfigFile;

@@ -21,6 +21,26 @@ const INSECURE: &str = "insecure\n";
 /// Without this, curl would send the token unencrypted to an address that lacks `https://`.
 const HTTPS_BY_DEFAULT: &str = "proto-default = https\n";
 
+/// The scheme that curl uses with an access file, for an address that has none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum DefaultScheme {
+    /// The nodes are not known to have TLS, so the file leaves curl's default as it is.
+    #[default]
+    Http,
+    Https,
+}
+
+impl DefaultScheme {
+    pub(crate) fn new(has_tls: bool) -> DefaultScheme {
+        if has_tls { DefaultScheme::Https } else { DefaultScheme::Http }
+    }
+
+    /// For a caller that knows only the pins. Nodes with the operator's certificate have TLS without any.
+    fn of_pins(pins: &[Pin]) -> DefaultScheme {
+        DefaultScheme::new(!pins.is_empty())
+    }
+}
+
 /// The content of a credentials file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessFile {
@@ -38,35 +58,55 @@ impl AccessFile {
     /// # Errors
     /// A message for the user.
     pub fn write(&self, path: &Path, replace: bool) -> Result<(), String> {
-        write_private(path, &self.content_for(path), replace, "name another file, or remove it first")
+        self.write_with(path, replace, DefaultScheme::of_pins(&self.pins))
+    }
+
+    /// Like [`AccessFile::write`], for a caller that knows whether the nodes have TLS.
+    pub(crate) fn write_with(&self, path: &Path, replace: bool, scheme: DefaultScheme) -> Result<(), String> {
+        let content = self.content_with(path, scheme);
+        write_private(path, &content, replace, "name another file, or remove it first")
     }
 
     /// The content for the file at `path`. If that is an access file already, the user's lines stay.
     #[must_use]
     pub fn content_for(&self, path: &Path) -> Vec<u8> {
+        self.content_with(path, DefaultScheme::of_pins(&self.pins))
+    }
+
+    /// Like [`AccessFile::content_for`], for a caller that knows whether the nodes have TLS.
+    pub(crate) fn content_with(&self, path: &Path, scheme: DefaultScheme) -> Vec<u8> {
         let bytes = read_text(path).unwrap_or_default();
         match AccessFile::parse(&String::from_utf8_lossy(&bytes)) {
-            Ok(old) => self.update(&old, &bytes),
-            Err(_) => self.to_text(path).into_bytes(),
+            Ok(old) => self.update(&old, &bytes, scheme),
+            Err(_) => self.to_text(path, scheme).into_bytes(),
         }
     }
 
     /// The content of a new file, with a comment that says how to use it at `path`.
-    fn to_text(&self, path: &Path) -> String {
+    fn to_text(&self, path: &Path, scheme: DefaultScheme) -> String {
         // After a line break, curl would read the rest of the name as an option.
         let shown = path.to_string_lossy().replace(char::is_control, "?");
-        new_text(&shown, &self.token_line(), &self.pins, &self.notes)
+        new_text(&shown, &self.token_line(), &self.pins, &self.notes, scheme)
     }
 
     /// The content of a new file, which is complete once a line with a token is appended.
     #[must_use]
     pub fn text_without_token(pins: &[Pin], notes: &AccessNotes) -> String {
-        new_text("FILE", "", pins, notes)
+        AccessFile::text_without_token_with(pins, notes, DefaultScheme::of_pins(pins))
+    }
+
+    /// Like [`AccessFile::text_without_token`], for a caller that knows whether the nodes have TLS.
+    pub(crate) fn text_without_token_with(
+        pins: &[Pin],
+        notes: &AccessNotes,
+        scheme: DefaultScheme,
+    ) -> String {
+        new_text("FILE", "", pins, notes, scheme)
     }
 
     /// Puts this token, these pins and these notes into `bytes`, which were parsed as `old`. The other lines
     /// are the user's.
-    fn update(&self, old: &AccessFile, bytes: &[u8]) -> Vec<u8> {
+    fn update(&self, old: &AccessFile, bytes: &[u8], scheme: DefaultScheme) -> Vec<u8> {
         let had_pins = !old.pins.is_empty();
         let has_pins = !self.pins.is_empty() && !old.is_for_proxy();
         let loses_pins = (had_pins && !has_pins) || old.is_for_proxy();
@@ -103,7 +143,7 @@ impl AccessFile {
         }
         // The old token may have been replaced because curl had sent it unencrypted.
         let is_new_token = self.token != old.token;
-        if is_new_token && has_pins && !has_default_protocol(bytes) {
+        if is_new_token && scheme == DefaultScheme::Https && !has_default_protocol(bytes) {
             added.push_str(HTTPS_BY_DEFAULT);
         }
         if has_new_notes {
@@ -191,10 +231,19 @@ impl AccessFile {
 }
 
 /// `name` is what the first comment calls the file.
-fn new_text(name: &str, token_line: &str, pins: &[Pin], notes: &AccessNotes) -> String {
+fn new_text(
+    name: &str,
+    token_line: &str,
+    pins: &[Pin],
+    notes: &AccessNotes,
+    scheme: DefaultScheme,
+) -> String {
     let mut text = format!("# For curl -K {name}, and for KEVA_ACCESS_FILE={name}\n{token_line}");
     if !pins.is_empty() {
-        text.extend([&pins_line(pins), INSECURE, HTTPS_BY_DEFAULT]);
+        text.extend([&pins_line(pins), INSECURE]);
+    }
+    if scheme == DefaultScheme::Https {
+        text.push_str(HTTPS_BY_DEFAULT);
     }
     text + &AccessNotes::default().updated(notes, pins).generated_lines()
 }
@@ -266,7 +315,7 @@ mod tests {
         let text = edited("keva_old", old_pin);
         let old = AccessFile::parse(&text).expect("curl reads it");
         let update = |new: &AccessFile, old: &AccessFile, text: &str| {
-            String::from_utf8(new.update(old, text.as_bytes())).expect("it is text")
+            String::from_utf8(new.update(old, text.as_bytes(), DefaultScheme::Https)).expect("it is text")
         };
         assert_eq!(update(&old, &old, &text), text);
 
@@ -296,13 +345,13 @@ mod tests {
 
     fn updated(text: &str, new: &AccessFile) -> String {
         let old = AccessFile::parse(text).expect("an access file");
-        String::from_utf8(new.update(&old, text.as_bytes())).expect("it is text")
+        String::from_utf8(new.update(&old, text.as_bytes(), DefaultScheme::Https)).expect("it is text")
     }
 
     #[test]
     fn an_update_keeps_the_notes_that_are_still_true() {
         let first = with_notes(&["a:1", "[::1]:2"], &[b"old"], b"first");
-        let text = first.to_text(Path::new("web.access")) + "retry = 3\n";
+        let text = first.to_text(Path::new("web.access"), DefaultScheme::Https) + "retry = 3\n";
         assert_eq!(AccessFile::parse(&text), Ok(first));
         assert_eq!(updated(&text, &with_notes(&[], &[b"old"], b"second")), text);
 
@@ -318,7 +367,7 @@ mod tests {
 
     #[test]
     fn the_users_list_of_nodes_comes_first_and_stays() {
-        let text = with_notes(&["a:1"], &[], b"").to_text(Path::new("web.access"));
+        let text = with_notes(&["a:1"], &[], b"").to_text(Path::new("web.access"), DefaultScheme::Https);
         for line in ["# keva-endpoint: p:1,q:2\n", " #keva-endpoint = p:1, q:2 \r\n"] {
             let new = updated(&format!("{line}{text}"), &with_notes(&["b:1"], &[], b""));
             assert!(new.starts_with(line), "{new}");
@@ -329,7 +378,7 @@ mod tests {
     #[test]
     fn the_name_of_the_file_stays_in_the_comment() {
         let file = AccessFile { token: Token::random(), pins: Vec::new(), notes: AccessNotes::default() };
-        assert_eq!(file.to_text(Path::new("a\ninsecure\n")).lines().count(), 2);
+        assert_eq!(file.to_text(Path::new("a\ninsecure\n"), DefaultScheme::Http).lines().count(), 2);
     }
 
     #[test]

@@ -2,11 +2,14 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 use std::time::Duration;
 
+use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
+use crate::secrets::pem_file::{CERTIFICATE, read_pem};
 use crate::secrets::tls::client_stream;
 use crate::secrets::validity::CertificateState;
 use crate::secrets::x509::Certificate;
@@ -54,4 +57,16 @@ fn state_of_accepted(chain: &[CertificateDer<'_>]) -> CertificateState {
         Some(seconds) => CertificateState::ExpiresIn(Duration::from_secs(seconds)),
         None => CertificateState::Valid,
     }
+}
+
+/// The host names that the first certificate in a file is valid for, with one example for each wildcard. `None`
+/// if the file cannot be read.
+pub(crate) fn certified_names(file: &Path) -> Option<Vec<String>> {
+    let pem = read_pem(file, &CERTIFICATE).ok()?;
+    let bytes = CertificateDer::from_pem_slice(&pem).ok()?;
+    if let Some(name) = Certificate::parse(&bytes)?.legacy_host_name() {
+        return Some(vec![String::from_utf8_lossy(name).into_owned()]);
+    }
+    let certificate = webpki::EndEntityCert::try_from(&bytes).ok()?;
+    Some(certificate.valid_dns_names().map(|name| name.replace('*', "any")).collect())
 }

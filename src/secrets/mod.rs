@@ -28,14 +28,15 @@ mod validity;
 mod x509;
 
 pub use self::access_file::AccessFile;
+pub(crate) use self::access_file::DefaultScheme;
 pub use self::access_notes::AccessNotes;
 pub(crate) use self::access_notes::{split_name, with_name};
 pub use self::authority::Authority;
 #[cfg(feature = "tls")]
-pub(crate) use self::inspection::inspect_certificate;
+pub(crate) use self::inspection::{certified_names, inspect_certificate};
 pub use self::keyring::{Keyring, is_public};
 #[cfg(not(feature = "tls"))]
-pub(crate) use self::no_inspection::inspect_certificate;
+pub(crate) use self::no_inspection::{certified_names, inspect_certificate};
 pub use self::pin::{Pin, sha256_base64};
 pub use self::secret::{Secret, SecretId};
 pub use self::token::{Token, TokenHash};

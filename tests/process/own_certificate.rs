@@ -7,8 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use crate::access::GUARDED;
-use crate::program::{change_config, keva, outcome, write};
+use crate::access::{GUARDED, bearer};
+use crate::program::{change_config, keva, outcome, read, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::stop;
@@ -141,4 +141,24 @@ fn the_status_warns_of_a_certificate_that_is_due() {
         let json = site.succeed("status --strict --wait 4m --json");
         serde_json::from_str::<serde_json::Value>(&json).expect("no warning is mixed into it");
     }
+}
+
+#[test]
+fn each_new_token_makes_curl_use_https() {
+    const LINE: &str = "proto-default = https\n";
+    let site = Site::start(1);
+    let path = |name: &str| site.cluster.directory().join(name);
+    site.succeed("token --config-file changed0.toml offline offline.access");
+    site.succeed("access add web --timeout 4m");
+    for name in ["root.access", "offline.access", "web.access"] {
+        assert!(read(path(name)).contains(LINE), "{name}");
+    }
+
+    write(path("web.access"), read(path("web.access")).replace(LINE, ""));
+    site.succeed("access add web --replace --timeout 4m");
+    assert!(read(path("web.access")).contains(LINE));
+
+    let token = bearer(&site.cluster, "root.access");
+    let of_console = site.cluster.client(0).ask("GET", "/v1/access?file", &[("Authorization", &token)], b"");
+    assert!(of_console.text().contains(LINE), "{of_console:?}");
 }

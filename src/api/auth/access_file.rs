@@ -4,11 +4,11 @@ use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::api::status::view::Member;
-use crate::config::{host_and_port, nodes_for_clients, parse_address, parse_host_and_port};
+use crate::config::{host_and_port, nodes_for_clients, parse_address, parse_host_and_port, put_names_first};
 use crate::http::response::{Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::replica::io::Reply;
-use crate::secrets::{AccessFile, AccessNotes, with_name};
+use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, with_name};
 
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
@@ -41,7 +41,7 @@ impl Responder for FileResponder {
             |address: &str| view.members.iter().find(|member| member.client_address() == address)?.host_name;
         let trust = &node.access().trust;
         let scheme = if trust.offers_tls { "" } else { "http://" };
-        let notes = AccessNotes {
+        let mut notes = AccessNotes {
             nodes: nodes
                 .iter()
                 .map(|address| with_name(&format!("{scheme}{address}"), name_of(address)))
@@ -49,7 +49,13 @@ impl Responder for FileResponder {
             endpoint: Vec::new(),
             authorities: trust.secrets.authorities(),
         };
-        let text = AccessFile::text_without_token(&trust.pins(), &notes);
+        if trust.has_own_certificate {
+            let is_member =
+                |address: &str| view.members.iter().any(|member| member.client_address() == address);
+            put_names_first(&mut notes.nodes, Vec::new(), is_member);
+        }
+        let text =
+            AccessFile::text_without_token_with(&trust.pins(), &notes, DefaultScheme::new(trust.offers_tls));
         Ok(Response { policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, text) })
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 
+use crate::cli::admin::access_certificate::check_tls;
 use crate::cli::admin::access_login::{Credentials, Session};
 use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
 use crate::cli::admin::access_rights::{NewRights, RightsChange, describe, prefixes};
@@ -19,7 +20,7 @@ use crate::client::access::{KnownToken, NewToken};
 use crate::client::{Client, ErrorKind};
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
-use crate::secrets::{AccessFile, Keyring, Token};
+use crate::secrets::{AccessFile, DefaultScheme, Keyring, Token};
 use crate::util::columns::aligned;
 
 const EXAMPLES: &str = "\
@@ -145,13 +146,20 @@ impl Add {
             self.warn_unless_known(&session.tokens);
         }
 
-        let nodes = fetch_nodes(&mut session.client, &credentials);
-        let warning = pending.old.as_ref().and_then(|old| dropped_node_warning(&path, &old.notes, &nodes));
+        let old = pending.old.as_ref();
+        let nodes = fetch_nodes(&mut session.client, &credentials, &options.endpoint, old);
+        let node_warning = old.and_then(|old| dropped_node_warning(&path, &old.notes, &nodes));
+        let (scheme, name_warning) = if credentials.pins.is_empty() {
+            check_tls(&session.client, &nodes)
+        } else {
+            (DefaultScheme::Https, None)
+        };
         credentials.notes.nodes = nodes;
+        credentials.scheme = scheme;
 
         self.apply(&path, pending, credentials, session)?;
-        if let Some(warning) = warning {
-            warn(&warning);
+        for warning in [node_warning.as_deref(), name_warning].into_iter().flatten() {
+            warn(warning);
         }
         Ok(())
     }
@@ -179,7 +187,7 @@ impl Add {
                 warn_of_copied_pins(path);
             }
             let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
-            file.write(path, has_file).map_err(Failure::failed)?;
+            file.write_with(path, has_file, credentials.scheme).map_err(Failure::failed)?;
             return self.report(TokenChange::Kept, path, has_file, known, rights);
         }
 
@@ -220,7 +228,7 @@ impl Add {
         credentials: Credentials,
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
-        let token = pending.prepare(credentials.pins, credentials.notes)?;
+        let token = pending.prepare(credentials.pins, credentials.notes, credentials.scheme)?;
         let new_token = NewToken { replaces: self.replace || self.is_root(), ..rights.given_to(&token) };
 
         match client.call().put_token(&self.name, &new_token) {

@@ -11,7 +11,7 @@ use crate::client::access::{KnownToken, TokenList};
 use crate::client::transport::endpoint::Endpoint;
 use crate::client::{Client, Refusal};
 use crate::config::Config;
-use crate::secrets::{AccessFile, AccessNotes, Keyring, Pin, Token};
+use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Pin, Token, certified_names};
 
 /// A client whose token the nodes accept.
 pub(super) struct Session {
@@ -32,6 +32,10 @@ pub(super) struct Credentials {
     /// Where the nodes are. New access files get the CA from here.
     pub(super) notes: AccessNotes,
     pub(super) secrets: Keyring,
+    /// What new access files tell curl. It is known only after a node has answered.
+    pub(super) scheme: DefaultScheme,
+    /// The names in the `certificate_file` of keva.toml, which verify the node on this host.
+    local_names: Vec<String>,
 }
 
 impl Credentials {
@@ -52,7 +56,7 @@ impl Credentials {
 
         match options.read_access_file()? {
             Some(AccessFile { token, pins, notes }) => {
-                Ok(Credentials { tokens: vec![token], pins, notes, secrets: Keyring::default() })
+                Ok(Credentials { tokens: vec![token], pins, notes, ..Credentials::default() })
             }
             None => Ok(Credentials::default()),
         }
@@ -77,7 +81,10 @@ impl Credentials {
         }
         notes.authorities = config.secrets.authorities();
 
-        Credentials { tokens, pins: config.trust().pins(), notes, secrets: config.secrets }
+        let files = config.access.certificate_files.as_ref();
+        let local_names = files.and_then(|files| certified_names(&files.certificate)).unwrap_or_default();
+        let pins = config.trust().pins();
+        Credentials { tokens, pins, notes, secrets: config.secrets, local_names, ..Credentials::default() }
     }
 
     /// Finds a token that the nodes accept.
@@ -103,7 +110,9 @@ impl Credentials {
     fn client(&self, options: &ClientOptions, token: Option<&Token>) -> Result<Client, Failure> {
         let Some(token) = token else { return options.client_with(None) };
         let file = AccessFile { token: token.clone(), pins: self.pins.clone(), notes: self.notes.clone() };
-        options.client_with(Some(file))
+        let mut client = options.client_with(Some(file))?;
+        client.accept_local_names(&self.local_names);
+        Ok(client)
     }
 
     /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.

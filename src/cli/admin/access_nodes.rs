@@ -2,25 +2,46 @@
 
 use std::path::Path;
 
+use crate::cli::admin::access_certificate::further_names;
 use crate::cli::admin::access_login::Credentials;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::Member;
 use crate::client::transport::endpoint::Endpoint;
-use crate::config::{member_address, nodes_for_clients};
-use crate::secrets::{AccessNotes, split_name, with_name};
+use crate::config::{member_address, nodes_for_clients, put_names_first};
+use crate::secrets::{AccessFile, AccessNotes, split_name, with_name};
 
-/// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them.
-pub(super) fn fetch_nodes(client: &mut Client, credentials: &Credentials) -> Vec<String> {
-    match client.call().cluster() {
-        Ok(view) => node_list(client.endpoint(), &view.members, credentials),
+/// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them. `given` is the
+/// list of `--endpoint`, and `old` the file that is updated.
+pub(super) fn fetch_nodes(
+    client: &mut Client,
+    credentials: &Credentials,
+    given: &[String],
+    old: Option<&AccessFile>,
+) -> Vec<String> {
+    let members = match client.call().cluster() {
+        Ok(view) => view.members,
         Err(error) => {
             warn(&format!(
                 "the access file does not get the current nodes: {error}; run the command again later"
             ));
-            Vec::new()
+            return Vec::new();
         }
+    };
+
+    let mut nodes = node_list(client.endpoint(), &members, credentials);
+    if credentials.pins.is_empty() && !nodes.iter().any(|node| node.starts_with("http://")) {
+        let mut earlier = old.map(|old| old.notes.nodes.clone()).unwrap_or_default();
+        earlier.extend_from_slice(credentials.notes.endpoints());
+        let addresses: Vec<String> = members.iter().map(address_of).collect();
+        let names = further_names(client, given, &earlier, &addresses);
+        put_names_first(&mut nodes, names, |node| addresses.iter().any(|address| address == node));
     }
+    nodes
+}
+
+fn address_of(member: &Member) -> String {
+    member_address(&member.identity, &member.address, member.user_port)
 }
 
 /// The warning for an update of the file at `path` that drops its first node. That is the place of a proxy,
@@ -41,7 +62,6 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
 
 /// The nodes for the file, each with the scheme that it needs.
 fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials) -> Vec<String> {
-    let address_of = |member: &Member| member_address(&member.identity, &member.address, member.user_port);
     let addresses = members.iter().map(address_of);
     let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {
         answered.for_node(address).is_ok_and(|endpoint| answered.leads_to(&endpoint))

@@ -1,6 +1,7 @@
 //! The commands for the operator: a first node, status, members, upgrades, tokens and a benchmark.
 
 pub(crate) mod access;
+mod access_certificate;
 mod access_login;
 mod access_nodes;
 mod access_rights;

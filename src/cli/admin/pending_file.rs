@@ -15,7 +15,7 @@ use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
 use crate::cli::process::leftover::open_leftover;
-use crate::secrets::{AccessFile, AccessNotes, Pin, Token};
+use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Pin, Token};
 use crate::util::entropy::random_name;
 use crate::util::files::{
     claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
@@ -84,14 +84,19 @@ impl PendingFile {
     }
 
     /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
-    pub(crate) fn prepare(&mut self, pins: Vec<Pin>, notes: AccessNotes) -> Result<Token, Failure> {
+    pub(crate) fn prepare(
+        &mut self,
+        pins: Vec<Pin>,
+        notes: AccessNotes,
+        scheme: DefaultScheme,
+    ) -> Result<Token, Failure> {
         let token = match &self.token {
             Some(token) => token.clone(),
             None => Token::random(),
         };
         let access = AccessFile { token, pins, notes };
 
-        let content = access.content_for(&self.name);
+        let content = access.content_with(&self.name, scheme);
         self.write(&content).map_err(|error| Failure::cannot_write(&self.path, &error))?;
         Ok(access.token)
     }

@@ -9,7 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::slips::names::{ends_in_word, warn_of_missing_slash};
 use crate::cli::terminal::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
-use crate::secrets::{AccessFile, AccessNotes, Keyring, Token, is_public};
+use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token, is_public};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
@@ -236,7 +236,10 @@ impl TokenArguments {
 
         let has_file = old.is_some();
         let notes = notes(config, old);
-        AccessFile { token, pins, notes }.write(&self.file, has_file).map_err(Failure::failed)?;
+        let scheme = DefaultScheme::new(has_own_certificate || !pins.is_empty());
+        AccessFile { token, pins, notes }
+            .write_with(&self.file, has_file, scheme)
+            .map_err(Failure::failed)?;
         warn_of_readers(&self.file, !has_file);
         Ok(())
     }

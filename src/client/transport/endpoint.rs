@@ -97,7 +97,7 @@ impl Endpoint {
     }
 
     /// `None` before the first lookup.
-    pub(super) fn address(&self, address_index: usize) -> Option<SocketAddr> {
+    pub(crate) fn address(&self, address_index: usize) -> Option<SocketAddr> {
         let position = address_index.checked_rem(self.addresses.len())?;
         Some(self.addresses[position])
     }
@@ -175,6 +175,10 @@ impl Endpoint {
         host.dial(address, Some(NodeIdentity { name: &self.host, pins: &pins }))
     }
 
+    pub(crate) fn uses_tls(&self) -> bool {
+        self.identity().is_some()
+    }
+
     /// Whether the user or the access file has named this endpoint, and a CA must have signed its certificate.
     pub(crate) fn needs_signed_certificate(&self) -> bool {
         self.source == EndpointSource::Listed
@@ -235,7 +239,7 @@ impl Endpoint {
         self.to_string() == ENDPOINT_DEFAULT
     }
 
-    pub(super) fn ip(&self) -> Option<IpAddr> {
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 

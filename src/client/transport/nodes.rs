@@ -104,6 +104,13 @@ impl Nodes {
         &self.endpoints
     }
 
+    /// Lets the certificate of a node on this host have one of these names.
+    pub(crate) fn accept_local_names(&mut self, names: &[String]) {
+        for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.is_local()) {
+            endpoint.other_names.extend_from_slice(names);
+        }
+    }
+
     /// The node to try next.
     pub(crate) fn current(&self) -> &Endpoint {
         &self.endpoints[self.next]

@@ -1,0 +1,76 @@
+//! What `keva access add` must find out for a file without pins: whether the nodes have TLS, and under which
+//! names clients can verify the operator's certificate.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::client::transport::endpoint::Endpoint;
+use crate::secrets::{CertificateState, DefaultScheme, inspect_certificate, split_name};
+
+/// The limit for each lookup, and for each step of a handshake.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients will refuse it; \
+     run this command again with --endpoint and the names from the certificates of all nodes";
+
+/// The host names for the file besides the members' own, each with its port.
+///
+/// All names of `given` count, except a typo that leads nowhere. The names of `earlier` files count while they
+/// lead to one of the `members`, so that an update needs no `--endpoint`.
+pub(super) fn further_names(
+    client: &Client,
+    given: &[String],
+    earlier: &[String],
+    members: &[String],
+) -> Vec<String> {
+    let resolve = |endpoint: &Endpoint| endpoint.resolve(client.host(), STEP_TIMEOUT);
+    let mut names = Vec::new();
+    for name in host_names(given) {
+        if !resolve(&name).is_empty() {
+            names.push(name.to_string());
+        }
+    }
+
+    // Many hosts resolve their own name to a loopback address.
+    let is_member = |address: &SocketAddr| {
+        address.ip().is_loopback() || endpoints(members).any(|member| resolve(&member).contains(address))
+    };
+    for name in host_names(earlier) {
+        let text = name.to_string();
+        let is_listed = names.contains(&text) || members.contains(&text);
+        if !is_listed && resolve(&name).iter().any(is_member) {
+            names.push(text);
+        }
+    }
+    names
+}
+
+/// The scheme for a file without pins that lists `nodes`, and a warning if its client could verify no node.
+pub(super) fn check_tls(client: &Client, nodes: &[String]) -> (DefaultScheme, Option<&'static str>) {
+    let answered = client.endpoint();
+    if endpoints(nodes).any(|node| node.is_plain()) {
+        return (DefaultScheme::Http, None);
+    }
+
+    // The node on this host takes http:// even if it has TLS, and was not verified by a name of the file.
+    let state = if answered.is_local() { inspect_as_client(answered, nodes) } else { None };
+    let scheme = DefaultScheme::new(answered.uses_tls() || state.is_some());
+    let warning = if state == Some(CertificateState::OtherName) { Some(NAME_MISSING) } else { None };
+    (scheme, warning)
+}
+
+/// Verifies the node that has `answered` by the hosts of `nodes`.
+fn inspect_as_client(answered: &Endpoint, nodes: &[String]) -> Option<CertificateState> {
+    let hosts: Vec<String> = endpoints(nodes).map(|node| node.host().to_owned()).collect();
+    let (first, others) = hosts.split_first()?;
+    inspect_certificate(answered.address(answered.address_index)?, first, others, STEP_TIMEOUT)
+}
+
+fn endpoints(nodes: &[String]) -> impl Iterator<Item = Endpoint> {
+    nodes.iter().filter_map(|node| Endpoint::parse(split_name(node).0, None).ok())
+}
+
+fn host_names(nodes: &[String]) -> impl Iterator<Item = Endpoint> {
+    endpoints(nodes).filter(|node| node.ip().is_none() && !node.is_plain())
+}
