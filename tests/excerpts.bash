@@ -36,6 +36,11 @@ production-tokens    src/help/cluster.md       sh       keva access add root
 reboot-check         src/help/cluster.md       sh       keva services --strict
 monitor-token        src/help/monitoring.md    inline   keva access add monitor
 monitor-crontab      src/help/monitoring.md    text     keva services --strict --wait 4m
+certificate-settings src/help/security.md      toml     certificate_file
+certificate-variable src/help/security.md      inline   export KEVA_CONFIG_FILE
+certificate-update   src/help/security.md      inline   keva access add NAME --config-file
+add-secret           src/help/rotation.md      line     $ keva secret --rotate keva.secret
+drop-secret          src/help/rotation.md      line     $ sed -i '\$d' keva.secret
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 kubernetes-install   src/help/containers.md    sh       kubectl create secret generic keva --from-file
 kubernetes-upgrade   src/help/containers.md    sh       kubectl apply -f scripts/package/kubernetes.yml &&

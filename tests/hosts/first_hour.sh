@@ -2,42 +2,12 @@
 # Follows README.md, above all "Run in production", and the guides that it names, on bare hosts. `scripts/check.sh hosts` runs this.
 # Usage: KEVA_BIN=PROGRAM tests/hosts/first_hour.sh [CASE...]
 set -eEuo pipefail
-# shellcheck source=tests/hosts/lib.bash
-source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
-# shellcheck source=tests/excerpts.bash
-source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
-KEVA_BIN=$(realpath -- "${KEVA_BIN:?must name the program}")
-PATH=${KEVA_BIN%/*}:$PATH
+# shellcheck source=tests/hosts/production.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/production.bash"
 
 # Longer than the pause before a founding. What must not happen has no condition to wait for.
 readonly LONGER_THAN_THE_PAUSE=20
 
-# hosts NAME_OF_HOST1: three hosts for nodes, and the hosts "app" and "monitor". Each resolves its own name as Debian does.
-hosts() {
-    local host other number=0
-    for host in host1 host2 host3 app monitor; do
-        number=$((number + 1))
-        make_host "$host" "$number" "${host/host1/$1}"
-        printf '%s\n' "127.0.1.1 ${host/host1/$1}" >>"$host/etc/hosts"
-        for other in 1 2 3; do
-            if [[ host$other != "${host/host1/$1}" ]]; then echo "$NETWORK.$other host$other" >>"$host/etc/hosts"; fi
-        done
-    done
-}
-
-# type_on HOST COMMANDS
-type_on() { on "$1" bash -ec "$2"; }
-
-# add_to_crontab HOST: takes the lines from standard input, and shortens their wait.
-add_to_crontab() { sed "s:/usr/bin/keva:$KEVA_BIN:g; s/--wait 4m/--wait 10s/" >>"$1/crontab"; }
-
-# run_crontab HOST: runs each line once, and prints what cron would mail. Cron's PATH does not lead to the program.
-run_crontab() {
-    on "$1" env PATH=/usr/bin:/bin sh -c "$(sed -E 's/^([0-9*][^ ]* ){5}//; s/^[A-Z_]+=[^ ]*$/export &/' "$1/crontab")" 2>&1 || true
-}
-
-ask() { on host1 keva "$@" --access-file root.access; }
-has_three_voters() { [[ $(ask status --strict | grep -c -E '(leader|follower) +voter') == 3 ]]; }
 monitor_gets() { [[ $(on app curl -s -o /dev/null -w '%{http_code}' "http://$1:8380/readyz?strict") == "$2" ]]; }
 
 # start_first_node ADDRESS: sets first_line, the command that runs the node.
@@ -50,15 +20,6 @@ start_first_node() {
     start_on host1 sh -c "exec $first_line"
 }
 
-serve_application() {
-    local commands
-    commands=$(excerpt first-tokens)
-    type_on host1 "$commands"
-    cp host1/web.access app
-    commands=$(excerpt first-client)
-    [[ $(type_on app "$commands") == blue ]]
-}
-
 grow() {
     local host line
     line=$(excerpt more-nodes)
@@ -67,20 +28,6 @@ grow() {
         start_on "$host" sh -c "exec $line"
     done
     wait_until has_three_voters
-}
-
-monitor_and_back_up() {
-    local commands
-    commands=$(excerpt monitor-token)
-    type_on host1 "$commands"
-    commands=$(excerpt backup-token)
-    type_on host1 "$commands --access-file root.access"
-    cp host1/{monitor,backup}.access monitor
-    mkdir monitor/backups
-    excerpt backup-crontab | add_to_crontab monitor
-    excerpt monitor-crontab | add_to_crontab monitor
-    excerpt backup-check-line | add_to_crontab host1
-    [[ -z $(run_crontab monitor) ]]
 }
 
 has_backups() { [[ $(find monitor/backups -name '*.backup' | wc -l) == "$1" ]]; }
@@ -150,13 +97,6 @@ let_a_day_pass() {
     wait_until services_show 'backup +late'
 }
 
-# services_show PATTERN
-services_show() {
-    local line
-    line=$(excerpt first-services)
-    [[ $(type_on host1 "$line") =~ $1 ]]
-}
-
 case_the_backups_stop() {
     hosts host1
     start_first_node host1
@@ -171,36 +111,6 @@ case_the_backups_stop() {
     [[ $(run_crontab monitor) == *backups*'backup: exit code'* && $(run_crontab host1) == *'backup: exit code'* ]]
     mv monitor/unmounted monitor/backups
     [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
-}
-
-# These hosts have neither SSH nor systemd. tests/installed.sh starts the service.
-three_nodes() {
-    local host commands
-    hosts host1
-    commands=$(excerpt first-secret)
-    # shellcheck disable=SC2016
-    type_on host1 'scp() { cp "$1" "$2" "../${3%:}"; }; '"$commands"
-    commands=$(excerpt more-nodes)
-    for host in host1 host2 host3; do start_on "$host" sh -c "exec $commands"; done
-    serve_application
-    for host in host2 host3; do cp host1/{root,address}.access "$host"; done
-}
-
-# Prints the name of the host that answers at the floating address.
-holder() { on app curl -sf --max-time 1 192.0.2.100/name; }
-has_moved_from() { [[ $(holder) == @(host1|host2|host3) && $(holder) != "$1" ]]; }
-
-float_address() {
-    local line host
-    line=$(excerpt floating-address)
-    for host in host1 host2 host3; do
-        mkdir "$host/www"
-        echo "$host" | tee "$host/www/name" >"$host/www/index.html"
-        start_on "$host" busybox httpd -f -h www
-        start_on "$host" sh -c "exec $line"
-    done
-    wait_until holder
-    for host in host1 host2 host3; do wait_until services_show "$host +(active|ready)"; done
 }
 
 case_the_address_floats() {
