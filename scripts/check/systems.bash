@@ -19,11 +19,12 @@ check_release() {
 }
 
 check_hosts() {
-    require 'a cluster on bare hosts' network-namespace dnsmasq busybox
+    require 'a cluster on bare hosts' network-namespace dnsmasq busybox openssl python3 node
     use_test_program
     tests/hosts/first_hour.sh
     tests/hosts/founding.sh
     tests/hosts/following.sh
+    tests/hosts/own_certificate.sh
 }
 
 check_arm() {
