@@ -23,7 +23,7 @@ hosts_with_authority() {
     PATH=$PWD/bin:$PATH
 }
 
-# issue HOST NAMES [DAYS]: gives the host a certificate, and the keva.toml that names it. With 0 days, it expires at once.
+# issue HOST NAMES [DAYS]: gives the host a certificate, and the keva.toml that names it. With 0 days, it lasts a second.
 issue() {
     openssl req "${NEW_KEY[@]}" -keyout "$1/key.pem" -subj /CN=Node |
         openssl x509 -req -CA ca.pem -CAkey ca.key -days "${3:-90}" -extfile <(echo "subjectAltName=$2") -out "$1/fullchain.pem"
@@ -115,6 +115,8 @@ leader_is_asked_after() {
     [[ $status =~ leader:\ (host.) && $status == *"seen by: ${BASH_REMATCH[1]}"* ]]
 }
 
+monitor_mails() { [[ $(run_crontab monitor) == *"$1"* ]]; }
+
 case_production_with_only_names() {
     local host
     hosts_with_authority
@@ -132,7 +134,7 @@ case_production_with_only_names() {
 
     issue host1 DNS:host1 0
     restart_node host1
-    [[ $(run_crontab monitor) == *'the certificate at host1:8380 has expired'* ]]
+    wait_until monitor_mails 'the certificate at host1:8380 has expired'
     all_clients_work host2
     stop_on host1
     all_clients_work host2
