@@ -28,6 +28,8 @@ pub(super) const LOCK_NAME: &str = "LOCK";
 #[derive(Clone, Debug)]
 pub struct DataDir {
     path: PathBuf,
+    /// Where the next start looks. A relative path would follow a renamed parent directory.
+    absolute_path: PathBuf,
     /// The directory itself. All files are reached through it, so it may be renamed while the node runs.
     handle: Arc<File>,
     /// Whether the files may be changed.
@@ -130,6 +132,7 @@ impl DataDir {
     fn new(path: &Path, handle: File, is_writable: bool, lock: Option<File>) -> DataDir {
         DataDir {
             path: path.to_path_buf(),
+            absolute_path: std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf()),
             handle: Arc::new(handle),
             is_writable,
             opened: Instant::now(),
@@ -328,7 +331,7 @@ impl Directory for DataDir {
     }
 
     fn is_path_replaced(&self) -> bool {
-        let Ok(named) = fs::metadata(&self.path) else { return false };
+        let Ok(named) = fs::metadata(&self.absolute_path) else { return false };
         self.handle.metadata().is_ok_and(|open| open.dev() != named.dev() || open.ino() != named.ino())
     }
 

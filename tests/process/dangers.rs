@@ -72,6 +72,20 @@ fn a_replaced_directory_is_named_until_it_is_back() {
 }
 
 #[test]
+fn a_relative_path_does_not_follow_its_renamed_parent() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let home = cluster.directory().join("home");
+    fs::create_dir(&home).expect("the name is free");
+    cluster.node(0).set_launcher(vec!["env".into(), "--chdir=home".into()]);
+    cluster.node(0).set_working_directory("data".as_ref());
+    cluster.start_all();
+
+    fs::rename(&home, home.with_extension("old")).expect("it can be renamed");
+    fs::create_dir_all(home.join("data")).expect("the name is free");
+    await_problem(&cluster, "directory-replaced");
+}
+
+#[test]
 fn overwrites_leave_followers_without_files_the_space_for_their_repair() {
     let mut cluster = Cluster::start(3);
     let value = "x".repeat(500_000);
