@@ -282,7 +282,8 @@ impl Identity {
             format!(
                 "the working directories of the two nodes belong to different clusters ({} and {}); nothing \
                  was changed in either. Start each node with the directory and configuration of its own \
-                 cluster; a node that should join the other cluster needs an empty directory",
+                 cluster; a node that should join the other cluster needs an empty directory, so first save its \
+                 keys with keva backup --working-directory",
                 own.cluster, other.cluster
             )
         };

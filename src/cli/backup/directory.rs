@@ -115,7 +115,8 @@ impl Difference {
         match self {
             Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
             Difference::NoKeys => {
-                "Locks and reports of services do not count. Was the cluster emptied or replaced?"
+                "Keva's own keys do not count, and keys with a time to live replace no others. \
+                 Was the cluster emptied or replaced?"
             }
             Difference::LowerRevision => "Was the cluster emptied or replaced?",
             Difference::MuchSmaller => "Were keys deleted by mistake?",

@@ -53,7 +53,7 @@ pub(super) fn has_data(client: &mut Client, prefix: &str) -> Result<bool, Error>
             return Ok(false);
         }
         for listed in page {
-            if is_data(client, &listed)? {
+            if needs_merge(client, &listed)? {
                 return Ok(true);
             }
             after = Some(listed.key);
@@ -61,12 +61,14 @@ pub(super) fn has_data(client: &mut Client, prefix: &str) -> Result<bool, Error>
     }
 }
 
-fn is_data(client: &mut Client, listed: &ListedKey) -> Result<bool, Error> {
+fn needs_merge(client: &mut Client, listed: &ListedKey) -> Result<bool, Error> {
     let mut is_gone = false;
     let origin = Origin::of::<Error>(&listed.key, listed.ttl.is_some(), || {
         let item = client.call().get(&listed.key)?;
         is_gone = item.is_none();
         Ok(item.map(|item| item.value).unwrap_or_default())
     })?;
-    Ok(origin == Origin::User && !is_gone)
+    // An older stop must not silently replace the one that holds a bad change back.
+    let is_stop = origin == Origin::Rollout && listed.ttl.is_none();
+    Ok((origin == Origin::User || is_stop) && !is_gone)
 }

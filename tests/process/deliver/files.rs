@@ -191,7 +191,8 @@ fn a_pull_changes_only_what_differs() {
 #[test]
 fn files_of_the_user_stay_in_the_folder_for_trials() {
     let (_cluster, caller) = start();
-    let own_files = ["007", "new-idea", "notes"].map(|name| format!(".keva-pull-old/{name}"));
+    let own_files =
+        ["007", "20260101/notes", "new-idea", "notes"].map(|name| format!(".keva-pull-old/{name}"));
     for name in &own_files {
         create(&caller, format!("out/{name}"), "mine");
     }

@@ -23,6 +23,8 @@ const LIST: &str = "list";
 const UNFINISHED_LIST: &str = "list.part";
 /// With 16 hexadecimal digits, the name of something new that was in the way of an old file.
 const DISPLACED_PREFIX: &str = "new-";
+/// More than a list has paths. A higher number, such as a date, is a name of the user's.
+const POSITIONS_MAX: usize = 10_000_000;
 
 /// The paths that a pull changes.
 #[doc(hidden)]
@@ -166,7 +168,8 @@ fn is_own_name(name: &OsStr) -> bool {
     if let Some(digits) = name.strip_prefix(DISPLACED_PREFIX) {
         return digits.len() == 16 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
     }
-    let is_position = name.parse::<usize>().is_ok_and(|position| position.to_string() == name);
+    let is_position =
+        name.parse::<usize>().is_ok_and(|position| position < POSITIONS_MAX && position.to_string() == name);
     is_position || name == LIST || name == UNFINISHED_LIST
 }
 
