@@ -109,7 +109,7 @@ impl AccessFile {
     fn update(&self, old: &AccessFile, bytes: &[u8], scheme: DefaultScheme) -> Vec<u8> {
         let had_pins = !old.pins.is_empty();
         let has_pins = !self.pins.is_empty() && !old.is_for_proxy();
-        let loses_pins = (had_pins && !has_pins) || old.is_for_proxy();
+        let must_verify = (had_pins && !has_pins) || old.is_for_proxy();
         let keys = if old.is_for_proxy() { self.node_keys() } else { self.pins.clone() };
         let notes = old.notes.updated(&self.notes, &keys);
         let has_new_notes = notes != old.notes;
@@ -124,7 +124,7 @@ impl AccessFile {
                 }
                 // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk,
                 // goes as a whole.
-                CurlLine::Pins(_) | CurlLine::Insecure if loses_pins => Some(String::new()),
+                CurlLine::Pins(_) | CurlLine::Insecure if must_verify => Some(String::new()),
                 CurlLine::Pins(pins) => {
                     Some(substitute(&text, &pins, &pins_value(&self.pins), pins_line(&self.pins)))
                 }
@@ -142,8 +142,9 @@ impl AccessFile {
             added.extend([&pins_line(&self.pins), INSECURE]);
         }
         // The old token may have been replaced because curl had sent it unencrypted.
-        let is_new_token = self.token != old.token;
-        if is_new_token && scheme == DefaultScheme::Https && !has_default_protocol(bytes) {
+        // And with the operator's certificate, earlier releases never wrote this line.
+        let needs_scheme = self.token != old.token || self.pins.is_empty();
+        if needs_scheme && scheme == DefaultScheme::Https && !has_default_protocol(bytes) {
             added.push_str(HTTPS_BY_DEFAULT);
         }
         if has_new_notes {
@@ -326,8 +327,11 @@ mod tests {
 
         let unpinned = AccessFile { pins: Vec::new(), ..old.clone() };
         let without_pins = update(&unpinned, &old, &text);
-        assert_eq!(without_pins, "# mine\r\nretry = 3\r\n--oauth2-bearer keva_old # web\r\nsilent");
-        let pinned_again = format!("{without_pins}\npinnedpubkey = \"{old_pin}\"\ninsecure\n");
+        assert_eq!(
+            without_pins,
+            "# mine\r\nretry = 3\r\n--oauth2-bearer keva_old # web\r\nsilent\nproto-default = https\n"
+        );
+        let pinned_again = format!("{without_pins}pinnedpubkey = \"{old_pin}\"\ninsecure\n");
         assert_eq!(update(&old, &unpinned, &without_pins), pinned_again);
     }
 

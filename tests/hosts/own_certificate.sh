@@ -127,6 +127,8 @@ case_production_with_only_names() {
     monitor_and_back_up
     for host in host1 host2 host3; do wait_until leader_is_asked_after "$host"; done
     [[ $(on app curl -sS -K ../host1/root.access 'host2:8380/v1/access?file' | grep keva-nodes) == *host3:8380* ]]
+    ask bench --seconds 1 >rates
+    [[ $(grep -c " 0 errors" rates) == 2 ]]
 
     rotate_secret
     all_clients_work host1
@@ -159,7 +161,8 @@ case_a_cluster_gets_a_wildcard() {
     done
     [[ $(update_files web 2>&1) == *'again with --endpoint'* ]]
 
-    on host1 keva access add root --secret-file keva.secret --endpoint "$(echo {host1,host2,host3,typo}.keva.example | tr ' ' ,)"
+    on host1 keva access add root --secret-file keva.secret --endpoint "$(echo {host1,host2,host3,typo}.keva.example | tr ' ' ,)" 2>warnings
+    [[ $(grep 'does not get' warnings) == *typo.keva.example* ]]
     listed=$(ask access show --nodes)
     [[ $listed == host1.keva.example:8380,host2.keva.example:8380,host3.keva.example:8380,* && $listed != *typo* ]]
     update_files root

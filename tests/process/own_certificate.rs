@@ -144,7 +144,7 @@ fn the_status_warns_of_a_certificate_that_is_due() {
 }
 
 #[test]
-fn each_new_token_makes_curl_use_https() {
+fn each_written_file_makes_curl_use_https() {
     const LINE: &str = "proto-default = https\n";
     let site = Site::start(1);
     let path = |name: &str| site.cluster.directory().join(name);
@@ -154,9 +154,11 @@ fn each_new_token_makes_curl_use_https() {
         assert!(read(path(name)).contains(LINE), "{name}");
     }
 
-    write(path("web.access"), read(path("web.access")).replace(LINE, ""));
-    site.succeed("access add web --replace --timeout 4m");
-    assert!(read(path("web.access")).contains(LINE));
+    for update in ["access add web --timeout 4m", "access add web --replace --timeout 4m"] {
+        write(path("web.access"), read(path("web.access")).replace(LINE, ""));
+        site.succeed(update);
+        assert!(read(path("web.access")).contains(LINE), "{update}");
+    }
 
     let token = bearer(&site.cluster, "root.access");
     let of_console = site.cluster.client(0).ask("GET", "/v1/access?file", &[("Authorization", &token)], b"");

@@ -1,9 +1,11 @@
 //! What `keva access add` must find out for a file without pins: whether the nodes have TLS, and under which
 //! names clients can verify the operator's certificate.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::transport::endpoint::Endpoint;
 use crate::secrets::{CertificateState, DefaultScheme, inspect_certificate, split_name};
@@ -44,6 +46,18 @@ pub(super) fn further_names(
         }
     }
     names
+}
+
+/// Warns of the host names among `known` that `nodes` lacks. Without its name, clients may be unable to verify a node.
+pub(super) fn warn_of_omitted_names(known: &[String], nodes: &[String]) {
+    let names: BTreeSet<String> =
+        host_names(known).filter(|name| !name.is_local()).map(|name| name.to_string()).collect();
+    for name in names.iter().filter(|name| !nodes.contains(name)) {
+        warn(&format!(
+            "the access file does not get {name}, which leads to no member from this host; if it is a node, run \
+             this command again with --endpoint and the names of all nodes"
+        ));
+    }
 }
 
 /// The scheme for a file without pins that lists `nodes`, and a warning if its client could verify no node.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::cli::admin::access_certificate::further_names;
+use crate::cli::admin::access_certificate::{further_names, warn_of_omitted_names};
 use crate::cli::admin::access_login::Credentials;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
@@ -36,6 +36,7 @@ pub(super) fn fetch_nodes(
         let addresses: Vec<String> = members.iter().map(address_of).collect();
         let names = further_names(client, given, &earlier, &addresses);
         put_names_first(&mut nodes, names, |node| addresses.iter().any(|address| address == node));
+        warn_of_omitted_names(&[given, &earlier].concat(), &nodes);
     }
     nodes
 }

@@ -187,13 +187,18 @@ impl Bench {
 /// Keva. A node that fails here fails in the measurement too, which reports it.
 fn greet_nodes(client: &mut Client, prefix: &str) -> Vec<Endpoint> {
     let greet =
-        |client: &mut Client| drop(client.call().within(GREETING_TIMEOUT).single_round().get_stale(prefix));
+        |client: &mut Client| client.call().within(GREETING_TIMEOUT).single_round().get_stale(prefix).is_ok();
     greet(client);
 
     let mut endpoints = Vec::new();
-    for mut node in client.for_each_node() {
-        greet(&mut node);
-        endpoints.push(node.endpoint().clone());
+    let nodes = client.for_each_node();
+    let is_only_node = nodes.len() == 1;
+    for mut node in nodes {
+        let has_answered = greet(&mut node);
+        // The operator's certificate is rarely valid for the guessed address of this host.
+        if has_answered || is_only_node || !node.endpoint().is_guessed() {
+            endpoints.push(node.endpoint().clone());
+        }
     }
     endpoints
 }

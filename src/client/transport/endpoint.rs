@@ -175,6 +175,11 @@ impl Endpoint {
         host.dial(address, Some(NodeIdentity { name: &self.host, pins: &pins }))
     }
 
+    /// Whether this is the default address, which neither the user nor the access file has named.
+    pub(crate) fn is_guessed(&self) -> bool {
+        self.source == EndpointSource::Guessed
+    }
+
     pub(crate) fn uses_tls(&self) -> bool {
         self.identity().is_some()
     }
@@ -284,9 +289,12 @@ impl Endpoint {
     }
 }
 
-/// The hosts of these endpoints, for [`Endpoint::other_names`]. `localhost` identifies no node on another host.
+/// The hosts of these endpoints, for [`Endpoint::other_names`]. `localhost` identifies no node on another host,
+/// and only a pin can verify a learned address.
 pub(crate) fn remote_hosts<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Vec<String> {
-    let remote = endpoints.into_iter().filter(|endpoint| !endpoint.is_local());
+    let remote = endpoints.into_iter().filter(|endpoint| {
+        !endpoint.is_local() && !matches!(endpoint.source, EndpointSource::Learned { .. })
+    });
     remote.map(|endpoint| endpoint.host.clone()).collect()
 }
 

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use crate::client::call::Client;
 use crate::client::error::{Error, Refusal};
 use crate::client::fake_host::{A, B, C, FakeHost};
 use crate::client::watch::Watched;
@@ -325,4 +326,19 @@ fn a_file_with_only_a_proxy_learns_no_member() {
 #[test]
 fn a_damaged_name_counts_as_none() {
     assert_eq!(FakeHost::listing(&[&named(A, "")]).order(), [A]);
+}
+
+#[test]
+fn a_certificate_may_name_only_the_remote_hosts_of_the_file() {
+    let host = FakeHost::with_file(String::from("# keva-nodes: one:8380,two:8380,localhost:9\n"));
+    let names_at = |client: &Client, address: &str| {
+        let found = client.nodes.endpoints().iter().find(|endpoint| endpoint.to_string() == address);
+        found.expect("it is an endpoint").other_names.join(",")
+    };
+    let mut client = host.client(&[]);
+    assert_eq!(names_at(&client, DEFAULT), "");
+
+    client.accept_local_names(&[String::from("own")]);
+    assert_eq!(names_at(&client, DEFAULT), "own");
+    assert_eq!(names_at(&client, "one:8380"), "one,two");
 }
