@@ -157,6 +157,8 @@ pub struct StreamHead {
     pub is_head: bool,
     /// The client of a watch has asked for frequent bookmarks.
     pub(crate) has_heartbeats: bool,
+    /// The client of a watch has asked for server-sent events by name, as a browser's `EventSource` does.
+    pub(crate) is_event_source: bool,
 }
 
 /// A long poll: a request that is answered when something changes.
@@ -364,7 +366,7 @@ impl StreamHead {
             is_negotiated: is_endless,
             ..Response::new(Status::OK, content_type, "")
         };
-        StreamHead { response, is_head: head.method == "HEAD", has_heartbeats: false }
+        StreamHead { response, is_head: head.method == "HEAD", has_heartbeats: false, is_event_source: false }
     }
 
     pub(crate) fn promise_heartbeats(&mut self) {

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::api::Grant;
-use crate::api::action::{Delivery, Stream, StreamSource, Wait, WaitTarget};
+use crate::api::action::{Delivery, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::api::keys::listing_format::{ListingWriter, tagged};
 use crate::api::responder::{ListWaiter, NodeState as _, failure};
 use crate::http::problem::Problem;
@@ -43,9 +43,7 @@ impl<S: NodeStorage> Node<S> {
 
         let time = self.time();
         let begun = match stream.source {
-            StreamSource::Changes(subscription) => {
-                self.begin_watch(ticket, subscription, stream.head.has_heartbeats)
-            }
+            StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription, &stream.head),
             StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
             StreamSource::Listing(listing) => {
                 self.make_room_for_listing(ticket);
@@ -74,7 +72,7 @@ impl<S: NodeStorage> Node<S> {
         &mut self,
         ticket: Ticket,
         mut subscription: Subscription,
-        wants_heartbeats: bool,
+        head: &StreamHead,
     ) -> Result<(), Problem> {
         if !self.hub.has_capacity() {
             return Err(too_many_watchers());
@@ -88,7 +86,11 @@ impl<S: NodeStorage> Node<S> {
         }
         let grant = self.pin_grant(ticket);
         subscription.writer_prefixes = grant.write_prefixes().to_vec();
-        let mut subscriber = Subscriber { wants_heartbeats, ..self.subscriber(ticket) };
+        let mut subscriber = Subscriber {
+            wants_heartbeats: head.has_heartbeats,
+            is_event_source: head.is_event_source,
+            ..self.subscriber(ticket)
+        };
         let prefix = &subscription.range.prefix;
         if grant.may_see_history(prefix).is_err() {
             subscriber.readable_since = self.replica.readable_since(grant.stored_name(), prefix);

@@ -8,7 +8,7 @@
 //! {"event":"put","key":"app/x","revision":8421,"value":"text"}
 //! ```
 //!
-//! An event has an `id` only if everything up to its revision was sent. As a JSON line, any other event has
+//! An event has its revision as `id` only if everything up to it was sent. As a JSON line, any other event has
 //! `"more":true`. JSON escapes newlines in strings, so the data of an event is always one line.
 
 use std::collections::HashMap;
@@ -151,6 +151,11 @@ impl Format {
         }
         out.into()
     }
+}
+
+/// A server-sent event with an `id` before its lines. An event without data only sets the client's last ID.
+pub(super) fn prepend_id(revision: Index, event: &[u8]) -> Arc<[u8]> {
+    [format!("id: {revision}\n").as_bytes(), event].concat().into()
 }
 
 /// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. An

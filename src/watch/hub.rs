@@ -167,12 +167,14 @@ impl Hub {
         let needs_dump = is_stream && !can_resume;
         // For a long poll, `catch_up` detects that change 0 is no longer in the history.
         let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
+        let since = subscription.since.or(Some(store.applied_index()));
 
         let watcher = Watcher {
-            subscription,
+            subscription: Subscription { since, ..subscription },
             behind: Some(behind),
             dump: if needs_dump { Some(Dump::Reset) } else { None },
             subscriber,
+            owes_first_id: subscriber.is_event_source && !needs_dump,
             owes_bookmark: is_stream,
             is_ready: false,
             last_sent: now,

@@ -15,6 +15,8 @@
 //! - If the requested changes are not in the history, the stream sends a dump: `reset`, every existing key,
 //!   and `sync`. Within a dump, each key has its own revision, so revisions are not in order.
 //! - A bookmark (a comment in server-sent events) says that everything up to its revision was sent.
+//! - For a browser's `EventSource`, the last ID is always a safe place to resume: its stream begins with an ID,
+//!   each bookmark has one, and `reset` has the ID 0, which asks for a new dump.
 //!
 //! A node that may be out of date never reports that nothing has changed. Before a periodic bookmark, and
 //! before a long poll times out, the hub requests a read barrier. If the barrier fails, the stream ends or

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_CHANGE_BYTES, WATCH_CHANGES_PER_SLICE_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{Change, KeyRange, Ticket};
-use crate::watch::event::Resume;
+use crate::watch::event::{Resume, prepend_id};
 use crate::watch::hub::{Hub, Turn};
 use crate::watch::watcher::{Dump, WaitOutcome, WatchKind, Watcher};
 
@@ -136,6 +136,14 @@ impl Hub {
             turn.spend(0);
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             watcher.is_ready = false;
+            if watcher.owes_first_id
+                && let Some(since) = watcher.subscription.since
+            {
+                if !turn.send(id, watcher, &prepend_id(since, b"\n")) {
+                    continue;
+                }
+                watcher.owes_first_id = false;
+            }
 
             let mut result = self.catch_up(turn, id);
             if result == Slice::Done {
@@ -201,7 +209,9 @@ impl Hub {
         let WatchKind::Stream(format) = watcher.subscription.kind else { return Slice::Done };
 
         if watcher.dump == Some(Dump::Reset) {
-            if !turn.send(id, watcher, &format.reset(revision)) {
+            // The client discards its keys, so its earlier ID is no longer a place to resume.
+            let reset = watcher.with_id(Index(0), format.reset(revision));
+            if !turn.send(id, watcher, &reset) {
                 return Slice::Stuck;
             }
             watcher.dump = Some(Dump::Keys(None));
@@ -236,7 +246,8 @@ impl Hub {
         }
 
         if watcher.owes_bookmark {
-            if !turn.send(id, watcher, &format.bookmark(revision)) {
+            let bookmark = watcher.with_id(revision, format.bookmark(revision));
+            if !turn.send(id, watcher, &bookmark) {
                 return Slice::Stuck;
             }
             watcher.owes_bookmark = false;

@@ -1,13 +1,14 @@
 //! One watcher: its subscription and its progress.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use crate::limits::{WATCH_BUFFER_BYTES_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS, WATCH_HEARTBEAT_MS};
 use crate::raft::types::Index;
 use crate::replica::io::{Change, ChangeKind, Consistency, History, KeyRange, Store};
 use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
-use crate::watch::event::{Format, Resume, WriterVisibility};
+use crate::watch::event::{Format, Resume, WriterVisibility, prepend_id};
 
 /// What a long poll waits for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,6 +115,8 @@ pub(crate) struct Subscriber {
     pub(crate) readable_since: Index,
     /// It needs frequent bookmarks, to notice soon that this node has failed.
     pub(crate) wants_heartbeats: bool,
+    /// It reads server-sent events, and resumes from the last `id` whatever has followed that.
+    pub(crate) is_event_source: bool,
 }
 
 /// The progress of a dump: all keys, sent to a watcher whose changes are not in the history.
@@ -142,6 +145,8 @@ pub(super) struct Watcher {
     /// The dump in progress.
     pub(super) dump: Option<Dump>,
     pub(super) subscriber: Subscriber,
+    /// The subscription's `since` is to be sent as an `id`, before any event.
+    pub(super) owes_first_id: bool,
     /// A bookmark is to be sent as soon as the watcher is up to date.
     pub(super) owes_bookmark: bool,
     /// The watcher is in `Hub::ready`.
@@ -155,6 +160,11 @@ pub(super) struct Watcher {
 impl Watcher {
     pub(super) fn is_stream(&self) -> bool {
         matches!(self.subscription.kind, WatchKind::Stream(_))
+    }
+
+    /// Adds an `id` to an event that has none, if the client is an `EventSource`.
+    pub(super) fn with_id(&self, revision: Index, event: Arc<[u8]>) -> Arc<[u8]> {
+        if self.subscriber.is_event_source { prepend_id(revision, &event) } else { event }
     }
 
     /// Whether something is still to be sent: changes from the history, a dump or a bookmark.

@@ -6,6 +6,7 @@ mod api;
 mod attribution;
 mod callers;
 mod connection;
+mod event_source;
 mod help_search;
 mod history;
 mod history_rights;

@@ -77,7 +77,12 @@ pub fn context() -> Rc<ClientContext> {
 }
 
 /// Starts `host1`, the only voter of its cluster. `host2` is a read-only member that is never reached.
-fn start_node(now: Millis, context: &Rc<ClientContext>, level: u16) -> Node<MemoryStorage> {
+fn start_node(
+    now: Millis,
+    context: &Rc<ClientContext>,
+    level: u16,
+    history_bytes: usize,
+) -> Node<MemoryStorage> {
     let own = node(1, "host1");
     let other = members::Member { votes: false, may_vote: false, ..node(2, "host2") };
     let mut founders = Configuration::new(ClusterId(7), None, vec![own.clone(), other]);
@@ -94,7 +99,7 @@ fn start_node(now: Millis, context: &Rc<ClientContext>, level: u16) -> Node<Memo
         },
         digest: 0,
         snapshot_log_bytes: u64::MAX,
-        history_bytes: HISTORY_BYTES_DEFAULT,
+        history_bytes,
         keys_per_turn: BatchSizes::default().keys,
     };
 
@@ -131,9 +136,18 @@ impl Client {
 
     /// A client of a cluster that has this format level, as one that an earlier release has founded.
     pub fn at_level(level: u16, context: Rc<ClientContext>) -> Client {
+        Client::start(level, context, HISTORY_BYTES_DEFAULT)
+    }
+
+    /// A client of a node that keeps this many bytes of changes for watches.
+    pub fn with_history(history_bytes: usize) -> Client {
+        Client::start(LEVEL, context(), history_bytes)
+    }
+
+    fn start(level: u16, context: Rc<ClientContext>, history_bytes: usize) -> Client {
         let now = Millis(1_000);
         let mut client = Client {
-            node: start_node(now, &context, level),
+            node: start_node(now, &context, level, history_bytes),
             context,
             pipe: Pipe::default(),
             now,

@@ -58,7 +58,10 @@ pub(crate) fn watch(
     }
     // A browser's EventSource names `text/event-stream` in `Accept`.
     if is_named(head, FORMATS[0]) {
-        stream.error_form = Some(error_for_event_source);
+        stream.head.is_event_source = !is_json;
+        let has_id = head.values("last-event-id").next().is_some();
+        stream.error_form =
+            Some(if has_id { error_for_resuming_event_source } else { error_for_event_source });
     }
     Ok(Action::stream(Request::Barrier, timeout_ms, stream))
 }
@@ -67,12 +70,26 @@ fn error_for_event_source(problem: &Problem) -> Response {
     if problem.status == Status::SERVICE_UNAVAILABLE { reconnect_later() } else { problem.to_response() }
 }
 
+/// Like [`error_for_event_source`], without the empty line. In a stream that has had no `id`, that line would clear
+/// the client's last ID (WHATWG HTML, section 9.2.6).
+fn error_for_resuming_event_source(problem: &Problem) -> Response {
+    if problem.status == Status::SERVICE_UNAVAILABLE {
+        ended_stream("retry: 1000\n")
+    } else {
+        problem.to_response()
+    }
+}
+
 /// The response to an EventSource in place of a temporary error. After an error status it would never
 /// reconnect (WHATWG HTML, section 9.2.3). After the end of a stream it reconnects in `retry` milliseconds.
 #[must_use]
 pub fn reconnect_later() -> Response {
+    ended_stream("retry: 1000\n\n")
+}
+
+fn ended_stream(text: &'static str) -> Response {
     let content_type = Format::ServerSentEvents.content_type();
-    Response { is_negotiated: true, ..Response::new(Status::OK, content_type, "retry: 1000\n\n") }
+    Response { is_negotiated: true, ..Response::new(Status::OK, content_type, text) }
 }
 
 /// The revision after which a stream starts. A browser reconnects with the original URL and the ID of the
