@@ -1,4 +1,4 @@
-//! Parses and formats durations and sizes: `5s`, `0.5`, `250ms`, `1MiB`.
+//! Parses and formats durations and sizes: `5s`, `0.5`, `250ms`, `1m30s`, `1MiB`.
 
 /// Why a text is not a valid duration or size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -21,15 +21,33 @@ pub enum UnitError {
 const TIMES: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZES: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Parses a duration into milliseconds. Units are `ms`, `s` (the default), `m`, `h` and `d`. Fractions are
-/// exact.
+/// Parses a duration into milliseconds: a number of seconds, or a sum of numbers with the units `ms`, `s`, `m`, `h`
+/// and `d`, such as `1m30s`. Go prints such sums to the nanosecond, so each of their parts is rounded up.
 ///
 /// # Errors
-/// The text is malformed, or not a whole number of milliseconds.
+/// The text is malformed, or is less than a millisecond but not zero. A number without a unit must be exact.
 pub fn parse_duration_ms(text: &str) -> Result<u64, UnitError> {
-    let (number, unit) = split(text, "s");
-    let (_, factor) = TIMES.iter().find(|(name, _)| *name == unit).ok_or(UnitError::Malformed)?;
-    scaled(number, *factor)
+    if let (seconds, "") = split(text, "") {
+        return scaled(seconds, 1_000);
+    }
+
+    let mut millis: u64 = 0;
+    let mut rest = text;
+    while !rest.is_empty() {
+        let (number, tail) = split(rest, "");
+        rest = tail.trim_start_matches(|character: char| character.is_ascii_alphabetic());
+        let unit = &tail[..tail.len() - rest.len()];
+        let (_, factor) = TIMES.iter().find(|(name, _)| *name == unit).ok_or(UnitError::Malformed)?;
+        let part = multiply(number, *factor)?;
+        millis = millis.checked_add(part.whole).ok_or(UnitError::TooLarge)?;
+        if part.has_fraction {
+            if millis == 0 {
+                return Err(UnitError::TooFine);
+            }
+            millis = millis.checked_add(1).ok_or(UnitError::TooLarge)?;
+        }
+    }
+    Ok(millis)
 }
 
 /// Parses a size into bytes. Units are `B` (the default), `KiB`, `MiB` and `GiB`.
@@ -87,6 +105,20 @@ fn split<'a>(text: &'a str, default_unit: &'a str) -> (&'a str, &'a str) {
 
 /// `number * factor` without rounding.
 fn scaled(number: &str, factor: u64) -> Result<u64, UnitError> {
+    let product = multiply(number, factor)?;
+    if product.has_fraction {
+        return Err(UnitError::TooFine);
+    }
+    Ok(product.whole)
+}
+
+/// The product of a decimal number and an integer.
+struct Product {
+    whole: u64,
+    has_fraction: bool,
+}
+
+fn multiply(number: &str, factor: u64) -> Result<Product, UnitError> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
     let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
     if !is_number(whole) || !is_number(fraction) {
@@ -98,12 +130,14 @@ fn scaled(number: &str, factor: u64) -> Result<u64, UnitError> {
 
     // Multiply the fraction from its last digit to its first, carrying the partial result.
     let mut carry = 0;
+    let mut has_fraction = false;
     for digit in fraction.bytes().rev() {
         let tenfold: u64 = u64::from(digit - b'0') * factor + carry;
         if !tenfold.is_multiple_of(10) {
-            return Err(UnitError::TooFine);
+            has_fraction = true;
         }
         carry = tenfold / 10;
     }
-    whole.checked_add(carry).ok_or(UnitError::TooLarge)
+    let whole = whole.checked_add(carry).ok_or(UnitError::TooLarge)?;
+    Ok(Product { whole, has_fraction })
 }

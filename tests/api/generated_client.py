@@ -48,12 +48,21 @@ def check_values_are_unchanged(client: Client, tag: str, write: str, read: str) 
         assert found.payload.read() == value, f"{write} and {read} have changed {value!r}"
 
 
+def check_flags_arrive(client: Client) -> None:
+    for status in (200, 412):
+        answer = operation("keys", "put_key").sync_detailed(
+            "generated/lock", client=client, body=File(BytesIO(b"holder")), if_absent=True
+        )
+        assert answer.status_code == status, f"if_absent: {answer}"
+
+
 def main(url: str) -> None:
     check_every_operation_exists(url)
     with Client(base_url=url) as client:
         check_values_are_unchanged(client, "keys", "put_key", "get_key")
         check_values_are_unchanged(client, "keys", "post_key", "get_key")
         check_values_are_unchanged(client, "terraform", "post_state", "get_state")
+        check_flags_arrive(client)
 
 
 main(sys.argv[1])

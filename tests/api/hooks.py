@@ -96,6 +96,10 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         parameters[name].pop("example", None)
     parameters["Timeout"]["schema"] = {"type": "string", "enum": ["4s", "5m"]}
     parameters["Timeout"].pop("example", None)
+    # A schema has only one of the spellings of a flag.
+    for parameter in [*parameters.values(), *(one for _, item in operations for one in item["parameters"])]:
+        if parameter.get("schema", {}).get("type") == "boolean":
+            parameter["schema"] = {"type": "string", "enum": ["", "true", "1"]}
     # The document says int64 for the sake of generated clients, but Keva accepts any 64 bits.
     for name in ("RevOfKey", "RevOfWrite"):
         parameters[name]["schema"] = {"type": "integer", "minimum": 0, "maximum": 2**64 - 1}

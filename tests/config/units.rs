@@ -15,6 +15,11 @@ fn durations_and_sizes() {
         ("0", 0),
         ("1.000000", 1_000),
         ("0.050", 50),
+        ("1m0s", 60_000),
+        ("1h2m3.5s", 3_723_500),
+        ("1d 12h", 129_600_000),
+        ("29.998000001s", 29_999),
+        ("1m0.0000001s", 60_001),
     ] {
         assert_eq!(parse_duration_ms(text), Ok(millis), "{text}");
     }
@@ -32,6 +37,10 @@ fn durations_and_sizes() {
         ("1e3", UnitError::Malformed),
         ("5 s s", UnitError::Malformed),
         ("٣", UnitError::Malformed),
+        ("1m30", UnitError::Malformed),
+        ("1m-30s", UnitError::Malformed),
+        ("1 30s", UnitError::Malformed),
+        ("18446744073709551615ms1ms", UnitError::TooLarge),
         ("0.5ms", UnitError::TooFine),
         (tiny.as_str(), UnitError::TooFine),
         ("18446744073709551615", UnitError::TooLarge),

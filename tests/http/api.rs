@@ -204,7 +204,7 @@ fn conditions_of_writes() {
         ("?if_rev=05", "", "bad-parameter"),
         ("?if_rev=", "", "bad-parameter"),
         ("?if_rev=%225%22", "", "bad-parameter"),
-        ("?if_absent=true", "", "bad-parameter"),
+        ("?if_absent=false", "", "bad-parameter"),
     ];
     for (query, headers, code) in bad {
         let answer = Client::refusal("PUT", &format!("{K}{query}"), headers, "v");

@@ -308,8 +308,8 @@ fn status_and_metrics_show_how_far_the_history_reaches() {
 #[test]
 fn bad_requests_do_not_reach_the_replica() {
     for (line, headers, status) in [
-        ("GET key/k?history&values=1", "", 400),
-        ("GET keys?history&values=1", "", 400),
+        ("GET key/k?history&values=0", "", 400),
+        ("GET keys?history&values=0", "", 400),
         ("GET key/k?history&watch", "", 400),
         ("GET key/k?history&wait=1s", "", 400),
         ("GET key/k?history&waiters", "", 400),

@@ -248,3 +248,21 @@ fn every_response_forbids_caching() {
     client.feed(http::get("k"));
     check(&client.sent, "one connection too many");
 }
+
+/// OpenAPI Generator makes wrong clients from some valid schemas.
+#[test]
+fn no_schema_misleads_a_generator() {
+    let document = Document::get();
+    let mut values = vec![&document.0];
+    while let Some(value) = values.pop() {
+        let has = |name: &str| value.get(name).is_some();
+        assert!(value["maxLength"] != 0, "PHP leaves out an empty parameter: {value}");
+        assert!(!(has("oneOf") && has("default")), "Go cannot assign the default: {value}");
+        assert!(!(value["format"] == "binary" && has("minLength")), "Go cannot measure a file: {value}");
+        match value {
+            Value::Object(members) => values.extend(members.values()),
+            Value::Array(items) => values.extend(items),
+            _ => {}
+        }
+    }
+}

@@ -134,7 +134,7 @@ fn parameters_that_would_be_ignored_are_refused() {
     for other in ["count", "values", "limit=all", "watch", "wait=1s", "since=1", "history"] {
         queries.push(format!("waiters&{other}"));
     }
-    queries.extend(["preview&values", "folders=1", "has_ttl=0", "preview=9", "waiters=1"].map(String::from));
+    queries.extend(["preview&values", "folders=0", "has_ttl=0", "preview=9", "waiters=0"].map(String::from));
 
     for query in queries {
         let answer = Client::refusal("GET", &format!("/v1/storage/keys?{query}"), "", "");

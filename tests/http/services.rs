@@ -98,7 +98,7 @@ fn no_evidence_is_not_ok() {
     assert_eq!(node.0.tell("GET", "/v1/services?strict", "", "").problem(), (503, "not-healthy".into()));
     node.expect("unknown", "no host has reported");
 
-    for query in ["name=", "name=a/b", "name=a,,b", "format=yaml", "strict=1"] {
+    for query in ["name=", "name=a/b", "name=a,,b", "format=yaml", "strict=0"] {
         assert_eq!(node.0.tell("GET", &format!("/v1/services?{query}"), "", "").status, 400, "{query}");
     }
     let mut older = Client::at_level(2, support::http::context());

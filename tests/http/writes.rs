@@ -115,7 +115,7 @@ fn wrong_parameters_of_writes() {
         ("POST", "add=1.5", "add must be a whole number"),
         ("POST", "add=9223372036854775808", "not \"9223372036854775808\""),
         ("POST", "add=one", "not \"one\""),
-        ("POST", "append=1", "append takes no value"),
+        ("POST", "append=0", "append is a flag"),
         ("POST", "append&add=1", "cannot be combined"),
         ("POST", "append&delete", "cannot be combined"),
         ("POST", "add=1&delete", "cannot be combined"),
@@ -239,4 +239,28 @@ fn every_outcome_has_an_answer() {
             }
         }
     }
+}
+
+#[test]
+fn a_flag_also_takes_true_and_1() {
+    for value in ["", "=", "=true", "=1"] {
+        let mut client = Client::new();
+        for (flag, body, status) in
+            [("if_absent", "a", 200), ("if_absent", "b", 412), ("append", "c", 200), ("renew", "", 200)]
+        {
+            let target = format!("/v1/storage/key/k?ttl=1h&{flag}{value}");
+            assert_eq!(client.tell("POST", &target, "", body).status, status, "{target}");
+        }
+        assert_eq!(client.tell("GET", "/v1/storage/key/k", "", "").text(), "ac");
+    }
+}
+
+#[test]
+fn durations_can_be_as_go_prints_them() {
+    let mut client = Client::new();
+    let target = "/v1/storage/key/k?if_absent&ttl=1h0m30s&wait=1m0s&timeout=4.999871208s";
+    assert_eq!(client.tell("PUT", target, "Keva-Waiter: a 1m0s\r\n", "v").status, 200);
+    assert_eq!(client.tell("GET", "/v1/storage/key/k", "", "").header("keva-ttl"), Some("3630"));
+    let transaction = r#"{"then":[{"put":"k","value":"v","ttl":"1m0s"}]}"#;
+    assert_eq!(client.tell("POST", "/v1/storage/txn", "", transaction).status, 200);
 }

@@ -232,7 +232,7 @@ fn parameters() {
         assert_eq!(asked.kind, WatchKind::Stream(format), "{accept}");
     }
     for (target, headers) in [
-        ("k?watch=1", ""),
+        ("k?watch=0", ""),
         ("k?watch&since=", ""),
         ("k?watch&since=-1", ""),
         ("k?watch&since=1x", ""),

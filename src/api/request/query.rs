@@ -45,17 +45,17 @@ impl<'a> Query<'a> {
         self.0.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
     }
 
-    /// Whether a flag, a parameter without a value, is given.
+    /// Whether a flag is given: without a value, or as `true` or `1`, because some clients leave out an empty parameter.
     ///
     /// # Errors
-    /// The flag has a value.
+    /// The flag has another value.
     pub fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None => Ok(false),
-            Some("") => Ok(true),
-            Some(_) => {
-                Err(bad_parameter(format!("the query parameter {name} takes no value; write ?{name}")))
-            }
+            Some("" | "true" | "1") => Ok(true),
+            Some(_) => Err(bad_parameter(format!(
+                "the query parameter {name} is a flag; write ?{name} or ?{name}=true, or leave it out"
+            ))),
         }
     }
 
@@ -197,11 +197,11 @@ fn decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     Ok(Cow::Owned(decoded.into_owned()))
 }
 
-/// Parses an integer with a unit: `ms`, `s`, `m`, `h` or `d`. This is stricter than keva.toml.
+/// Parses a duration. Unlike in keva.toml, it needs a unit and may have no spaces.
 fn parse_duration_ms(text: &str) -> Option<u64> {
-    let is_alphanumeric = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_one_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'.');
     let lacks_unit = text.ends_with(|last: char| last.is_ascii_digit());
-    if !is_alphanumeric || lacks_unit {
+    if !is_one_word || lacks_unit {
         return None;
     }
     units::parse_duration_ms(text).ok()
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_duration_is_an_integer_with_a_unit() {
+    fn a_duration_is_one_word_with_a_unit() {
         assert_eq!(parse_duration_ms("500ms"), Some(500));
         assert_eq!(parse_duration_ms("5s"), Some(5_000));
         assert_eq!(parse_duration_ms("2m"), Some(120_000));
@@ -224,7 +224,7 @@ mod tests {
             "s",
             "-5s",
             "+5s",
-            "1.5s",
+            "1m30",
             "5 s",
             "5w",
             "5S",

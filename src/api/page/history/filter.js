@@ -7,7 +7,8 @@ import { connection } from "../base/api.js";
 
 /** @type {Record<string, number>} */
 const UNIT_MS = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-const HOW_LONG_AGO = /^(\d+(?:\.\d+)?) *(ms|s|m|h|d)$/;
+const HOW_LONG_AGO = /^(\d+(\.\d+)? *(ms|s|m|h|d) *)+$/;
+const DURATION_PART = /([\d.]+) *([a-z]+)/g;
 const TIME_WITH_ZONE = /^(\d{4}-\d\d-\d\d)[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/i;
 
 /** Milliseconds since 1970, by the node's clock. */
@@ -17,9 +18,17 @@ export function nodeTimeMs() {
 
 /** The start of the second that a text names. `NaN` if it is no time. @param {string} text */
 export function parseSince(text) {
-  const [, number, unit] = HOW_LONG_AGO.exec(text) ?? [];
-  const timeMs = unit ? nodeTimeMs() - Number(number) * UNIT_MS[unit] : parseTimeWithZone(text);
+  const timeMs = HOW_LONG_AGO.test(text) ? nodeTimeMs() - durationMs(text) : parseTimeWithZone(text);
   return Math.floor(timeMs / 1000) * 1000;
+}
+
+/** The sum of the parts of a duration such as "1h30m". @param {string} text */
+function durationMs(text) {
+  let sum = 0;
+  for (const [, number, unit] of text.matchAll(DURATION_PART)) {
+    sum += Number(number) * UNIT_MS[unit];
+  }
+  return sum;
 }
 
 /** `Date.parse` alone accepts far more, such as "10" and the 30th of February. @param {string} text */

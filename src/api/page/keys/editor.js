@@ -21,6 +21,7 @@ import { indented, jsonProblem, lineEndOf, textOf } from "./value.js";
 
 const EDITOR_LINES_MIN = 6;
 const EDITOR_LINES_MAX = 28;
+const TTL_PATTERN = "(?=.*[1-9])([0-9]+([.][0-9]+)?(ms|s|m|h|d))+";
 const DRAFTS_MAX = 50;
 /** For each question before a change of such a key. */
 export const LOCK_WARNING = "It has a time to live, as locks do. If a client holds it, that client loses it.";
@@ -62,7 +63,7 @@ export class Editor {
     const title = "A name that does not end with a slash";
     this.name = nameInput({ required: true, maxlength: 1024, pattern: ".*[^\\/]", title, class: "wide" });
     this.text = make("textarea", { "aria-label": "Value", autocapitalize: "none", spellcheck: "false" });
-    this.ttl = nameInput({ pattern: "[0-9]*[1-9][0-9]*(ms|s|m|h|d)", placeholder: "none, or 30s, 5m, 7d" });
+    this.ttl = nameInput({ pattern: TTL_PATTERN, placeholder: "none, or 30s, 5m, 7d" });
     this.conflict = make("div", { role: "alert" });
     this.check = make("p", { class: "check", role: "status" });
     this.indent = button("Indent JSON", () => this.replaceText(indented(this.text.value)));
