@@ -93,3 +93,19 @@ fn a_template_that_fails_leaves_the_good_file() {
     }
     assert_eq!(caller.wait_file("out/web.conf"), good);
 }
+
+#[test]
+fn a_template_warns_of_invalid_json_and_of_a_final_newline() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/rules", "[22,]");
+    set(&caller, "app/mode", "on\n");
+    for (folder, condition, warning) in [
+        ("json", "keys.rules | from_json([])", "the default of from_json for app/rules"),
+        ("echo", "keys.mode == 'on'", "app/mode ends with a newline"),
+    ] {
+        save_template(&caller, &format!("{{{{ 'yes' if {condition} else 'no' }}}}\n"));
+        let words = ["pull", "app/", folder, "--template", "web.conf.j2"];
+        caller.check(&words, 0, "created  web.conf\n1 file: 1 created\n", warning);
+        assert_eq!(caller.wait_file(&format!("{folder}/web.conf")), "no\n");
+    }
+}

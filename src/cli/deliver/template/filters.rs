@@ -4,6 +4,7 @@ use minijinja::value::{Kwargs, Rest, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
 use serde_json::Value as Json;
 
+use crate::cli::deliver::template::invalid_json::note_invalid_json;
 use crate::cli::deliver::template::printing::{COMMAS, Unprintable, text_of, unprintable};
 use crate::cli::terminal::output::escape_json;
 use crate::util::percent::percent_encoded_component;
@@ -174,7 +175,7 @@ fn pay_for_json(state: &State<'_, '_>, value: &Value, indent: usize, depth: usiz
 }
 
 /// With a default, one bad key does not block a list. Like values, the texts and names of the result are not safe.
-fn from_json(state: &State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) -> Result<Value, Error> {
+fn from_json(state: &mut State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) -> Result<Value, Error> {
     require_defined(state, value)?;
     let Some(text) = value.as_str() else {
         return Err(Error::new(ErrorKind::InvalidOperation, "from_json needs text"));
@@ -186,7 +187,10 @@ fn from_json(state: &State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) 
     match (serde_json::from_str(text.trim_start_matches('\u{feff}')), &defaults[..]) {
         (_, [_, _, ..]) => Err(ErrorKind::TooManyArguments.into()),
         (Ok(json), _) => Ok(value_of_json(json)),
-        (Err(_), [default]) => Ok(default.clone()),
+        (Err(_), [default]) => {
+            note_invalid_json(state, text);
+            Ok(default.clone())
+        }
         (Err(_), []) => Err(Unprintable::NotJson(text.to_owned()).into()),
     }
 }

@@ -6,9 +6,12 @@
 mod addresses;
 mod errors;
 mod filters;
+mod invalid_json;
+mod newlines;
 mod printing;
 #[cfg(test)]
 mod tests;
+mod warning;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,7 +26,10 @@ use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::template::addresses::{is_address, skipped_keys};
 use crate::cli::deliver::template::errors::{describe, describe_rendering};
 use crate::cli::deliver::template::filters::{add_filters, join_printably};
+use crate::cli::deliver::template::invalid_json::json_warnings;
+use crate::cli::deliver::template::newlines::add_newline_warnings;
 use crate::cli::deliver::template::printing::{print_value, print_value_or_comma, unprintable};
+use crate::cli::deliver::template::warning::Warning;
 use crate::cli::failure::Failure;
 use crate::cli::process::worker::with_stack;
 use crate::cli::terminal::output::warn;
@@ -54,8 +60,8 @@ pub(super) struct Template {
     file_name: String,
     pub(super) source_hash: String,
     stack_bytes: usize,
-    /// The keys whose servers the last result has left out.
-    skipped_keys: RefCell<BTreeSet<String>>,
+    /// The warnings of the last result.
+    warnings: RefCell<BTreeSet<Warning>>,
 }
 
 impl Template {
@@ -84,7 +90,7 @@ impl Template {
             file_name: file_name.to_owned(),
             source_hash,
             stack_bytes,
-            skipped_keys: RefCell::default(),
+            warnings: RefCell::default(),
         })
     }
 
@@ -103,7 +109,7 @@ impl Template {
             render(environment, file_name, entries)
                 .map_err(|error| describe_rendering(shown, source, &error, entries))
         })?;
-        let Rendered { text, skipped_keys } = rendered.map_err(Failure::failed)?;
+        let Rendered { text, warnings } = rendered.map_err(Failure::failed)?;
 
         if text.len() > OUTPUT_BYTES_MAX {
             return Err(Failure::failed(format!(
@@ -112,27 +118,29 @@ impl Template {
                 OUTPUT_BYTES_MAX >> 20
             )));
         }
-        self.warn_of_skipped(skipped_keys);
+        self.warn_once(warnings, entries);
         Ok(text.into_bytes())
     }
 
-    /// Once for each key, until it is corrected.
-    fn warn_of_skipped(&self, keys: BTreeSet<String>) {
-        for key in keys.difference(&self.skipped_keys.borrow()) {
-            warn(&format!(
-                "{} leaves out the server of {}, because \"is address\" takes only IP:PORT; correct the key, or add \
-                 | trim if it ends with a newline",
-                self.shown,
-                quoted(key)
-            ));
+    /// Prints these warnings and those of final newlines, unless the last result had them too.
+    fn warn_once(&self, mut warnings: BTreeSet<Warning>, entries: &[Entry<'_>]) {
+        let Template { environment, file_name, .. } = self;
+        let earlier = self.warnings.take();
+        // The result is valid even if no thread can start for this search.
+        let _ = with_stack(self.stack_bytes, || {
+            let text_of = |entries: &[Entry<'_>]| Some(render(environment, file_name, entries).ok()?.text);
+            add_newline_warnings(&mut warnings, &earlier, entries, &text_of);
+        });
+        for warning in warnings.difference(&earlier) {
+            warn(&warning.message(&self.shown));
         }
-        self.skipped_keys.replace(keys);
+        self.warnings.replace(warnings);
     }
 }
 
 struct Rendered {
     text: String,
-    skipped_keys: BTreeSet<String>,
+    warnings: BTreeSet<Warning>,
 }
 
 /// Separators pass only in a second run. A printable result of `join` has later filters check their arguments, which
@@ -151,10 +159,11 @@ fn render(environment: &Environment<'_>, name: &str, entries: &[Entry<'_>]) -> R
 fn render_once(environment: &Environment<'_>, name: &str, entries: &[Entry<'_>]) -> Result<Rendered, Error> {
     let keys = Value::from_pairs(entries.iter().map(|entry| (entry.name, value_of(entry))));
     let result = environment.get_template(name)?.render_captured(context! { keys })?;
-    Ok(Rendered {
-        skipped_keys: skipped_keys(result.state(), result.output(), entries),
-        text: result.into_output(),
-    })
+    let mut warnings = json_warnings(result.state(), entries);
+    warnings.extend(
+        skipped_keys(result.state(), result.output(), entries).into_iter().map(Warning::SkippedServer),
+    );
+    Ok(Rendered { warnings, text: result.into_output() })
 }
 
 fn name_of_result(path: &Path) -> Option<&str> {

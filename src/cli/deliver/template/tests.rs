@@ -370,8 +370,58 @@ fn a_server_that_is_left_out_is_noticed() {
     for (rest, expected) in [("", &["echo", "name"][..]), ("http://{{ keys.name }}/", &["echo"])] {
         let template = load("a.j2", format!("{UPSTREAM}{rest}").as_bytes()).expect("it is valid");
         template.render(&entries).expect("the other servers are printed");
-        assert_eq!(Vec::from_iter(template.skipped_keys.take()), expected);
+        assert_eq!(template.warnings.take(), for_keys(Warning::SkippedServer, expected));
     }
+}
+
+fn for_keys(warning: fn(String) -> Warning, keys: &[&str]) -> BTreeSet<Warning> {
+    keys.iter().map(|&key| warning(key.to_owned())).collect()
+}
+
+/// The warnings of a template. A second result must have the same, so that none is printed again.
+fn warnings_of(source: &str, keys: &[(&str, &str)]) -> BTreeSet<Warning> {
+    let entries: Vec<Entry<'_>> =
+        keys.iter().map(|&(name, value)| Entry { key: name, name, value: value.as_bytes() }).collect();
+    let template = load("a.j2", source.as_bytes()).expect(source);
+    template.render(&entries).expect(source);
+    let first = template.warnings.borrow().clone();
+    template.render(&entries).expect(source);
+    assert_eq!(template.warnings.take(), first, "{source}");
+    first
+}
+
+#[test]
+fn a_default_for_invalid_json_is_noticed() {
+    let keys = [("good", "[1]\n"), ("comma", "[1,]\n"), ("lines", "1\nx\n"), ("unused", "y"), ("empty", "")];
+    for (expression, expected) in [
+        ("keys.good | from_json([])", &[][..]),
+        ("keys.missing | default('') | from_json([])", &[]),
+        ("keys.comma | from_json([])", &["comma"]),
+        ("keys.comma | trim | from_json([])", &["comma"]),
+        ("keys.lines | lines | map('from_json', 0) | list", &["lines"]),
+    ] {
+        let warnings = warnings_of(&format!("{{{{ {expression} | tojson }}}}"), &keys);
+        assert_eq!(warnings, for_keys(Warning::InvalidJson, expected), "{expression}");
+    }
+    let changed = warnings_of("{{ keys.unused | upper | from_json(0) }}", &keys);
+    assert_eq!(changed, BTreeSet::from([Warning::InvalidJsonWithoutKey]));
+}
+
+#[test]
+fn a_final_newline_is_noticed_only_if_it_changes_the_result() {
+    let keys = [("a", "on\n"), ("b", "1\n"), ("c", "on\r\n"), ("file", "x\ny\n")];
+    for (source, expected) in [
+        ("{{ keys.a == 'on' }}", &["a"][..]),
+        ("{{ keys.c in ['on'] }} {{ keys.b | int }} {{ keys.a | tojson }}", &["a", "c"]),
+        ("{% if keys.a == 'on' %}{{ keys.missing }}{% endif %}", &["a"]),
+        ("{{ keys.a | trim == 'on' }} {{ keys.c == 'off' }} {{ keys.a | bool }} {{ keys.file | safe }}", &[]),
+    ] {
+        assert_eq!(warnings_of(source, &keys), for_keys(Warning::FinalNewline, expected), "{source}");
+    }
+
+    let names: Vec<String> = (0..100).map(|number| number.to_string()).collect();
+    let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "on\n")).collect();
+    assert_eq!(warnings_of("{{ keys | tojson }}", &many).len(), newlines::NEWLINE_WARNINGS_MAX);
 }
 
 /// Random chains of filters over random values. The template has none of the forbidden characters.
@@ -424,7 +474,10 @@ fn no_value_adds_a_line_or_a_directive() {
                 name,
                 value: value.as_bytes(),
             });
-            let Ok(result) = template.render(&entries) else { continue };
+            let Ok(rendered) = super::render(&template.environment, template.file_name(), &entries) else {
+                continue;
+            };
+            let result = rendered.text.into_bytes();
             let is_harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"._:/@[]-,%~ ".contains(byte);
             assert!(result.iter().all(is_harmless), "{expression} with {a:?} and {b:?} gives {result:?}");
             printed += 1;
