@@ -55,6 +55,8 @@ nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
 nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
 haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
 haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/haproxy
+nginx-in-front       src/help/api.md           nginx    upstream keva
+haproxy-in-front     src/help/api.md           text     backend keva
 address-unit         src/help/floating-address.md ini   /floating-address.service
 worker-unit          src/help/services.md      ini      /worker.service
 container-unit       src/help/services.md      ini      /container.service
