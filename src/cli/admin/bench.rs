@@ -184,7 +184,7 @@ impl Bench {
 }
 
 /// The measured requests have no retries, so ordinary ones first find out the cluster, and whether each address is
-/// Keva. A node that fails here fails in the measurement too, which reports it.
+/// Keva. A named node that fails here fails in the measurement too, which reports it.
 fn greet_nodes(client: &mut Client, prefix: &str) -> Vec<Endpoint> {
     let greet =
         |client: &mut Client| client.call().within(GREETING_TIMEOUT).single_round().get_stale(prefix).is_ok();
