@@ -4,6 +4,8 @@ import assert from "node:assert/strict";
 import dns from "node:dns";
 import { once } from "node:events";
 import { readdirSync } from "node:fs";
+import http from "node:http";
+import { Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
@@ -151,6 +153,27 @@ const habits = {
     );
     await assert.rejects(keva.transaction([], [{ put: key, value: undefined }]));
     assert.equal(String((await keva.get(key))?.value), "ab");
+  },
+  /** The sockets are like those of an HTTP mock: they take a request without having connected. */
+  async substitute_sockets(key) {
+    const written = new Set();
+    let answer = "HTTP/1.1 200 OK\r\nKeva-Revision: 7\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    class Substitute extends Socket {
+      connecting = true;
+      _read() {}
+      write() {
+        if (!written.has(this)) {
+          written.add(this);
+          setImmediate(() => this.push(answer));
+        }
+        return true;
+      }
+    }
+    Object.assign(http.Agent.prototype, { createConnection: () => new Substitute() });
+    const client = new Keva(["http://127.0.0.1:1"], { timeout: 0 });
+    assert.equal(await client.put(key, "1"), 7);
+    answer = "";
+    await assert.rejects(client.put(key, "2", { timeout: 0.1 }), { maybeApplied: true });
   },
 };
 

@@ -5,6 +5,7 @@ import dns from "node:dns";
 import { readFileSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import { Socket } from "node:net";
 import { hostname } from "node:os";
 import { resolve as resolvePath } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -1640,14 +1641,24 @@ class Transfer {
     });
   };
 
-  /** @param {() => void} proceed */
+  /**
+   * Calls `proceed` when the request may be written. A socket of Node.js must first connect, and verify its
+   * server. A substitute, as in an HTTP mock or in Bun, connects only after a write, so it is ready at once.
+   * @param {() => void} proceed
+   */
   whenConnected(proceed) {
     if (this.request.reusedSocket) {
       proceed();
       return;
     }
     const event = this.options.protocol === "https:" ? "secureConnect" : "connect";
-    this.request.on("socket", (socket) => socket.once(event, proceed));
+    this.request.on("socket", (socket) => {
+      if (socket.connecting && socket.write === Socket.prototype.write) {
+        socket.once(event, proceed);
+      } else if (!socket.destroyed) {
+        proceed();
+      }
+    });
   }
 
   /** @param {Buffer} body @param {number} silenceMs */
