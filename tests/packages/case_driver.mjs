@@ -195,6 +195,12 @@ const steps = {
     const answers = await Promise.all(Array.from({ length: count }, () => keva.get(key)));
     return answers.filter((answer) => answer !== null).length;
   },
+  /** The different statuses of so many reads at once. */
+  async burst_statuses({ count, timeout }) {
+    const reads = Array.from({ length: count }, () => keva.get("k", { timeout }).catch((error) => error));
+    const answers = await Promise.all(reads);
+    return [...new Set(answers.map((answer) => answer.status))].sort();
+  },
   /** From now on, these names get no answer, and all others are this host. */
   names({ silent }) {
     lookups = [];

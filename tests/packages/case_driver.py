@@ -15,6 +15,7 @@ import socket
 import threading
 import time
 import warnings
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import python_habits
@@ -94,6 +95,26 @@ class Steps:
             return await asyncio.gather(*(client.get(key) for _ in range(count)))
 
         return sum(answer is not None for answer in asyncio.run(read_all()))
+
+    def do_burst_statuses(self, count: int, threads: bool = False, timeout: float | None = None) -> list[int]:
+        """The different statuses of so many reads at once, in tasks or in threads."""
+
+        async def read(client: aio.Keva) -> int:
+            try:
+                if threads:
+                    await asyncio.to_thread(self.keva.get, "k", timeout=timeout)
+                else:
+                    await client.get("k", timeout=timeout)
+            except KevaError as error:
+                return error.status
+            return 200
+
+        async def read_all() -> list[int]:
+            asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(count))
+            client = aio.Keva(self.keva)
+            return await asyncio.gather(*(read(client) for _ in range(count)))
+
+        return sorted(set(asyncio.run(read_all())))
 
     def do_names(self, silent: list[str]) -> None:
         """From now on, these names get no answer, and all others are this host."""

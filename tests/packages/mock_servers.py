@@ -67,6 +67,7 @@ class MockHandler(BaseHTTPRequestHandler):
         rule = next(rule for rule in rules if re.search(rule.get("on", ""), request))
         self.server.requests.append(request)
 
+        time.sleep(rule.get("delay", 0))
         status, reply_headers, reply = self.forward(body) if rule.get("forward") else self.compose(rule)
         if rule.get("foreign"):
             reply_headers = {name: value for name, value in reply_headers.items() if "Keva-" not in name}

@@ -196,7 +196,7 @@ export class Keva {
     const [route, ...queryText] = path.split("?");
     const { timeout, ...query } = encodeQuery(queryText.join("?"), parameters);
     const call = new Call(method, route, query, body ?? "");
-    call.timeoutMs = session.timeLimitMs(timeout);
+    session.setTimeLimit(call, timeout);
     call.hedges = method === "GET" || "renew" in query;
     call.queues = !("wait" in query || "renew" in query);
     const wait = milliseconds(query.wait) ?? 0;
@@ -236,7 +236,8 @@ export class Keva {
   async transaction(conditions, then, otherwise = [], { timeout } = {}) {
     const session = new Session(this);
     const call = transactionCall(conditions, then, otherwise);
-    const { reply } = await session.send({ ...call, timeoutMs: session.timeLimitMs(timeout), queues: true });
+    session.setTimeLimit(call, timeout);
+    const { reply } = await session.send({ ...call, queues: true });
     const answer = reply.answer;
     if (answer.status === 412) {
       return { succeeded: false, revision: answer.revision, results: [] };
@@ -825,21 +826,22 @@ class Session {
 
   /** @param {Call} call */
   send(call) {
-    const deadline = now() + call.timeoutMs;
-    const run = () => new Exchange(this, call, deadline).run();
     if (!call.queues) {
-      return run();
+      return new Exchange(this, call, now() + call.timeoutMs).run();
     }
-    return this.shared.queue.run(run, call.timeoutMs > 0 ? deadline : Infinity);
+    return this.shared.queue.run(call, (deadline) => new Exchange(this, call, deadline).run());
   }
 
-  /** @param {RequestParameters[string]} timeout */
-  timeLimitMs(timeout) {
+  /**
+   * Gives the call its own timeout, or else that of the client.
+   * @param {Call} call @param {RequestParameters[string]} timeout
+   */
+  setTimeLimit(call, timeout) {
     const text = parameterText("timeout", timeout);
-    if (text?.startsWith("-")) {
-      return TICK_MS; // A deadline has passed.
-    }
-    return milliseconds(text) ?? this.keva.timeoutMs;
+    // A negative timeout comes from a deadline that has passed.
+    const ownMs = text?.startsWith("-") ? TICK_MS : milliseconds(text);
+    call.hasOwnTimeout = ownMs !== undefined;
+    call.timeoutMs = ownMs ?? this.keva.timeoutMs;
   }
 
   reload() {
@@ -864,32 +866,57 @@ class CallQueue {
   /** @type {Set<() => boolean>} */ waiting = new Set();
   oldest = this.waiting.values(); // A new iterator would have to pass all deleted entries.
   running = 0;
+  answeredAt = -Infinity; // When a node last gave one of these calls its final answer.
 
-  /** @param {() => Promise<Attempt>} work @param {number} deadline */
-  async run(work, deadline) {
+  /** @param {Call} call @param {(deadline: number) => Promise<Attempt>} work */
+  async run(call, work) {
+    const queuedAt = now();
     if (this.running < CALLS_AT_ONCE_MAX) {
       this.running += 1;
-    } else if (!(await this.waitForTurn(deadline))) {
+    } else if (!(await this.waitForTurn(call, queuedAt))) {
       throw new KevaError(new Map([["the client", "the time ran out behind its earlier calls"]]), 0, false);
     }
     try {
-      return await work();
+      return await work(this.deadline(call, queuedAt));
     } finally {
       this.passTurn();
     }
   }
 
-  /** @param {number} deadline @returns {Promise<boolean>} */
-  waitForTurn(deadline) {
+  /**
+   * When a queued call times out. An answer to a call ahead is progress, and restarts the client's timeout.
+   * @param {Call} call @param {number} queuedAt
+   */
+  deadline(call, queuedAt) {
+    if (call.hasOwnTimeout) {
+      return queuedAt + call.timeoutMs;
+    }
+    return Math.max(queuedAt, this.answeredAt) + call.timeoutMs;
+  }
+
+  /** False if the call times out first. @param {Call} call @param {number} queuedAt @returns {Promise<boolean>} */
+  waitForTurn(call, queuedAt) {
+    const leftMs = () => (call.timeoutMs > 0 ? this.deadline(call, queuedAt) - now() : Infinity);
     return new Promise((resolve) => {
-      const end = (isAdmitted = now() < deadline) => {
+      /** @type {NodeJS.Timeout | undefined} */
+      let timer;
+      const end = () => {
+        const isAdmitted = leftMs() > 0;
         clearTimeout(timer);
         this.waiting.delete(end);
         resolve(isAdmitted);
         return isAdmitted;
       };
-      const timer = setTimeout(end, Math.min(Math.max(deadline - now(), 1), TIMER_MS_MAX), false);
+      const expireWhenDue = () => {
+        const delayMs = Math.min(leftMs(), TIMER_MS_MAX);
+        if (delayMs > 0) {
+          timer = setTimeout(expireWhenDue, delayMs);
+        } else {
+          end();
+        }
+      };
       this.waiting.add(end);
+      expireWhenDue();
     });
   }
 
@@ -914,6 +941,7 @@ class Call {
   /** @type {Trouble | undefined} */ trouble;
   isCancelled = () => false;
   timeoutMs = Infinity; // With 0, it has one attempt, with the usual times.
+  hasOwnTimeout = false; // The timeout was given to this call, so all its time in the queue counts.
   queues = false;
   hedges = false;
   isHarmlessTwice = false; // So is every call that hedges.
@@ -975,7 +1003,7 @@ class Reply {
     this.answer = { status: this.isFromKeva || status >= 400 ? status : 0, value, revision };
   }
 
-  /** What a failed attempt says about its address. */
+  /** What the reply says about its address. A success is "final". */
   fault() {
     const status = this.answer.status;
     if (this.code === "other-cluster") {
@@ -1327,6 +1355,9 @@ class Exchange {
   isAnswer(attempt) {
     const reply = attempt.reply;
     const status = reply.answer.status;
+    if (this.call.queues && reply.fault() === "final") {
+      this.session.shared.queue.answeredAt = now();
+    }
     if (reply.isFromKeva && (isSuccess(status) || this.call.accepts.includes(status))) {
       this.onServed(reply);
       return true;

@@ -288,7 +288,8 @@ class Keva:
     ) -> Outcome:
         """Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes."""
         call = _transaction_call(conditions, then, otherwise)
-        answer = self._send(replace(call, timeout=self._time_limit(timeout), queues=True)).reply.answer
+        self._set_time_limit(call, timeout)
+        answer = self._send(replace(call, queues=True)).reply.answer
         if answer.status == 412:
             return Outcome(False, answer.revision, [])
         outcome = json.loads(answer.value)
@@ -327,7 +328,7 @@ class Keva:
             if (text := _parameter_text(name, value)) is not None:
                 query[name] = text
         call = _Call(method, path, query, b"" if body is None else _to_bytes(body))
-        call.timeout = self._time_limit(query.pop("timeout", None))
+        self._set_time_limit(call, query.pop("timeout", None))
         call.hedges = method == "GET" or "renew" in query
         call.queues = "wait" not in query and "renew" not in query
         wait = _seconds(query.get("wait", "")) or 0
@@ -335,12 +336,12 @@ class Keva:
             call.wait_until = _now() + wait
         return call
 
-    def _time_limit(self, timeout: Parameter) -> float:
-        if timeout is None:
-            return self.timeout
+    def _set_time_limit(self, call: _Call, timeout: Parameter) -> None:
+        """Gives the call its own timeout, or else that of the client."""
         text = _parameter_text("timeout", timeout) or ""
         seconds = TICK_SECONDS if text.startswith("-") else _seconds(text)  # A deadline has passed.
-        return self.timeout if seconds is None else seconds
+        call.has_own_timeout = seconds is not None
+        call.timeout = self.timeout if seconds is None else seconds
 
     def _pages(self, prefix: str, timeout: Parameter) -> Iterator[Sequence[Item]]:
         query = {"prefix": prefix, "values": "", "timeout": timeout}
@@ -359,15 +360,17 @@ class Keva:
         raise ValueError("give either a key or a prefix")
 
     def _send(self, call: _Call) -> _Attempt:
-        exchange = _Exchange(self, call)
+        queued_at = (call.task and call.task.queued_at) or _now()
+        exchange = _Exchange(self, call, queued_at + call.timeout)
         if not call.queues:
             return exchange.run()
         pool = self._own_pool()
         try:
             admitted = pool.join()
             while admitted is not None and not admitted.wait(TICK_SECONDS):
-                if exchange.is_cancelled() or (call.timeout > 0 and _now() >= exchange.deadline):
+                if exchange.is_cancelled() or (call.timeout > 0 and _now() >= pool.deadline(call, queued_at)):
                     raise _queue_error()
+            exchange.deadline = pool.deadline(call, queued_at)
             return exchange.run()
         finally:
             pool.leave()
@@ -950,6 +953,7 @@ class _Call:
     query: Mapping[str, object]
     body: bytes = b""
     timeout: float = math.inf  # With 0, it has one attempt, with the usual times.
+    has_own_timeout: bool = False  # The timeout was given to this call, so all its time in the queue counts.
     queues: bool = False
     hedges: bool = False
     is_harmless_twice: bool = False  # So is every call that hedges.
@@ -977,7 +981,7 @@ class _Fault(enum.Enum):
     REFUSES = enum.auto()  # No node there accepts the request.
     DENIES = enum.auto()  # That node does not know the token.
     OTHER_CLUSTER = enum.auto()
-    FINAL = enum.auto()  # Every node would say the same.
+    FINAL = enum.auto()  # Every node would say the same. That includes a success.
 
 
 @dataclass
@@ -1092,7 +1096,7 @@ class _Ending(NamedTuple):
 class _Exchange:
     """Sends a call to one node after the other. An attempt that could block the caller gets a thread."""
 
-    def __init__(self, keva: Keva, call: _Call) -> None:
+    def __init__(self, keva: Keva, call: _Call, deadline: float) -> None:
         self.keva = keva
         self.call = call
         self.cluster = keva._cluster
@@ -1103,7 +1107,7 @@ class _Exchange:
         self.finished: queue.SimpleQueue[tuple[_Attempt, Exception | None]] = queue.SimpleQueue()
         self.open: list[_Attempt] = []
         self.failures = _Failures()
-        self.deadline = ((call.task and call.task.queued_at) or _now()) + call.timeout
+        self.deadline = deadline
 
     def run(self) -> _Attempt:
         try:
@@ -1281,6 +1285,8 @@ class _Exchange:
         """Raises an error that no other node can mend."""
         self.open.remove(attempt)
         reply = attempt.reply
+        if self.call.queues and reply.fault() == _Fault.FINAL:
+            self.keva._pool.answered_at = _now()
         if reply.is_from_keva and (
             200 <= reply.answer.status < 300 or reply.answer.status in self.call.accepts
         ):
@@ -1810,6 +1816,13 @@ class _Pool:
         # By thread, so that its next call takes over a place that Ctrl-C has left behind.
         self.running: set[int] = set()
         self.waiting: dict[int, threading.Event] = {}  # In order.
+        self.answered_at = -math.inf  # When a node last gave one of these calls its final answer.
+
+    def deadline(self, call: _Call, queued_at: float) -> float:
+        """When a queued call times out. An answer to a call ahead restarts the client's timeout."""
+        if call.has_own_timeout:
+            return queued_at + call.timeout
+        return max(queued_at, self.answered_at) + call.timeout
 
     def join(self) -> threading.Event | None:
         """Returns what the call must wait for."""

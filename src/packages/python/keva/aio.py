@@ -138,13 +138,9 @@ class Keva:
         if os.getpid() not in self._workers:
             self._workers[os.getpid()] = ThreadPoolExecutor(keva.CALLS_AT_ONCE_MAX, "keva call")
         job = _Job(work, self._workers[os.getpid()])
-        if call.timeout <= 0:
-            return await job.result()
-        timer = asyncio.get_running_loop().call_later(call.timeout, job.expire_if_queued)
-        try:
-            return await job.result()
-        finally:
-            timer.cancel()
+        if call.timeout > 0:
+            job.expire_in_queue(functools.partial(self.blocking._own_pool().deadline, call, keva._now()))
+        return await job.result()
 
 
 class Lock:
@@ -288,6 +284,7 @@ class _Job(Generic[_Result]):
     def __init__(self, work: Callable[[], _Result], workers: ThreadPoolExecutor | None = None) -> None:
         loop = asyncio.get_running_loop()
         self.task = keva._Task(loop.is_closed, queued_at=keva._now() if workers else None)
+        self.timer: asyncio.TimerHandle | None = None
         context = contextvars.copy_context()
         context.run(keva._task.set, self.task)
         work = functools.partial(context.run, work)
@@ -302,8 +299,13 @@ class _Job(Generic[_Result]):
         on_done = functools.partial(self.done.set_result, None)
         self.future.add_done_callback(lambda _: _call_in(loop, on_done))
 
-    def expire_if_queued(self) -> None:
-        self.future.cancel()
+    def expire_in_queue(self, deadline: Callable[[], float]) -> None:
+        """Cancels the work unless it has begun by the deadline, which may move to a later time."""
+        seconds_left = deadline() - keva._now()
+        if seconds_left > 0:
+            self.timer = asyncio.get_running_loop().call_later(seconds_left, self.expire_in_queue, deadline)
+        else:
+            self.future.cancel()
 
     async def result(self) -> _Result:
         try:
@@ -312,6 +314,9 @@ class _Job(Generic[_Result]):
             self.task.is_cancelled = True
             self.future.cancel()
             raise
+        finally:
+            if self.timer is not None:
+                self.timer.cancel()
         if self.future.cancelled():
             raise keva._queue_error()
         return self.future.result()
