@@ -2,17 +2,21 @@
 
 import array
 import asyncio
+import errno
 import io
 import json
 import multiprocessing
 import os
 import pickle
+import signal
+import socket
 import ssl
 import threading
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from datetime import timedelta
 from typing import Any
+from unittest import mock
 
 import keva as package
 from keva import Keva, KevaError, aio, key_path
@@ -264,3 +268,60 @@ def subclass_in_thread(_: Keva, key: str) -> None:
 def pickled_context(keva: Keva, _: str) -> None:
     keva.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     pickle.dumps(keva)
+
+
+def is_raised_through(error: Exception, owner: object, name: str, work: Callable[[], object]) -> bool:
+    """Whether `work` passes on the error, which a signal handler raises in the first call of `owner.name`."""
+    original = getattr(owner, name)
+
+    def on_signal(*_: object) -> None:
+        raise error
+
+    def interrupted(*_: object, **__: object) -> None:
+        setattr(owner, name, original)
+        signal.raise_signal(signal.SIGALRM)
+
+    signal.signal(signal.SIGALRM, on_signal)
+    with mock.patch.object(owner, name, interrupted):
+        try:
+            work()
+        except Exception as raised:
+            return raised is error
+    return False
+
+
+def time_limits(keva: Keva, key: str) -> list[str]:
+    """The errors of a signal handler that the client has swallowed, and where."""
+
+    def read() -> None:
+        keva.get(key)
+
+    def read_with_new_connection() -> None:
+        keva.close()
+        keva.get(key)
+
+    def attempt() -> None:
+        keva.attempt(keva.nodes[0], "GET", key_path(key), b"", keva.headers)
+
+    places = [
+        (os, "stat", read),
+        (ssl.SSLSocket, "recv", read),
+        (ssl.SSLSocket, "sendall", read),
+        (ssl.SSLSocket, "connect", attempt),
+        (threading.Thread, "start", read_with_new_connection),
+    ]
+    swallowed = []
+    for owner, name, work in places:
+        for error in (TimeoutError("timed out"), OSError(errno.ETIME, "late"), ValueError(), RuntimeError()):
+            keva.get(key)
+            if not is_raised_through(error, owner, name, work):
+                swallowed.append(f"{error!r} in {name}")
+    return swallowed
+
+
+def interrupted_watch(keva: Keva, key: str) -> None:
+    with keva.watch(key) as events:
+        assert [next(events).kind, next(events).kind] == ["reset", "sync"]
+        keva.put(key, "1")
+        assert is_raised_through(TimeoutError(), ssl.SSLSocket, "recv_into", lambda: next(events))
+        next(events, None)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import contextvars
 import enum
 import functools
 import inspect
 import io
+import itertools
 import json
 import logging
 import math
@@ -17,9 +17,11 @@ import queue
 import re
 import socket
 import ssl
+import stat
 import sys
 import threading
 import time
+import traceback
 import uuid
 import warnings
 import weakref
@@ -100,6 +102,7 @@ RENEWAL_SECONDS_MAX = 1.0  # A holder notices within this time that its key was 
 RELEASE_SECONDS = 5
 TTL_SECONDS_MIN = 1
 LOCK_THREAD = "keva lock"
+REQUEST_THREAD = "keva request"
 
 ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
 REASON_LENGTH_MAX = 4096
@@ -390,7 +393,7 @@ class Keva:
             return  # Python has removed open() by then.
         if self._access_file is not None:
             # The file may be missing or incomplete while it is replaced. Its last content stays in use.
-            with contextlib.suppress(OSError, ValueError):
+            with _Suppress(OSError, ValueError):
                 self._access_file.load_into(self)
 
     def _leave(self, node: str) -> None:
@@ -651,7 +654,13 @@ class Watch(Iterator[Event]):
 
     def __next__(self) -> Event:
         with self._mutex:
-            return next(self._events)
+            event = next(self._events, None)
+        if event is not None:
+            return event
+        if self._closed.is_set():
+            raise StopIteration
+        # The exception may have come between reading an event and returning it, so resuming could skip one.
+        raise RuntimeError("an earlier exception has ended this watch; start a new one")
 
     def __enter__(self) -> Self:
         return self
@@ -1121,7 +1130,7 @@ class _Exchange:
                     self.advance()
                     continue
                 if crash is not None:
-                    raise crash  # A wrong argument.
+                    raise crash  # A wrong argument, or an interruption.
                 if isinstance(self.state, _Asking) and attempt is self.state.probe:
                     self.on_probe(self.state, attempt.reply)
                 elif attempt in self.open and self.is_answer(attempt):
@@ -1440,7 +1449,7 @@ class _Attempt:
             work()
         elif blocks:
             contextvars.copy_context().run(work)
-        elif _start_thread(functools.partial(contextvars.copy_context().run, work), "keva request") is None:
+        elif _start_thread(functools.partial(contextvars.copy_context().run, work), REQUEST_THREAD) is None:
             # Requests still work then. But a lock's thread must not block: it has to report a loss in time.
             if threading.current_thread().name == LOCK_THREAD:
                 self.close()
@@ -1497,6 +1506,7 @@ class _Attempt:
                     # The node may have closed it a moment before. Or it has failed with the request.
                     if (
                         isinstance(error, TimeoutError)
+                        or _is_interruption(error)
                         or self.stage != _Stage.SENT
                         or _now() >= self.began_at + SILENCE_SECONDS
                     ):
@@ -1504,6 +1514,8 @@ class _Attempt:
                     is_in_doubt = True
             self.ask(self.connect(node), request)
         except (OSError, HTTPException) as error:
+            if _is_interruption(error):
+                raise
             # The text of an HTTPException is the server's, and may repeat the token.
             self.reply = _Reply.missing(
                 self.node, str(error) if isinstance(error, OSError) else type(error).__name__
@@ -1570,7 +1582,7 @@ class _Attempt:
     def lines(self, silence: float) -> Iterator[dict[str, Any]]:
         """The complete events of a stream, until it ends or is silent."""
         connection = self.connection
-        with contextlib.suppress(OSError, HTTPException):
+        with _Suppress(OSError, HTTPException):
             while connection is not None and connection.process == os.getpid() and not self.is_aborted():
                 line = connection.read_line(silence)
                 event = _fields(line)
@@ -1649,7 +1661,8 @@ class _Connection:
                 self.dial(address, url.hostname, timeout, is_aborted)
                 return host.doubtful.discard(address)
             except OSError as error:
-                if address == addresses[-1] or is_aborted() or isinstance(error, ssl.SSLError):
+                is_final = isinstance(error, ssl.SSLError) or _is_interruption(error)
+                if is_final or address == addresses[-1] or is_aborted():
                     raise
 
     def dial(
@@ -1664,7 +1677,7 @@ class _Connection:
             if is_aborted():
                 raise ConnectionAbortedError("cancelled")
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        with contextlib.suppress(OSError, AttributeError):
+        with _Suppress(OSError, AttributeError):
             # The system then takes an upload only as fast as the link does.
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 2 * SEND_BYTES)
         sock.settimeout(timeout)
@@ -1694,7 +1707,7 @@ class _Connection:
         assert self.stream is not None
         if len(request.body) + len(request.target) > SEND_BYTES:
             return False
-        with contextlib.suppress(OSError, HTTPException):
+        with _Suppress(OSError, HTTPException):
             message = self.encode(request)
             self.has_asked = True
             self.stream.socket.settimeout(TICK_SECONDS)
@@ -1761,14 +1774,17 @@ class _Connection:
         try:
             self.stream.socket.settimeout(0)
             self.stream.socket.recv(1)
+        except (BlockingIOError, ssl.SSLWantReadError):
+            return not self.stream.unread
         except OSError as error:
-            return isinstance(error, BlockingIOError | ssl.SSLWantReadError) and not self.stream.unread
+            if _is_interruption(error):
+                raise
         return False
 
     def interrupt(self) -> None:
         # After a fork, the parent still uses it.
         if self.stream is not None and self.process == os.getpid():
-            with contextlib.suppress(OSError):
+            with _Suppress(OSError):
                 socket.socket.shutdown(
                     self.stream.socket, socket.SHUT_RDWR
                 )  # That of TLS is not for other threads.
@@ -1951,7 +1967,7 @@ class _AccessFile:
         stamp = (status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
         if stamp == self.stamp:
             return
-        if self.content is not None and not os.path.isfile(self.path):
+        if self.content is not None and not stat.S_ISREG(status.st_mode):
             return  # A pipe can be read only once.
         with open(self.path, "rb") as file:
             content = file.read(ACCESS_FILE_BYTES_MAX)
@@ -1995,7 +2011,7 @@ class _AccessFile:
         for note in _notes(text, "ca"):
             pin, _, certificate = note.partition(" ")
             if not pins or f"sha256//{pin}" in pins[-1].split(";"):
-                with contextlib.suppress(ValueError, ssl.SSLError):
+                with _Suppress(ValueError, ssl.SSLError):
                     authority = base64.b64decode(certificate)
                     tls.load_verify_locations(cadata=authority)
                     authorities.append(authority)
@@ -2006,6 +2022,34 @@ class _AccessFile:
         if pins and all(re.search(OWN_CA_NAME, authority) for authority in authorities):
             tls.check_hostname = False
         return _own(tls)
+
+
+class _Suppress:
+    """Like `contextlib.suppress`, but an interruption gets through, whatever its type."""
+
+    def __init__(self, *kinds: type[Exception]) -> None:
+        self.kinds = kinds
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        return isinstance(error, self.kinds) and not _is_interruption(error)
+
+
+def _is_interruption(error: BaseException) -> bool:
+    """Whether the program has raised the error in the middle of the client's work, as a time limit does."""
+    # Python gives a signal handler the interrupted frame, which is the one before it in the traceback.
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    for interrupted, frame in itertools.pairwise(frames):
+        for variable in list(frame.f_locals.values()):
+            arguments = variable if isinstance(variable, tuple) else (variable,)
+            if any(argument is interrupted for argument in arguments):
+                return True
+    # The timers of green threads leave no frame. A socket's own timeout has a number, or these words.
+    if isinstance(error, TimeoutError) and error.errno is None and "timed out" not in str(error):
+        return threading.current_thread().name != REQUEST_THREAD
+    return False
 
 
 def _own(tls: ssl.SSLContext) -> ssl.SSLContext:
@@ -2054,9 +2098,9 @@ def _to_bytes(value: Any) -> bytes:
         return value.encode()
     is_empty_list = isinstance(value, list | tuple) and not value
     if not isinstance(value, int | float | Mapping | Set) and not is_empty_list:
-        with contextlib.suppress(TypeError):
+        with _Suppress(TypeError):
             return bytes(memoryview(value))
-        with contextlib.suppress(TypeError):
+        with _Suppress(TypeError):
             return b"".join(value)
     raise TypeError("a value is text or bytes; convert it, for example with json.dumps")
 
@@ -2112,11 +2156,11 @@ def _is_refusal(status: int) -> bool:
 
 
 def _fields(body: bytes) -> dict[str, Any]:
-    try:
+    with _Suppress(ValueError):
         fields = json.loads(body)
-    except ValueError:
-        return {}
-    return fields if isinstance(fields, dict) else {}
+        if isinstance(fields, dict):
+            return fields
+    return {}
 
 
 def _queue_error() -> KevaError:
@@ -2132,16 +2176,15 @@ def _start_thread(work: Callable[[], object], name: str) -> threading.Thread | N
     if sys.is_finalizing():
         return None  # Python 3.11 would wait forever for a new thread.
     thread = threading.Thread(target=work, name=name, daemon=True)
-    try:
+    with _Suppress(RuntimeError):
         thread.start()
-    except RuntimeError:
-        return None
-    return thread
+        return thread
+    return None
 
 
 def _running_loop() -> object:
     # It is slow to import asyncio, and without it there is no loop.
-    with contextlib.suppress(KeyError, AttributeError, RuntimeError):
+    with _Suppress(KeyError, AttributeError, RuntimeError):
         return sys.modules["asyncio"].get_running_loop()
     return None
 
