@@ -325,3 +325,18 @@ def interrupted_watch(keva: Keva, key: str) -> None:
         keva.put(key, "1")
         assert is_raised_through(TimeoutError(), ssl.SSLSocket, "recv_into", lambda: next(events))
         next(events, None)
+
+
+def wrapped_sockets(keva: Keva, key: str) -> None:
+    """As under eventlet, the class of sockets has none of their methods."""
+    real = socket.socket
+
+    class Wrapper:
+        def __init__(self, family: int) -> None:
+            self.inner = real(family)
+
+        def __getattr__(self, name: str) -> object:
+            return getattr(self.inner, name)
+
+    with mock.patch("socket.socket", Wrapper), keva, keva.mapping(key):
+        keva.put(key, "1")

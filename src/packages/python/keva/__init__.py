@@ -2,7 +2,9 @@
 # SPDX-License-Identifier: Apache-2.0
 from __future__ import annotations
 
+import _socket
 import base64
+import contextlib
 import contextvars
 import enum
 import functools
@@ -1723,7 +1725,7 @@ class _Connection:
             return self.whole
         if not self.has_asked:
             self.stream.socket.settimeout(SILENCE_SECONDS)
-            message = memoryview(self.encode(request))
+            message = self.encode(request)
             buffered_at = _now() + GRACE_SECONDS  # Until then, only buffers may have taken the pieces.
             for start in range(0, len(message), SEND_BYTES):
                 self.stream.socket.sendall(message[start : start + SEND_BYTES])
@@ -1784,10 +1786,7 @@ class _Connection:
     def interrupt(self) -> None:
         # After a fork, the parent still uses it.
         if self.stream is not None and self.process == os.getpid():
-            with _Suppress(OSError):
-                socket.socket.shutdown(
-                    self.stream.socket, socket.SHUT_RDWR
-                )  # That of TLS is not for other threads.
+            self.stream.shut_down()
 
     def disconnect(self) -> None:
         self.interrupt()  # A fork may have a copy, which would keep it open.
@@ -1804,6 +1803,19 @@ class _Stream(io.RawIOBase):
 
     def __del__(self) -> None:
         self.socket.close()
+
+    def shut_down(self) -> None:
+        """Ends the connection, and wakes the thread that waits for it."""
+        # The socket's own method is not for other threads if it has TLS, and libraries replace its class.
+        with _Suppress(OSError):
+            descriptor = _socket.dup(self.socket.fileno())
+            try:
+                duplicate = _socket.socket(fileno=descriptor)
+            except OSError:
+                _socket.close(descriptor)  # That of a mock is no socket.
+                raise
+            with contextlib.closing(duplicate):
+                duplicate.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         pass
