@@ -3,6 +3,7 @@
 import array
 import asyncio
 import errno
+import gc
 import io
 import json
 import multiprocessing
@@ -15,6 +16,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from datetime import timedelta
+from pathlib import Path
 from typing import Any
 from unittest import mock
 
@@ -340,3 +342,51 @@ def wrapped_sockets(keva: Keva, key: str) -> None:
 
     with mock.patch("socket.socket", Wrapper), keva, keva.mapping(key):
         keva.put(key, "1")
+
+
+def in_child(check: Callable[[], bool]) -> bool:
+    """The result of the check in a fork."""
+    child = os.fork()
+    if child == 0:
+        try:
+            os._exit(not check())
+        finally:
+            os._exit(1)
+    return os.waitpid(child, 0)[1] == 0
+
+
+def daemon_keeps_its_files(keva: Keva, key: str) -> list[bool]:
+    """A daemon closes all descriptors after its fork. Under a service manager, it does so without a fork."""
+
+    def use_with_new_files() -> bool:
+        os.closerange(3, 64)
+        files = [os.open("log", os.O_WRONLY | os.O_CREAT) for _ in range(3, 64)]
+        keva.get(key)
+        flags.snapshot()
+        events.close()
+        gc.collect()
+        return all(os.path.samestat(os.fstat(file), os.stat("log")) for file in files)
+
+    def connect_first() -> bool:
+        keva.get(key, timeout=0)
+        return use_with_new_files()
+
+    def has_no_socket() -> bool:
+        return not any(path.is_socket() for path in Path("/dev/fd").iterdir())
+
+    keva.timeout = 0  # Without a second attempt, no thread is creating a socket during the fork.
+    with keva.mapping(key) as flags, keva.watch(key) as events:
+        next(events)
+        keva.get(key)
+        return [in_child(use_with_new_files), in_child(connect_first), in_child(has_no_socket)]
+
+
+def members_after_forks(keva: Keva, key: str) -> list[bool]:
+    package.FORK_SECONDS = HOUR
+
+    def sees_outage() -> bool:
+        keva.nodes = ["http://127.0.0.1:1"]
+        return flags.error is not None
+
+    with keva.mapping(key) as flags:
+        return [in_child(lambda: keva.put(key, "1") <= flags.revision), in_child(sees_outage)]

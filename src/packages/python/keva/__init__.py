@@ -792,7 +792,7 @@ class LiveMapping(Mapping[str, bytes]):
     """The keys below a prefix, without the prefix. In an outage, it keeps their last values."""
 
     def __init__(self, keva: Keva, prefix: str) -> None:
-        self.revision = 0
+        self._revision = 0
         self._trouble = _Trouble(f"the mapping of {prefix}")
         self._keva = keva
         self._prefix = prefix
@@ -809,8 +809,19 @@ class LiveMapping(Mapping[str, bytes]):
         self._start()
 
     @property
+    def revision(self) -> int:
+        """The revision of the keys."""
+        self._restart_after_fork()
+        return self._revision
+
+    @revision.setter
+    def revision(self, revision: int) -> None:
+        self._revision = revision
+
+    @property
     def error(self) -> Exception | None:
         """Why the keys are not being updated, such as an outage or a removed token."""
+        self._restart_after_fork()
         return self._trouble.error
 
     @error.setter
@@ -852,8 +863,8 @@ class LiveMapping(Mapping[str, bytes]):
         """Waits until `self.revision` differs from `revision`. False after the timeout, or once closed."""
         self._restart_after_fork()
         deadline = math.inf if timeout is None else _now() + timeout
-        self._wait_until(lambda: self.revision != revision or _now() >= deadline)
-        return self.revision != revision
+        self._wait_until(lambda: self._revision != revision or _now() >= deadline)
+        return self._revision != revision
 
     def close(self) -> None:
         self._is_closed = True
@@ -868,7 +879,7 @@ class LiveMapping(Mapping[str, bytes]):
         return watch
 
     def _start(self) -> None:
-        threading.Thread(target=self._follow, name="keva mapping", daemon=True).start()
+        threading.Thread(target=self._follow, args=[os.getpid()], name="keva mapping", daemon=True).start()
         self._process = os.getpid()
 
     def _wait_until(self, is_done: Callable[[], bool]) -> None:
@@ -887,10 +898,10 @@ class LiveMapping(Mapping[str, bytes]):
                     self._forked_until = _now() + FORK_SECONDS
                     self._start()
         if self._forked_until:
-            self._wait_until(lambda: _now() >= self._forked_until or self.error is not None)
+            self._wait_until(lambda: _now() >= self._forked_until or self._trouble.error is not None)
 
-    def _follow(self) -> None:
-        while not self._is_closed:
+    def _follow(self, process: int) -> None:
+        while not self._is_closed and process == os.getpid():
             try:
                 self._apply_revision()
             except Exception as error:
@@ -901,7 +912,12 @@ class LiveMapping(Mapping[str, bytes]):
 
     def _apply_revision(self) -> None:
         items = self._next_items
-        for event in self._watch:
+        process = os.getpid()
+        watch = self._watch
+        for event in watch:
+            if process != os.getpid():
+                watch.close()  # A green thread survives a fork, but the child starts its own.
+                return
             key = event.key.removeprefix(self._prefix)
             if self._may_lack_slash and key.startswith("/"):
                 self._may_lack_slash = False  # One warning is enough.
@@ -916,7 +932,7 @@ class LiveMapping(Mapping[str, bytes]):
             if not event.more:
                 with self._changed:
                     self._items = _Snapshot(items)
-                    self.revision = event.revision
+                    self._revision = event.revision
                     self._forked_until = 0
                     self._changed.notify_all()
                 return
@@ -1766,13 +1782,15 @@ class _Connection:
 
     def read_line(self, silence: float) -> bytes:
         assert self.stream is not None and self.response is not None
-        if self.stream.socket.gettimeout() != silence:
+        if self.stream.socket.gettimeout() != silence and self.stream.owns_descriptor():
             self.stream.socket.settimeout(silence)
         return self.response.readline(ANSWER_BYTES_MAX)
 
     def is_usable(self) -> bool:
         """Whether it is idle: the node has neither closed it, nor sent anything."""
         assert self.stream is not None
+        if not self.stream.owns_descriptor():
+            return False
         try:
             self.stream.socket.settimeout(0)
             self.stream.socket.recv(1)
@@ -1791,7 +1809,7 @@ class _Connection:
     def disconnect(self) -> None:
         self.interrupt()  # A fork may have a copy, which would keep it open.
         if self.stream is not None:
-            self.stream.socket.close()
+            self.stream.release()
 
 
 class _Stream(io.RawIOBase):
@@ -1800,12 +1818,38 @@ class _Stream(io.RawIOBase):
     def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
         self.unread = b""
+        self.inode = self.current_inode()
+        _process.streams.add(self)
 
-    def __del__(self) -> None:
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
+        if is_finalizing():
+            self.socket.detach()  # The modules may be gone, and the system is about to close it.
+        else:
+            self.release()
+
+    def current_inode(self) -> int | None:
+        """What identifies the socket behind the descriptor. None if there is no socket, and on Windows."""
+        with _Suppress(OSError):
+            status = os.fstat(self.socket.fileno())
+            if stat.S_ISSOCK(status.st_mode):
+                return status.st_ino
+        return None
+
+    def owns_descriptor(self) -> bool:
+        """False after the program has closed all descriptors, as a daemon does. The number may be reused."""
+        return self.current_inode() == self.inode
+
+    def release(self) -> None:
+        """Closes the descriptor of this process. A copy in another process keeps the connection."""
+        if not self.owns_descriptor():
+            self.socket.detach()
         self.socket.close()
+        self.inode = None
 
     def shut_down(self) -> None:
         """Ends the connection, and wakes the thread that waits for it."""
+        if not self.owns_descriptor():
+            return
         # The socket's own method is not for other threads if it has TLS, and libraries replace its class.
         with _Suppress(OSError):
             descriptor = _socket.dup(self.socket.fileno())
@@ -1828,6 +1872,8 @@ class _Stream(io.RawIOBase):
 
     def readinto(self, buffer: Any) -> int:
         if not self.unread:
+            if not self.owns_descriptor():
+                raise ConnectionAbortedError("the program has closed the connection")
             return self.socket.recv_into(buffer)
         piece = self.unread[: len(buffer)]
         self.unread = self.unread[len(piece) :]
@@ -1949,13 +1995,21 @@ class _Process:
     def __init__(self) -> None:
         self.reset()
         if hasattr(os, "register_at_fork"):
-            os.register_at_fork(after_in_child=self.reset)
+            os.register_at_fork(after_in_child=self.on_fork)
+
+    def on_fork(self) -> None:
+        """Closes the child's copies of all connections, before it can give their numbers to other files."""
+        inherited = list(self.streams)
+        self.reset()
+        for stream in inherited:
+            stream.release()
 
     def reset(self) -> None:
         # Destructors need it in any thread. So it is never held during a wait, even for a thread to start.
         self.mutex = threading.RLock()
         self.restart_mutex = threading.RLock()
         self.host = functools.lru_cache(NAMES_MAX)(_Host)
+        self.streams: weakref.WeakSet[_Stream] = weakref.WeakSet()
         self.blocks: set[_LockBlock] = set()  # Those that hold or await a lock in an event loop.
 
 
