@@ -147,10 +147,11 @@ const habits = {
       await assert.rejects(keva.put(key, value), /text or bytes/);
     }
     await assert.rejects(keva.delete(key, { if_rev: undefined }), /if_rev cannot be undefined/);
-    await assert.rejects(
-      keva.transaction([{ key, value: "ab", rev: undefined }], [{ delete: key }]),
-      TypeError,
-    );
+    await assert.rejects(keva.transaction([{ key, rev: undefined }], [{ delete: key }]), TypeError);
+    for (const value of ["ab", "other"]) {
+      const outcome = await keva.transaction([{ key, value, rev: undefined }], [{ get: key }]);
+      assert.equal(outcome.succeeded, value === "ab");
+    }
     await assert.rejects(keva.transaction([], [{ put: key, value: undefined }]));
     assert.equal(String((await keva.get(key))?.value), "ab");
   },
@@ -174,6 +175,15 @@ const habits = {
     assert.equal(await client.put(key, "1"), 7);
     answer = "";
     await assert.rejects(client.put(key, "2", { timeout: 0.1 }), { maybeApplied: true });
+  },
+  async encoding_subclass(key) {
+    class JsonKeva extends Keva {
+      /** @param {string} method @param {string} path @param {unknown} body */
+      request(method, path, body) {
+        return keva.request(method, path, JSON.stringify(body));
+      }
+    }
+    await new JsonKeva(keva.nodes).put(key, /** @type {any} */ (["a"]));
   },
 };
 

@@ -2070,9 +2070,14 @@ function parameterText(name, value) {
 
 /** @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @returns {Call} */
 function transactionCall(conditions, then, otherwise = []) {
-  for (const [name, value] of conditions.flatMap(Object.entries)) {
-    if (value === undefined) {
-      throw parameterError(name, value); // JSON.stringify would omit that part of the condition.
+  for (const { key, ...tests } of conditions) {
+    if (key === undefined) {
+      throw parameterError("key", key);
+    }
+    // JSON.stringify omits an undefined test, so another one must remain.
+    const names = Object.keys(tests);
+    if (names.length > 0 && names.every((name) => tests[name] === undefined)) {
+      throw parameterError(names[0], undefined);
     }
   }
   const lists = [`"if":${encodeSteps(conditions)}`, `"then":${encodeSteps(then)}`];

@@ -58,15 +58,34 @@ __all__ = [
     "Watch",
     "key_path",
 ]
+# The constants that `import *` has given in any release.
 __all__ += [
+    "ACCESS_FILE_BYTES_MAX",
+    "ANSWER_BYTES_MAX",
     "DEFAULT_PORT",
+    "HEARTBEAT_SILENCE_SECONDS",
+    "HEDGE_SECONDS",
     "KEYS_PATH",
+    "LOCK_THREAD",
+    "LONG_PAUSE_SECONDS",
     "NODE_TIMEOUT",
+    "OPEN_PER_NODE_MAX",
     "OUTCOME_UNKNOWN",
+    "OWN_CA_NAME",
     "PAUSE_SECONDS",
+    "PROBE_SECONDS",
+    "QUICK_RETRIES_MAX",
+    "READ_BYTES",
+    "RELEASE_SECONDS",
+    "RENEWAL_SECONDS_MAX",
+    "RESEND_SECONDS",
     "SILENCE_SECONDS",
+    "TICK_SECONDS",
     "TRANSACTION_PATH",
     "TRY_NEXT",
+    "TTL_SECONDS_MIN",
+    "WAIT_SECONDS_MAX",
+    "WATCH_SILENCE_SECONDS",
 ]
 
 NODE_TIMEOUT = "5s"  # After this time, a node gives up and says so.
@@ -257,8 +276,10 @@ class Keva:
 
     def put(self, key: str, value: Value, **parameters: Parameter) -> int:
         """Returns the revision of the write. Parameters are those of the API: ttl=60, if_absent=True."""
-        body = value if isinstance(value, str) else _to_bytes(value)
-        return self.request("PUT", key_path(key), body, **parameters).revision
+        # A subclass may encode other values in `request`. But there, None would mean an empty value.
+        if value is None or hasattr(value, "read") or isinstance(value, Iterator | bytearray | memoryview):
+            value = _to_bytes(value)
+        return self.request("PUT", key_path(key), value, **parameters).revision
 
     def delete(self, key: str, **parameters: Parameter) -> None:
         """Deletes the key. Parameters are those of the API, such as if_rev=7."""
