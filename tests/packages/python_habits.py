@@ -411,3 +411,29 @@ def lost_constants(_: Keva, __: str) -> list[str]:
         WAIT_SECONDS_MAX WATCH_SILENCE_SECONDS
     """
     return [name for name in earlier.split() if name not in package.__all__]
+
+
+def closed_watch_with_sigpipe(keva: Keva, key: str) -> None:
+    """The watch is closed just before it reads, as another thread may do."""
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    receive = ssl.SSLSocket.recv_into
+
+    def close_and_receive(sock: ssl.SSLSocket, buffer: bytearray) -> int:
+        events.close()
+        return receive(sock, buffer)
+
+    with keva.watch(key) as events:
+        assert [next(events).kind, next(events).kind] == ["reset", "sync"]
+        with mock.patch.object(ssl.SSLSocket, "recv_into", close_and_receive):
+            assert not list(events)
+
+
+def aborted_upload_with_sigpipe(_: Keva, key: str) -> None:
+    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        try:
+            Keva(["http://{}:{}".format(*listener.getsockname())]).put(key, bytes(16 << 20), timeout=1)
+        finally:
+            for thread in threading.enumerate():
+                if thread.name == "keva request":
+                    thread.join()

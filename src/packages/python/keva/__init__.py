@@ -17,6 +17,7 @@ import math
 import os
 import queue
 import re
+import signal
 import socket
 import ssl
 import stat
@@ -900,7 +901,7 @@ class LiveMapping(Mapping[str, bytes]):
         return watch
 
     def _start(self) -> None:
-        threading.Thread(target=self._follow, args=[os.getpid()], name="keva mapping", daemon=True).start()
+        _new_thread(functools.partial(self._follow, os.getpid()), "keva mapping").start()
         self._process = os.getpid()
 
     def _wait_until(self, is_done: Callable[[], bool]) -> None:
@@ -2140,6 +2141,9 @@ def _is_interruption(error: BaseException) -> bool:
 
 
 def _own(tls: ssl.SSLContext) -> ssl.SSLContext:
+    """Prepares a context that the client has created."""
+    # Otherwise OpenSSL 3 writes an alert to a socket that was shut down, which raises SIGPIPE.
+    tls.options |= getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
     _OWN_CONTEXTS.add(tls)
     return tls
 
@@ -2258,11 +2262,24 @@ def _is_cancelled(task: _Task | None) -> bool:
     return task is not None and (task.is_cancelled or task.is_abandoned())
 
 
+def _new_thread(work: Callable[[], object], name: str) -> threading.Thread:
+    """A thread that gets no SIGPIPE, because another thread may shut down its socket during a write."""
+    creator = threading.get_native_id()
+
+    def run() -> None:
+        # A green thread shares its signal mask with the whole program.
+        if hasattr(signal, "pthread_sigmask") and threading.get_native_id() != creator:
+            signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])
+        work()
+
+    return threading.Thread(target=run, name=name, daemon=True)
+
+
 def _start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
     """None while Python exits, or at the system's limit."""
     if sys.is_finalizing():
         return None  # Python 3.11 would wait forever for a new thread.
-    thread = threading.Thread(target=work, name=name, daemon=True)
+    thread = _new_thread(work, name)
     with _Suppress(RuntimeError):
         thread.start()
         return thread
