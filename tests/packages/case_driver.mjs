@@ -211,6 +211,16 @@ const steps = {
     const answers = await Promise.all(reads);
     return [...new Set(answers.map((answer) => answer.status))].sort();
   },
+  /** The first result that is no error, while a mock cuts its reply after more and more bytes. */
+  async shortest_answer() {
+    for (let cut = 0; ; cut += 1) {
+      try {
+        return await keva.get("k", { cut, timeout: 0 });
+      } catch (error) {
+        assert.ok(error instanceof KevaError);
+      }
+    }
+  },
   /** From now on, these names get no answer, and all others are this host. */
   names({ silent }) {
     lookups = [];

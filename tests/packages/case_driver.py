@@ -116,6 +116,14 @@ class Steps:
 
         return sorted(set(asyncio.run(read_all())))
 
+    def do_shortest_answer(self) -> object:
+        """The first result that is no error, while a mock cuts its reply after more and more bytes."""
+        length = 0
+        while True:
+            with contextlib.suppress(KevaError):
+                return self.keva.get("k", cut=length, timeout=0)
+            length += 1
+
     def do_names(self, silent: list[str]) -> None:
         """From now on, these names get no answer, and all others are this host."""
         self.lookups: list[str] = []

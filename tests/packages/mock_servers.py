@@ -71,7 +71,10 @@ class MockHandler(BaseHTTPRequestHandler):
         status, reply_headers, reply = self.forward(body) if rule.get("forward") else self.compose(rule)
         if rule.get("foreign"):
             reply_headers = {name: value for name, value in reply_headers.items() if "Keva-" not in name}
-        if rule.get("answer", True):
+        if "raw" in rule:
+            length = re.search(r"cut=(\d+)", self.path)
+            self.wfile.write(rule["raw"].encode()[: int(length[1]) if length else None])
+        elif rule.get("answer", True):
             reply_headers.update(
                 {"Content-Length": str(len(reply))} if rule.get("keep") else {"Connection": "close"}
             )

@@ -127,6 +127,7 @@ LOCK_THREAD = "keva lock"
 REQUEST_THREAD = "keva request"
 
 ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
+HEAD_BYTES_MAX = 1 << 20
 REASON_LENGTH_MAX = 4096
 READ_BYTES = 1 << 16
 ACCESS_FILE_BYTES_MAX = 1 << 20
@@ -135,6 +136,8 @@ OWN_CA_NAME = rb"\x55\x04\x03\x0c\x15Keva cluster [0-9a-f]{8}"  # The common nam
 REQUEST_LINE = re.compile(r"[!-~]+ [!-~]+")
 LINE_BREAK = re.compile(r"[\r\n]")
 STATUS_LINE = re.compile(rb"HTTP/1\.1 ([2-5][0-9]{2}) ")
+INFORMATIONAL_LINE = re.compile(rb"HTTP/1\.[01] 1[0-9]{2}\s")
+HEAD_END = re.compile(rb"\n\r?\n")
 DEFAULT_PORT = 8380
 KEYS_PATH = "/v1/storage/keys"
 TRANSACTION_PATH = "/v1/storage/txn"
@@ -1689,7 +1692,8 @@ class _Connection:
     def open(self, timeout: float, is_aborted: Callable[[], bool]) -> None:
         try:
             url = urlsplit(self.node)
-            self.host_header = url.netloc if url.netloc.isascii() else url.netloc.encode("idna").decode()
+            authority = url.netloc.rpartition("@")[2]
+            self.host_header = authority if authority.isascii() else authority.encode("idna").decode()
             with _process.mutex:
                 host = _process.host(url.hostname or "", url.port or (443 if self.tls else 80))
         except ValueError as error:
@@ -1772,13 +1776,11 @@ class _Connection:
         self.stream.socket.settimeout(
             silence + min(len(request.body) / UPLOAD_BYTES_PER_SECOND, BUFFERED_SECONDS_MAX)
         )
+        self.stream.read_head()
         self.response = HTTPResponse(cast(socket.socket, self.stream), method=request.method)
         self.response.begin()
         headers = {name.lower(): value for name, value in self.response.getheaders()}
-        # After an informational status, the real answer is still due.
-        return _Response(
-            self.response.status, headers, self.response.status >= 200 and not self.response.will_close
-        )
+        return _Response(self.response.status, headers, not self.response.will_close)
 
     def become_idle(self) -> None:
         self.response = None
@@ -1882,6 +1884,20 @@ class _Stream(io.RawIOBase):
                 raise
             with contextlib.closing(duplicate):
                 duplicate.shutdown(socket.SHUT_RDWR)
+
+    def read_head(self) -> None:
+        """Reads ahead to the end of the final head. `HTTPResponse` accepts a cut head, and most 1xx."""
+        while b"HTTP/".startswith(self.unread[:5]):  # `HTTPResponse` refuses any other protocol.
+            if end := HEAD_END.search(self.unread):
+                if not INFORMATIONAL_LINE.match(self.unread):
+                    return
+                self.unread = self.unread[end.end() :]
+            elif len(self.unread) > HEAD_BYTES_MAX:
+                raise OSError(f"the answer's head has more than {HEAD_BYTES_MAX} bytes")
+            elif piece := self.socket.recv(READ_BYTES):
+                self.unread += piece
+            else:
+                raise ConnectionResetError("the connection was closed without a complete answer")
 
     def close(self) -> None:
         pass
