@@ -437,3 +437,9 @@ def aborted_upload_with_sigpipe(_: Keva, key: str) -> None:
             for thread in threading.enumerate():
                 if thread.name == "keva request":
                     thread.join()
+
+
+def acquired_lock(keva: Keva, key: str) -> list[bool]:
+    lock = keva.lock(key).acquire()
+    gc.collect()
+    return [lock.is_held(), keva.get(key) is not None]

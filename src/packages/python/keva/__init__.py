@@ -443,6 +443,7 @@ class _LockBlock:
     on_lost: Callable[[], object] | None
     lock: Lock | None = None
     loop: object = None  # The event loop that runs the block.
+    is_acquired: bool = field(default=False, init=False)  # By `acquire`, so the lock outlasts this object.
 
     def __enter__(self) -> Lock:
         self.loop = _running_loop()
@@ -450,13 +451,14 @@ class _LockBlock:
             raise RuntimeError(
                 f"another task has the lock {self.name}, so this would block the event loop; use keva.aio"
             )
-        return self.acquire()
+        return self.take()
 
     def __exit__(self, *_: object) -> None:
         self.release()
 
     def __del__(self) -> None:
-        self.release()
+        if self.lock is not None and (not self.is_acquired or sys.is_finalizing()):
+            self.release()
 
     def __call__(self, function: _Function) -> _Function:
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
@@ -479,6 +481,12 @@ class _LockBlock:
         return is_same_key and other.loop is self.loop and not (other.lock and other.lock.lost.is_set())
 
     def acquire(self) -> Lock:
+        """Takes the lock without a block. It is held until `release`, or until the process ends."""
+        lock = self.take()
+        self.is_acquired = True
+        return lock
+
+    def take(self) -> Lock:
         ttl, wait = (
             span.total_seconds() if isinstance(span, timedelta) else span for span in (self.ttl, self.wait)
         )

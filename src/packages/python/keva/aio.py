@@ -168,7 +168,7 @@ class _LockBlock:
         loop = asyncio.get_running_loop()
         self.lost = asyncio.Event()
         block = replace(self.block, loop=loop, on_lost=lambda: _call_in(loop, self.on_lost))
-        lock = await _Job(block.acquire).result_or_undo(lambda _: block.release())
+        lock = await _Job(block.take).result_or_undo(lambda _: block.release())
         self.held = block, lock
         return Lock(lock, self.lost)
 
