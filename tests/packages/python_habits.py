@@ -443,3 +443,22 @@ def acquired_lock(keva: Keva, key: str) -> list[bool]:
     lock = keva.lock(key).acquire()
     gc.collect()
     return [lock.is_held(), keva.get(key) is not None]
+
+
+async def threads_of_async_watch(keva: Keva, key: str) -> int:
+    """How many threads read twelve events. They must end with the watch."""
+    keva.transaction([], [{"put": f"{key}/{number}", "value": ""} for number in range(10)])
+    readers = set()
+    read = package.Watch.__next__
+
+    def note_and_read(watch: package.Watch) -> package.Event:
+        readers.add(threading.current_thread())
+        return read(watch)
+
+    with mock.patch.object(package.Watch, "__next__", note_and_read):
+        async with aio.Keva(keva).watch(prefix=key) as events:
+            for _ in range(12):
+                await anext(events)
+    for thread in readers:
+        thread.join()
+    return len(readers)

@@ -13,6 +13,7 @@ import contextvars
 import functools
 import inspect
 import os
+import queue
 import threading
 from collections.abc import (
     AsyncIterator,
@@ -206,14 +207,17 @@ class Watch(AsyncIterator[Event]):
         self._watch = watch
         self._next: _Job[Event | None] | None = None
         self._mutex = asyncio.Lock()
+        self._reader = _Worker()
 
     async def __anext__(self) -> Event:
         async with self._mutex:
             if self._next is None:
-                self._next = _Job(functools.partial(next, self._watch, None))
+                self._next = _Job(functools.partial(next, self._watch, None), self._reader)
             await asyncio.wait([self._next.done])
             job = self._next
             self._next = None
+            if job.future.exception() is not None or job.future.result() is None:
+                self._reader.stop()
             event = await job.result()
         if event is None:
             raise StopAsyncIteration
@@ -231,6 +235,7 @@ class Watch(AsyncIterator[Event]):
 
     def close(self) -> None:
         self._watch.close()
+        self._reader.stop()
 
     async def aclose(self) -> None:
         self.close()
@@ -278,10 +283,47 @@ class LiveMapping(Mapping[str, bytes]):
         return await _Job(lambda: self._mapping.wait_for_change(revision, timeout)).result()
 
 
+class _Worker:
+    """One thread for a series of jobs. Unlike an executor, it does not keep the program from exiting."""
+
+    def __init__(self) -> None:
+        self.mutex = threading.RLock()
+        self.jobs: queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None] = queue.SimpleQueue()
+        self.thread: threading.Thread | None = None
+
+    def submit(self, work: Callable[[], _Result]) -> Future[_Result]:
+        future: Future[_Result] = Future()
+        future.set_running_or_notify_cancel()
+        with self.mutex:
+            if self.thread is None or not self.thread.is_alive():
+                self.jobs = queue.SimpleQueue()
+                jobs = iter(self.jobs.get, None)
+                self.thread = threading.Thread(target=self.run, args=[jobs], name="keva task", daemon=True)
+                self.thread.start()
+            self.jobs.put((work, future))
+        return future
+
+    def stop(self) -> None:
+        """Ends the thread after its jobs. A later job starts a new thread."""
+        with self.mutex:
+            self.thread = None
+            self.jobs.put(None)
+
+    @staticmethod
+    def run(jobs: Iterator[tuple[Callable[[], Any], Future[Any]]]) -> None:
+        for work, future in jobs:
+            try:
+                future.set_result(work())
+            except BaseException as error:
+                future.set_exception(error)
+
+
 class _Job(Generic[_Result]):
     """Blocking work in one of the `workers`, or in a thread of its own if it may take long."""
 
-    def __init__(self, work: Callable[[], _Result], workers: ThreadPoolExecutor | None = None) -> None:
+    def __init__(
+        self, work: Callable[[], _Result], workers: ThreadPoolExecutor | _Worker | None = None
+    ) -> None:
         loop = asyncio.get_running_loop()
         self.task = keva._Task(loop.is_closed, queued_at=keva._now() if workers else None)
         self.timer: asyncio.TimerHandle | None = None
@@ -353,17 +395,11 @@ async def _finish(work: Callable[[], None]) -> None:
 
 
 def _in_own_thread(work: Callable[[], _Result]) -> Future[_Result]:
-    future: Future[_Result] = Future()
-    future.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except BaseException as error:
-            future.set_exception(error)
-
-    threading.Thread(target=run, name="keva task", daemon=True).start()
-    return future
+    worker = _Worker()
+    try:
+        return worker.submit(work)
+    finally:
+        worker.stop()
 
 
 def _call_in(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -> None:
