@@ -185,6 +185,20 @@ const habits = {
     }
     await new JsonKeva(keva.nodes).put(key, /** @type {any} */ (["a"]));
   },
+  /** A renewal finds the first loss, and the release finds the second. */
+  async reason_of_loss(key) {
+    for (const awaitsRenewal of [true, false]) {
+      const { reason } = await keva.lock(key, { ttl: 3600 }, async ({ signal }) => {
+        await keva.delete(key);
+        if (awaitsRenewal && !signal.aborted) {
+          await once(signal, "abort");
+        }
+        return signal;
+      });
+      assert.equal(reason.code, "lock-lost");
+      assert.match(reason.message, /its key was deleted or overwritten, or has expired$/);
+    }
+  },
 };
 
 /** @type {Record<string, (step: any) => unknown>} */
