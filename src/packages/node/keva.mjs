@@ -1325,10 +1325,24 @@ class Exchange {
 
   /** Of the attempts that race to connect, only the first sends the write. @param {Attempt} winner */
   onConnected(winner) {
-    this.withdraw((attempt) => attempt !== winner);
+    // A node that connects quickly and then fails must not always beat a healthy node that is farther away.
+    const isWinnerSuspect = this.isSuspect(winner);
+    this.withdraw((attempt) => !isWinnerSuspect || this.isSuspect(attempt));
     if (this.state instanceof Asking && this.state.attempt.stage === "withdrawn") {
       this.state.attempt = winner;
     }
+  }
+
+  /** Whether the attempt's node has failed in this call, or still owes an answer. @param {Attempt} attempt */
+  isSuspect(attempt) {
+    const failure = this.failures.replies.get(attempt.node);
+    if (failure !== undefined) {
+      return failure.code !== "taken-over";
+    }
+    if (this.call.waitUntil !== undefined) {
+      return false; // A healthy node is silent while a request waits.
+    }
+    return [...this.open].some((other) => other !== attempt && other.node === attempt.node && other.wasSent());
   }
 
   /** @param {Asking} state @param {Reply} reply */

@@ -1323,8 +1323,21 @@ class _Exchange:
         """Runs in the attempt's thread. Of those that race to connect, only the first sends the write."""
         state = self.state
         for attempt in [*self.open]:
+            # A node that connects quickly and then fails must not always beat a healthy one farther away.
+            if attempt is winner or (self.is_suspect(winner) and not self.is_suspect(attempt)):
+                continue
             if attempt.abort_unless_sent() and isinstance(state, _Asking) and attempt is state.attempt:
                 state.attempt = winner
+
+    def is_suspect(self, attempt: _Attempt) -> bool:
+        """Whether the attempt's node has failed in this call, or still owes an answer."""
+        failure = self.failures.replies.get(attempt.node)
+        if failure is not None:
+            return failure.code != "taken-over"
+        if self.call.wait_until is not None:
+            return False  # A healthy node is silent while a request waits.
+        others = [other for other in [*self.open] if other is not attempt]
+        return any(other.node == attempt.node and other.was_sent() for other in others)
 
     def on_probe(self, state: _Asking, reply: _Reply) -> None:
         state.probe = None
