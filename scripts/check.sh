@@ -95,6 +95,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
            package-faults the same faults, with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)
            web-servers    the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)
+           libraries      the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)
            hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
@@ -127,7 +128,7 @@ usage_error() {
 readonly QUICK=(format references scripts python javascript lints units)
 readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors upgrade-ends)
 readonly GATE=("${COMMIT[@]}" gate-seeds gate-mutants)
-readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers hosts manifests patroni powercut fuzz)
+readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers libraries hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill container fresh)
 declare -rA PARTS=(
     [short]='units examples'

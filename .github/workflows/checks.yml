@@ -109,7 +109,7 @@ jobs:
           - job: compatibility
             stages: upgrade-between semver posix
           - job: clusters
-            stages: chaos package-faults web-servers hosts manifests patroni
+            stages: chaos package-faults web-servers libraries hosts manifests patroni
     name: night, ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm

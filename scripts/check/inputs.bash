@@ -50,6 +50,7 @@ declare -A INPUTS=(
     [chaos]="$FOR_TESTS scripts/chaos.sh tests/chaos except *.md"
     [package-faults]="$FOR_SYSTEMS tests/packages except *.md"
     [web-servers]="$FOR_SYSTEMS tests/packages tests/javascript tests/requirements.txt except *README.md"
+    [libraries]="$FOR_SYSTEMS tests/packages except *.md"
     [hosts]="$FOR_SYSTEMS $PACKAGING tests/hosts except src/README.md"
     [manifests]="$FOR_SYSTEMS scripts/package tests/hosts except *README.md"
     [patroni]="$FOR_SYSTEMS scripts/patroni.sh tests/doors tests/hosts except *README.md"

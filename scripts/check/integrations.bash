@@ -27,6 +27,12 @@ check_web-servers() {
     "$FETCHED/python/bin/python" -B tests/packages/web_servers.py "$scratch" "$FETCHED/javascript" "$FETCHED/web"
 }
 
+check_libraries() {
+    require 'the packages under libraries that replace sockets' openssl python3 node npm socket-libraries
+    use_test_program
+    python3 -B tests/packages/under_libraries.py "$FETCHED/libraries"
+}
+
 check_api() {
     use_test_program
     skip_on_code_3 'Schemathesis or the client generator cannot be installed: answers were NOT compared with the OpenAPI document' \

@@ -52,7 +52,7 @@ check_javascript() {
     require 'the JavaScript files' javascript-tools
 
     extract_examples "$tools/clients"
-    cp src/packages/node/keva.mjs tests/{bench,process}/clients/*.mjs tests/packages/{,faults/}*.mjs "$tools/clients"
+    cp src/packages/node/keva.mjs tests/{bench,process}/clients/*.mjs tests/packages/{,faults/,libraries/}*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
     cp -R src/api/page/. "$tools/console"

@@ -45,6 +45,10 @@ fetch() {
         install_python_tools tests/packages/web/requirements.txt "$FETCHED/web/python" &&
             install_javascript_tools tests/packages/web/package.json "$FETCHED/web/javascript"
         ;;
+    socket-libraries)
+        install_python_tools tests/packages/libraries/requirements.txt "$FETCHED/libraries/python" &&
+            install_javascript_tools tests/packages/libraries/package.json "$FETCHED/libraries/javascript"
+        ;;
     cargo-semver-checks) may_install && build_semver_checks ;;
     age | age-keygen | caddy | nginx | pebble | prometheus | promtool | restic) unpack "$1" ;;
     haproxy) unpack haproxy && install_libraries_of haproxy ;;
@@ -60,7 +64,7 @@ advice_for() {
     network-namespace:) echo 'that needs root and iproute2' ;;
     python-tools:) echo 'that needs python3-venv and PyPI' ;;
     javascript-tools:) echo 'that needs npm and its registry' ;;
-    web-frameworks:) echo 'that needs PyPI and the registry of npm' ;;
+    web-frameworks: | socket-libraries:) echo 'that needs PyPI and the registry of npm' ;;
     cargo-semver-checks:) echo 'install it: cargo install --locked cargo-semver-checks' ;;
     *) echo "install it: $(install_command "$(packages_of "$1")")" ;;
     esac

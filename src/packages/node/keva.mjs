@@ -1342,7 +1342,9 @@ class Exchange {
     if (this.call.waitUntil !== undefined) {
       return false; // A healthy node is silent while a request waits.
     }
-    return [...this.open].some((other) => other !== attempt && other.node === attempt.node && other.wasSent());
+    return [...this.open].some(
+      (other) => other !== attempt && other.node === attempt.node && other.wasSent(),
+    );
   }
 
   /** @param {Asking} state @param {Reply} reply */
