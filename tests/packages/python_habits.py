@@ -13,6 +13,7 @@ import signal
 import socket
 import ssl
 import threading
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from datetime import timedelta
@@ -462,3 +463,15 @@ async def threads_of_async_watch(keva: Keva, key: str) -> int:
     for thread in readers:
         thread.join()
     return len(readers)
+
+
+def read_with_late_thread(keva: Keva, key: str) -> int:
+    """The request's thread stands still after the last byte, as on a busy machine."""
+    judge = package._Reply.judge
+
+    def judge_late(reply: package._Reply, answer: package.Answer, authorization: str | None) -> None:
+        time.sleep(1)
+        judge(reply, answer, authorization)
+
+    with mock.patch.object(package._Reply, "judge", judge_late):
+        return len(keva.request("GET", key_path(key)).value)

@@ -1482,6 +1482,7 @@ class _Attempt:
         self.authorization: str | None = None
         self.on_connected: Callable[[_Attempt], None] | None = None
         self.connection: _Connection | None = None
+        self.last_progress_at = -math.inf  # Of the connection that has delivered the whole answer.
         self.reply = _Reply.missing(node, "no answer")
 
     def start(
@@ -1533,8 +1534,9 @@ class _Attempt:
         return self.stage in (_Stage.WITHDRAWN, _Stage.ABORTED)
 
     def progress_at(self) -> float:
-        connection = self.connection
-        return -math.inf if connection is None else connection.progress_at
+        """When a transfer last progressed. That still counts between its end and the report of its reply."""
+        with _process.mutex:
+            return self.last_progress_at if self.connection is None else self.connection.progress_at
 
     def claim(self, stage: _Stage) -> bool:
         """Moves on to this stage, unless it is aborted."""
@@ -1615,6 +1617,7 @@ class _Attempt:
         if not (self.streams and reply.is_from_keva and status == 200):
             body = connection.read_body(is_transfer=reply.is_from_keva)
             with _process.mutex:
+                self.last_progress_at = connection.progress_at
                 if self.pool is not None and response.keeps_connection and not self.is_aborted():
                     self.connection = None
                     self.pool.keep(connection)
