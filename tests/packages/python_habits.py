@@ -443,7 +443,9 @@ def aborted_upload_with_sigpipe(_: Keva, key: str) -> None:
 def acquired_lock(keva: Keva, key: str) -> list[bool]:
     lock = keva.lock(key).acquire()
     gc.collect()
-    return [lock.is_held(), keva.get(key) is not None]
+    was_held = lock.is_held() and keva.get(key) is not None
+    lock.release()
+    return [was_held, keva.get(key) is None]
 
 
 async def threads_of_async_watch(keva: Keva, key: str) -> int:

@@ -1323,9 +1323,10 @@ class Exchange {
     });
   }
 
-  /** Of the attempts that race to connect, only the first sends the write. @param {Attempt} winner */
+  /** Withdraws the attempts that have lost the race to connect. @param {Attempt} winner */
   onConnected(winner) {
     // A node that connects quickly and then fails must not always beat a healthy node that is farther away.
+    // Both send the write then, as a retry would, with the same idempotency key.
     const isWinnerSuspect = this.isSuspect(winner);
     this.withdraw((attempt) => !isWinnerSuspect || this.isSuspect(attempt));
     if (this.state instanceof Asking && this.state.attempt.stage === "withdrawn") {
@@ -1607,20 +1608,40 @@ class Attempt {
 
   /** Any web server says 200. Without Keva's headers, that counts only if the address proves itself. */
   async isKevaBehindProxy() {
-    const { keva, shared } = this.session;
-    if (!shared.trusted.has(this.node)) {
-      const call = new Call("GET", "/v1/cluster", {});
-      call.isCheck = true;
-      call.isBackground = this.call.isBackground;
-      this.proof = new Attempt(this.session, this.node, call, { ...keva.headers }, SILENCE_MS);
-      await this.proof.start();
-      const reply = this.proof.reply;
-      const fields = parseFields(reply.answer.value);
-      if (!reply.hasKevaHeader() && (reply.code || ("summary" in fields && "members" in fields))) {
-        shared.trusted.add(this.node);
-      }
+    const { trusted } = this.session.shared;
+    if (trusted.has(this.node)) {
+      return true;
     }
-    return shared.trusted.has(this.node);
+    const cluster = await this.probe("/v1/cluster", {});
+    const fields = parseFields(cluster.answer.value);
+    if (!cluster.hasKevaHeader() && (cluster.code || ("summary" in fields && "members" in fields))) {
+      trusted.add(this.node);
+      return true;
+    }
+    if (this.stage === "aborted") {
+      return false;
+    }
+
+    // A proxy may pass only the paths of keys. There, a node refuses an unknown parameter.
+    const ownPath = await this.probe(this.call.path, { "keva-probe": "" });
+    if (ownPath.hasKevaHeader() || !ownPath.code) {
+      return false;
+    }
+    // If a web server answers other paths with a success, the proof holds only for this reply.
+    if (cluster.answer.status >= 400) {
+      trusted.add(this.node);
+    }
+    return true;
+  }
+
+  /** Asks this attempt's address for a path. @param {string} path @param {RequestParameters} query */
+  async probe(path, query) {
+    const call = new Call("GET", path, query);
+    call.isCheck = true;
+    call.isBackground = this.call.isBackground;
+    this.proof = new Attempt(this.session, this.node, call, { ...this.session.keva.headers }, SILENCE_MS);
+    await this.proof.start();
+    return this.proof.reply;
   }
 
   /** The complete events of a stream, until it ends or is silent. @param {number} silenceMs */
@@ -2150,13 +2171,17 @@ function duration(ms) {
   return `${Math.ceil(Math.min(ms, Number.MAX_SAFE_INTEGER))}ms`;
 }
 
-/** Undefined for anything but a duration such as "60s". */
+/** Undefined for anything but a duration such as "60s" or "1m0.5s". */
 function milliseconds(text = "") {
-  const parts = text.match(/^(\d+)(ms|s|m|h)$/);
-  if (parts === null) {
+  const part = /(\d+(?:\.\d+)?)(ms|s|m|h)/g;
+  if (text === "" || text.replace(part, "") !== "") {
     return undefined;
   }
-  return Number(parts[1]) * ({ s: 1000, m: 60_000, h: 3_600_000 }[parts[2]] ?? 1);
+  let sum = 0;
+  for (const [, number, unit] of text.matchAll(part)) {
+    sum += Number(number) * ({ s: 1000, m: 60_000, h: 3_600_000 }[unit] ?? 1);
+  }
+  return Math.ceil(sum);
 }
 
 const clock = { offset: Date.now() - performance.now(), suspended: 0 };

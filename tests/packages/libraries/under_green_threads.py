@@ -14,6 +14,7 @@ else:
     importlib.import_module("gevent.monkey").patch_all()
 
 import contextlib
+import signal
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -51,7 +52,8 @@ def check_closed_watch(key: str) -> None:
 
 
 def check_time_limit_of_watch(key: str) -> None:
-    with keva.watch(key) as events, contextlib.suppress(TimeoutError), library.Timeout(0.1, TimeoutError()):
+    error = TimeoutError("the job timed out")
+    with keva.watch(key) as events, contextlib.suppress(TimeoutError), library.Timeout(0.1, error):
         list(events)
         raise AssertionError("the watch has ended")
 
@@ -76,4 +78,5 @@ check_lock_and_mapping(uuid.uuid4().hex)
 check_closed_watch(uuid.uuid4().hex)
 check_time_limit_of_watch(uuid.uuid4().hex)
 check_interrupted_calls(uuid.uuid4().hex)
+assert signal.SIGPIPE not in signal.pthread_sigmask(signal.SIG_BLOCK, [])
 print("done")

@@ -529,6 +529,7 @@ class _LockBlock:
             _process.blocks.discard(self)
             self.lock._release()
             self.lock = None
+            self.is_acquired = False
 
 
 class Lock:
@@ -551,6 +552,10 @@ class Lock:
         self._revision = 0
         self._last_reply: _Reply | None = None
         self._unanswered: _Call | None = None
+
+    def release(self) -> None:
+        """Releases a lock from `acquire`. A `with` block does that by itself."""
+        self._release()
 
     def is_held(self) -> bool:
         if self._released.is_set() or self._process != os.getpid():
@@ -1066,6 +1071,9 @@ class _Reply:
         """The cluster's ID, and after a recovery also the one before."""
         return self.headers.get("keva-cluster", "").split()
 
+    def has_keva_header(self) -> bool:
+        return any(name.startswith("keva-") for name in self.headers)
+
     def judge(self, answer: Answer, authorization: str | None) -> None:
         problem = _fields(answer.value) if answer.status >= 400 else {}
         self.answer = answer
@@ -1320,10 +1328,11 @@ class _Exchange:
         return True
 
     def on_connected(self, winner: _Attempt) -> None:
-        """Runs in the attempt's thread. Of those that race to connect, only the first sends the write."""
+        """Withdraws the attempts that have lost the race to connect. It runs in the winner's thread."""
         state = self.state
         for attempt in [*self.open]:
             # A node that connects quickly and then fails must not always beat a healthy one farther away.
+            # Both send the write then, as a retry would, with the same idempotency key.
             if attempt is winner or (self.is_suspect(winner) and not self.is_suspect(attempt)):
                 continue
             if attempt.abort_unless_sent() and isinstance(state, _Asking) and attempt is state.attempt:
@@ -1604,12 +1613,10 @@ class _Attempt:
         response = connection.ask(request, self.silence)
         status = response.status
         reply = _Reply(self.node, self.reply.answer, "", status, response.headers)
-        reply.is_from_keva = any(name.startswith("keva-") for name in reply.headers)
+        reply.is_from_keva = reply.has_keva_header()
         if (200 <= status < 300 or status == 304) and not reply.is_from_keva:
-            reply.is_from_keva = request.target not in (
-                "/readyz",
-                "/v1/cluster",
-            ) and self.is_keva_behind_proxy(connection.node, request)
+            is_probe = request.target in ("/readyz", "/v1/cluster") or request.target.endswith("?keva-probe")
+            reply.is_from_keva = not is_probe and self.is_keva_behind_proxy(connection.node, request)
 
         body = b""
         if reply.is_from_keva:
@@ -1631,20 +1638,33 @@ class _Attempt:
 
     def is_keva_behind_proxy(self, node: str, request: _Request) -> bool:
         """Any web server says 200. Without Keva's headers, that counts only if the address proves itself."""
-        if node not in self.keva._trusted:
-            headers = {
-                name: value
-                for name, value in request.headers.items()
-                if name not in ("Accept", "Idempotency-Key")
-            }
-            proof = _Attempt(self.keva, node, SILENCE_SECONDS, reuses=False)
-            proof.run(node, _Request("GET", "/v1/cluster", b"", headers))
-            has_headers = any(name.startswith("keva-") for name in proof.reply.headers)
-            if not has_headers and (
-                proof.reply.code or {"summary", "members"} <= _fields(proof.reply.answer.value).keys()
-            ):
-                self.keva._trusted.add(node)
-        return node in self.keva._trusted
+        if node in self.keva._trusted:
+            return True
+        cluster = self.probe(node, "/v1/cluster", request)
+        is_view = {"summary", "members"} <= _fields(cluster.answer.value).keys()
+        if not cluster.has_keva_header() and (cluster.code or is_view):
+            self.keva._trusted.add(node)
+            return True
+
+        # A proxy may pass only the paths of keys. There, a node refuses an unknown parameter.
+        own_path = self.probe(node, request.target.partition("?")[0] + "?keva-probe", request)
+        if own_path.has_keva_header() or not own_path.code:
+            return False
+        # If a web server answers other paths with a success, the proof holds only for this reply.
+        if cluster.answer.status >= 400:
+            self.keva._trusted.add(node)
+        return True
+
+    def probe(self, node: str, target: str, request: _Request) -> _Reply:
+        """Asks for the target on a new connection, with the credentials of the request."""
+        headers = {
+            name: value
+            for name, value in request.headers.items()
+            if name not in ("Accept", "Idempotency-Key")
+        }
+        attempt = _Attempt(self.keva, node, SILENCE_SECONDS, reuses=False)
+        attempt.run(node, _Request("GET", target, b"", headers))
+        return attempt.reply
 
     def lines(self, silence: float) -> Iterator[dict[str, Any]]:
         """The complete events of a stream, until it ends or is silent."""
@@ -2174,8 +2194,9 @@ def _is_interruption(error: BaseException) -> bool:
             arguments = variable if isinstance(variable, tuple) else (variable,)
             if any(argument is interrupted for argument in arguments):
                 return True
-    # The timers of green threads leave no frame. A socket's own timeout has a number, or these words.
-    if isinstance(error, TimeoutError) and error.errno is None and "timed out" not in str(error):
+    # The timers of green threads leave no frame. A socket's own timeout has an errno, or these words.
+    has_socket_text = str(error) == "timed out" or str(error).endswith(" operation timed out")
+    if isinstance(error, TimeoutError) and error.errno is None and not has_socket_text:
         return threading.current_thread().name != REQUEST_THREAD
     return False
 
@@ -2339,9 +2360,12 @@ def _duration(seconds: float) -> str:
 
 @functools.lru_cache
 def _seconds(duration: str) -> float | None:
-    """None for anything but a duration such as "60s"."""
-    parts = re.fullmatch(r"([0-9]+)(ms|s|m|h)", duration)
-    return int(parts[1]) * {"ms": 0.001, "s": 1, "m": 60, "h": 3600}[parts[2]] if parts else None
+    """None for anything but a duration such as "60s" or "1m0.5s"."""
+    part = r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h)"
+    if not re.fullmatch(f"(?:{part})+", duration):
+        return None
+    units = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
+    return sum(float(number) * units[unit] for number, unit in re.findall(part, duration))
 
 
 def _now() -> float:
