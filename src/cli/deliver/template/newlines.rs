@@ -78,13 +78,15 @@ fn find_causes(
             break;
         }
         let mut different = suspects;
+        // Often every suspect is a cause, so the next one is tried first.
+        let mut middle = same + 1;
         while same + 1 < different {
-            let middle = same.midpoint(different);
             if render_trimmed(middle) == result {
                 same = middle;
             } else {
                 different = middle;
             }
+            middle = same.midpoint(different);
         }
         causes.push(same);
         same = different;

@@ -2,7 +2,7 @@
 
 use crate::cli::terminal::table::quoted;
 
-/// A value that probably has not had the effect that its writer meant. The text is its key.
+/// A value that probably has not had the effect that its writer meant. A variant holds the name of the key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Warning {
     /// The test `address` has rejected a server, and the result lacks it.
@@ -34,8 +34,8 @@ impl Warning {
                  the template makes that text"
             ),
             Warning::FinalNewline(key) => format!(
-                "the value of {} ends with a newline, which changes the result of {template}; add | trim, or write \
-                 the key without the newline",
+                "the value of {} ends with a newline, which changes the result of {template}; if that is not intended, \
+                 add | trim, or write the key without the newline",
                 quoted(key)
             ),
         }
