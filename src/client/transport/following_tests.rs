@@ -331,6 +331,7 @@ fn a_damaged_name_counts_as_none() {
 #[test]
 fn a_certificate_may_name_only_the_remote_hosts_of_the_file() {
     let host = FakeHost::with_file(String::from("# keva-nodes: one:8380,two:8380,localhost:9\n"));
+    host.run(&[DEFAULT], 1, &[A]);
     let names_at = |client: &Client, address: &str| {
         let found = client.nodes.endpoints().iter().find(|endpoint| endpoint.to_string() == address);
         found.expect("it is an endpoint").other_names.join(",")

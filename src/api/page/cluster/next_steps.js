@@ -50,7 +50,11 @@ function nextStep({ code: problem, node }) {
         ".",
       ];
     case "runs-twice":
-      return [`Stop the clone before you restart ${host}: see `, helpLink("disks", "cloned-host", "disks"), "."];
+      return [
+        `Stop the clone before you restart ${host}: see `,
+        helpLink("disks", "cloned-host", "disks"),
+        ".",
+      ];
     case "directory-replaced":
       return [
         `Take a backup before you stop ${host}: see `,
