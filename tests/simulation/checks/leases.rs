@@ -58,7 +58,16 @@ impl Model {
 
         let ends_at = Some(self.time + ttl_ms + HORIZON_MS);
         let content = Content { ttl_ms: Some(ttl_ms), ends_at, lease: Some(revision), ..old };
+        self.renewed.insert((revision, key.to_owned()), content.clone());
         staged.insert(key.to_owned(), (Some(content), Kind::Put));
+    }
+
+    /// The content of a key after the renewal at `revision`, if a grant of the same entry has replaced it.
+    pub(super) fn overwritten_renewal(&self, key: &str, revision: u64) -> Option<&Content> {
+        if self.at(key, revision)?.revision != revision {
+            return None;
+        }
+        self.renewed.get(&(revision, key.to_owned()))
     }
 
     pub(super) fn expire_leases(

@@ -118,6 +118,9 @@ pub(crate) struct Model {
     pub(super) attribution: Option<Rc<Attribution>>,
     /// Every expiry, by revision and key. A watcher sees none if the same entry hands the key over.
     pub(crate) expiries: BTreeSet<(u64, String)>,
+    /// What each logged renewal has made of a key, by revision and key. A waiter that takes the same slot again can
+    /// overwrite that in the same entry.
+    pub(super) renewed: BTreeMap<(u64, String), Content>,
     /// The rare things that the last entry did.
     pub(crate) marks: Vec<Mark>,
     /// The contents that the last entry has expired.

@@ -70,7 +70,7 @@ impl Acknowledged {
         match &self.renewed {
             Renewed::Key { target, revision: told } => {
                 let key = key_of(target);
-                let content = model.at(key, revision)?;
+                let content = model.overwritten_renewal(key, revision).or(model.at(key, revision))?;
                 let is_right = match target {
                     RenewalTarget::Value { value, .. } => {
                         let is_written = content.revision == revision && content.ttl_ms == Some(self.ttl_ms);
@@ -84,7 +84,7 @@ impl Acknowledged {
             Renewed::Prefix { prefix, count } => {
                 let mut keys = Vec::new();
                 for (key, content) in model.range(prefix, revision) {
-                    if is_renewed(content) {
+                    if is_renewed(model.overwritten_renewal(key, revision).unwrap_or(content)) {
                         keys.push(&**key);
                     } else if content.ttl_ms.is_some() {
                         return None;
@@ -192,6 +192,10 @@ impl Record {
         key: &str,
         revision: u64,
     ) -> Result<(), String> {
+        if self.model.overwritten_renewal(key, revision).is_some() {
+            marks.hit(Mark::RenewalOverwrittenByGrant);
+            return Ok(());
+        }
         let Some((index, last)) = self.model.expiry_after(key, revision) else { return Ok(()) };
         let expiry = self.get(index);
         let mut lived_us = renewal.sent.clock_us_max(self, expiry.at, expiry.leapt);

@@ -416,6 +416,7 @@ marks! {
     OnlyFounderDueForRollback: "rollback aimed at an only founder, whose first disk must not return",
     WriteWaitedThroughTwoPauses: "late write allowed only because of pauses that were too short to notice",
     FullNodeStoredInSilence: "full node stored more entries after the writes had stopped",
+    RenewalOverwrittenByGrant: "slot renewed, and taken again by a waiter in the same entry",
 }
 
 impl Mark {
