@@ -50,6 +50,7 @@ impl<S: Storage> Raft<S> {
             progress.on_reconnected();
             progress.start_catching_up(self.storage.last_index());
             self.send_heartbeat(peer);
+            self.repeat_timeout_now(peer);
         }
 
         // The network may have just recovered, so retry the pre-vote now. Other nodes may do the same, so

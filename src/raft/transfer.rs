@@ -269,6 +269,16 @@ impl<S: Storage> Raft<S> {
         self.set_transfer(Some(transfer));
     }
 
+    /// Repeats TimeoutNow on a new link to the successor. If it was lost, writes would wait until the deadline.
+    pub(super) fn repeat_timeout_now(&mut self, peer: NodeId) {
+        if let Role::Leader(Leader { transfer: Some(transfer), .. }) = &self.role
+            && transfer.to == peer
+            && transfer.timeout_now_sent
+        {
+            self.send(peer, Message::TimeoutNow);
+        }
+    }
+
     fn set_transfer(&mut self, transfer: Option<Transfer>) {
         if let Role::Leader(leader) = &mut self.role {
             leader.transfer = transfer;
