@@ -128,6 +128,10 @@ impl<S: Storage> Raft<S> {
     /// the missing entries that it covers, for example after many deletions. Does the same if those entries
     /// are compacted.
     pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
+        // Without files, it can store no snapshot, but may still have space for the entries.
+        if self.has_lost_files(peer) {
+            return Ok(());
+        }
         let Some(progress) = self.role.progress_mut(peer) else { return Ok(()) };
         let is_out_of_space = progress.is_full == Some(true) && progress.is_backing_off();
         if !is_out_of_space || progress.is_sending_snapshot() {

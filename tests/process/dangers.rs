@@ -50,6 +50,7 @@ fn a_clone_that_keeps_trying_is_named_by_every_node() {
     clone.start();
 
     await_problem(&cluster, &format!(":{port} is refused, but replaces the one at {original}"));
+    await_status(&cluster, 0, "degraded: reads and writes work, but a restart of host2");
     clone.assert_running();
     clone.kill();
     await_health(&cluster);
@@ -120,4 +121,7 @@ fn a_leader_that_can_commit_nothing_does_not_claim_reads() {
     cluster.node(leader).kill();
     await_status(&cluster, successor, "reads and writes do not work: no majority has stored an entry");
     await_status(&cluster, behind, "reads do not work at host");
+
+    fs::remove_dir_all(cluster.node(successor).working_directory()).expect("it can be deleted");
+    await_status(&cluster, successor, &format!("but repair host{} first", behind + 1));
 }

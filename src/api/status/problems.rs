@@ -52,6 +52,15 @@ impl<'a> ClusterProblem<'a> {
         ClusterProblem { code, node: Some(node), text }
     }
 
+    /// The node that still counts toward the majority, but must not be restarted.
+    pub(super) fn node_in_danger(&self) -> Option<&'a str> {
+        if matches!(self.code, ProblemCode::RunsTwice | ProblemCode::DirectoryReplaced) {
+            self.node
+        } else {
+            None
+        }
+    }
+
     fn of_cluster(code: ProblemCode, text: String) -> ClusterProblem<'a> {
         ClusterProblem { code, node: None, text }
     }
@@ -236,9 +245,14 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
 
 fn lost_files<'a>(view: &NodeView<'_>, name: &'a str) -> ClusterProblem<'a> {
     let next_step = if view.voters().all(|voter| voter.identity == name) {
-        "restore that backup"
+        String::from("restore that backup")
+    } else if let Some(behind) = view.without_files().find(|member| member.trouble.lag.is_some())
+        && behind.identity != name
+    {
+        // Each repair needs a majority that can store its entries.
+        format!("start it; but repair {} first, because it is behind", behind.identity)
     } else {
-        "start it; repair one node at a time, and first those that are behind"
+        String::from("start it; repair one node at a time")
     };
     let text = format!(
         "files of {name} were deleted, so it loses its data when it stops. First run keva backup FILE. Then \
@@ -265,7 +279,8 @@ fn replaced_directory<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {
     let name = member.identity;
     let text = format!(
         "the working directory of {name} was replaced, but {name} still writes to the old one, so its next start \
-         loses writes. First run keva backup FILE. Then put the old directory back; see keva help disks"
+         loses writes. First run keva backup FILE. Then put the old directory back, even while {name} runs; \
+         see keva help disks"
     );
     Some(ClusterProblem::of_node(ProblemCode::DirectoryReplaced, name, text))
 }

@@ -34,6 +34,8 @@ impl<'a> Summary<'a> {
         let is_degraded = tolerated == 0 && view.voters().count() > 1;
         let text = if is_degraded {
             String::from("degraded: reads and writes work, but losing 1 more node stops them")
+        } else if let Some(name) = problems.iter().find_map(ClusterProblem::node_in_danger) {
+            format!("degraded: reads and writes work, but a restart of {name} can lose its data")
         } else if tolerated == 0 {
             String::from("healthy: reads and writes work, but depend on one node")
         } else {
