@@ -1,6 +1,7 @@
 //! Logs each change of a stored token, because the history records only keys. No line has a token or its hash.
 
 use crate::kv::tokens::Tokens;
+use crate::limits::ROOT_TOKEN_NAME;
 use crate::raft::types::Index;
 
 /// Logs what the entry at `index` has changed. `writer` is the name of the client's token, or else its address.
@@ -8,9 +9,10 @@ pub(super) fn log_token_change(index: Index, writer: Option<&str>, before: &Toke
     let writer = writer.unwrap_or("a client");
     for (_, token) in after.missing_from(before) {
         let action = match before.get(&token.name) {
-            None => "added",
+            // Until its first replacement, the root token is derived from the secret.
+            None if token.name != ROOT_TOKEN_NAME => "added",
             Some(old) if old.sha256 == token.sha256 => "changed the rights of",
-            Some(_) => "replaced",
+            _ => "replaced",
         };
         log::info!("{writer} has {action} the token {:?} at revision {index}", token.name);
     }

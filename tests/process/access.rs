@@ -115,7 +115,7 @@ fn the_log_has_each_change_of_a_token_once_and_the_address_of_a_refused_client()
     for action in ["added", "changed the rights of", "replaced", "removed"] {
         assert_eq!(log.matches(&format!("root has {action} the token \"web\"")).count(), 1, "{log}");
     }
-    assert!(log.contains("(from 127.") && !log.contains(&token["Bearer ".len()..]), "{log}");
+    assert!(log.contains("token from 127.") && !log.contains(&token["Bearer ".len()..]), "{log}");
 }
 
 #[test]

@@ -14,7 +14,8 @@ use crate::secrets::{CertificateState, DefaultScheme, inspect_certificate, split
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients will refuse it; \
-     run this command again with --endpoint and the names from the certificates of all nodes";
+     run this command again with --endpoint and the names from the certificates of all nodes. For the name \
+     localhost, give --endpoint to each client instead";
 
 /// The host names for the file besides the members' own, each with its port.
 ///

@@ -115,8 +115,7 @@ impl Difference {
         match self {
             Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
             Difference::NoKeys => {
-                "Keva's own keys do not count, and keys with a time to live replace no others. \
-                 Was the cluster emptied or replaced?"
+                "Was the cluster emptied or replaced? Locks and reports of services do not count as keys."
             }
             Difference::LowerRevision => "Was the cluster emptied or replaced?",
             Difference::MuchSmaller => "Were keys deleted by mistake?",
@@ -160,8 +159,8 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
         let newer = count_newer(&summaries, index, newest);
         if newer == 1 || newer >= keep.get() {
             warn(&format!(
-                "the new backup {} {}. {} That file stays, whatever --keep says; remove it if you do not \
-                 need it",
+                "the new backup {} {}. {} That file stays, whatever --keep says, until a newer backup of its \
+                 cluster has half as much data. Rename it to keep it longer, or remove it if you do not need it",
                 difference.comparison(),
                 paths[index].display(),
                 difference.question()

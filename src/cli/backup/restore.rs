@@ -193,7 +193,8 @@ impl Restore {
         saved.report_restored();
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as \
-             usual. Then start the other nodes with empty directories, and they join it. Make a new backup \
+             usual; if its configuration has another name, restore again with --node-identity. Once it runs, \
+             start the other nodes with empty directories, and they join it. Make a new backup \
              at once, because a second restore of this one would repeat revisions",
             directory.display()
         ));

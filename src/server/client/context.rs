@@ -44,10 +44,7 @@ impl ClientContext {
     /// Like [`ClientContext::warn_of_token`], with the client's IP address.
     pub(crate) fn warn_of_token_from(&self, now: Millis, address: Option<&str>, reason: &str) {
         if self.token_warnings.borrow_mut().permits(now) {
-            log::warn!(
-                "refused a client's token: {reason} (from {})",
-                address.unwrap_or("an unknown address")
-            );
+            log::warn!("refused a client's token from {}: {reason}", address.unwrap_or("an unknown address"));
         }
     }
 
