@@ -35,7 +35,7 @@ impl DefaultScheme {
         if has_tls { DefaultScheme::Https } else { DefaultScheme::Http }
     }
 
-    /// For a caller that knows only the pins. Nodes with the operator's certificate have TLS without any.
+    /// The scheme that the pins alone imply. Nodes with the operator's certificate have TLS without any pins.
     fn of_pins(pins: &[Pin]) -> DefaultScheme {
         DefaultScheme::new(!pins.is_empty())
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A certificate is due for renewal only within this many seconds of its end: seven days.
 const RENEWAL_SECONDS: u64 = 7 * 86_400;
-/// It must also be in this last fraction of its period, because some certificates last only for a day.
+/// Limits the time for renewal to the last tenth of a certificate's period, because some last only for a day.
 const RENEWAL_DIVISOR: u64 = 10;
 
 /// A period in seconds since 1970. Both ends are included.
@@ -50,11 +50,11 @@ impl Validity {
 #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS has certificates"))]
 pub(crate) enum CertificateState {
     Valid,
-    /// It is valid, but due for renewal.
+    /// A valid certificate that is due for renewal, with the time that it has left.
     ExpiresIn(Duration),
     Expired,
     NotValidYet,
-    /// It has none of the names that the client expects.
+    /// A certificate with none of the names that the client expects.
     OtherName,
     /// No trusted CA has signed it, or it has another defect.
     Untrusted,

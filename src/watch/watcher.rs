@@ -115,7 +115,7 @@ pub(crate) struct Subscriber {
     pub(crate) readable_since: Index,
     /// It needs frequent bookmarks, to notice soon that this node has failed.
     pub(crate) wants_heartbeats: bool,
-    /// It reads server-sent events, and always resumes from the last `id`, even after events without one.
+    /// Whether the client is an `EventSource`, which resumes from the last `id` even after events without one.
     pub(crate) is_event_source: bool,
 }
 

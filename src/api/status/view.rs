@@ -189,7 +189,8 @@ pub struct Member<'a> {
     /// The address of its accepted process, and that of a second one which keeps being refused.
     #[serde(skip)]
     pub(crate) runs_twice_at: Option<[SocketAddr; 2]>,
-    /// It has no committed entry of the current term, so it can answer only stale reads. Known only for this node.
+    /// Whether the member lacks a committed entry of the current term, and so can answer only stale reads.
+    /// A node knows this only of itself.
     #[serde(skip)]
     pub(crate) lacks_commit_in_term: bool,
     /// The problems that the leader reports for the member.

@@ -28,7 +28,7 @@ const UNKNOWN_PARAMETER: &str = "keva-probe";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Proven {
     Nothing,
-    /// Only the reply at hand, because a web server may answer other paths with a success.
+    /// Only this one reply counts as Keva's, because a web server may answer other paths with a success.
     ThisReply,
     /// All replies from this address.
     Address,
