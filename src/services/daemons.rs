@@ -1,22 +1,28 @@
 //! The rules for a service that runs all the time: `lock`, `hold`, `pull` and `env`.
 
-use crate::services::facts::{FLAPPING_FAILURES, Kind, Record, ReportedState};
+use crate::services::facts::{Kind, Record, ReportedState};
 use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
 use crate::services::text::{describe, retirement_advice};
 
+/// Failures of two hosts that are at most this far apart probably have the same cause.
+const SAME_CAUSE_S: u64 = 60;
+/// That cause is over when one of the hosts has been active for this long.
+const RECOVERY_S: u64 = 2 * 60;
+
 pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
     let now = cluster.now();
     for (name, host) in &folder.hosts {
-        judge_host(verdict, name, host, now);
+        let has_failed_start = host.record.has_failed_start && !is_forgiven(&host.record, folder, now);
+        judge_host(verdict, name, host, has_failed_start, now);
     }
 
-    let failures: usize = folder.hosts.values().map(|host| host.record.recent_failures(now)).sum();
+    let flaps = folder.hosts.values().any(|host| host.record.is_flapping(now));
     let has_position = |position| folder.processes().any(|process| process.position == position);
     let is_served =
         verdict.hosts.iter().any(|host| matches!(host.state, HostState::Active | HostState::Outdated));
-    // Flapping hosts report rarely, so their silence means nothing.
-    if failures >= FLAPPING_FAILURES {
+    // Hosts in a crash loop report rarely, so their silence means nothing.
+    if flaps {
         explain_flapping(verdict, folder, now);
     } else if has_position(LockPosition::Waits) && !has_position(LockPosition::Holds) {
         let text =
@@ -32,13 +38,22 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
     }
 }
 
+/// Whether the last failure of `standby` had a cause that is over, such as a short outage of a database.
+fn is_forgiven(standby: &Record, folder: &Folder<'_>, now: u64) -> bool {
+    let Some(failed_at) = standby.failures.last() else { return false };
+    let has_recovered = |process: &Process<'_>| {
+        let is_active =
+            process.report.state == ReportedState::Active && process.position == LockPosition::Holds;
+        is_active && now.saturating_sub(process.report.since) >= RECOVERY_S
+    };
+    let mut recovered = folder.hosts.values().filter(|host| host.processes.iter().any(has_recovered));
+    recovered.any(|host| host.record.failures.iter().any(|at| at.abs_diff(*failed_at) <= SAME_CAUSE_S))
+}
+
 fn explain_flapping(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     for (name, host) in &folder.hosts {
-        if host.record.recent_failures(now) > 0 {
-            let text = format!(
-                "repeated failures in the last 5 minutes, also on {name}{}",
-                last_failure(&host.record)
-            );
+        if host.record.is_flapping(now) {
+            let text = format!("repeated failures on {name}{}", last_failure(&host.record));
             verdict.add_problem(ServiceState::Flapping, Some(name), text);
         }
     }
@@ -52,9 +67,9 @@ fn last_failure(record: &Record) -> String {
     }
 }
 
-fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64) {
+fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_failed_start: bool, now: u64) {
     let HostFacts { record, processes } = host;
-    if processes.is_empty() && record.is_flapping(now) {
+    if processes.is_empty() && record.is_flapping(now) && record.is_in_crash_loop(now) {
         verdict.hosts.push(HostVerdict::new(name, HostState::Sick, None).with_past(record, now));
     } else if processes.is_empty() {
         verdict.hosts.push(HostVerdict::new(name, HostState::Gone, None).with_past(record, now));
@@ -69,7 +84,7 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64)
     }
 
     for process in processes {
-        let (state, complaint) = judge_process(process, record);
+        let (state, complaint) = judge_process(process, record, has_failed_start);
         let since = if state == HostState::Gone { None } else { Some(process.report.since) };
         verdict.hosts.push(HostVerdict::new(name, state, since).with_past(record, now));
         if let Some(complaint) = complaint {
@@ -89,11 +104,15 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64)
 }
 
 /// The complaint continues the name of the host. A report outlives its process, so the lock must confirm it.
-fn judge_process(process: &Process<'_>, record: &Record) -> (HostState, Option<String>) {
+fn judge_process(
+    process: &Process<'_>,
+    record: &Record,
+    has_failed_start: bool,
+) -> (HostState, Option<String>) {
     let (state, complaint) = match (process.report.state, process.position) {
         (ReportedState::Active, _) if process.report.kind != Kind::Lock => return (HostState::Active, None),
         (ReportedState::Active, LockPosition::Holds) => return (HostState::Active, None),
-        (ReportedState::Waiting, LockPosition::Waits) if record.has_failed_start => {
+        (ReportedState::Waiting, LockPosition::Waits) if has_failed_start => {
             let cause = last_failure(record);
             (HostState::Sick, format!("failed at its last start{cause}; correct that, and restart its unit"))
         }

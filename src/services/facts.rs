@@ -4,9 +4,14 @@
 
 use serde::{Deserialize, Serialize};
 
-/// This many failures within five minutes are flapping.
-pub const FLAPPING_FAILURES: usize = 3;
-const FLAPPING_TIME_S: u64 = 5 * 60;
+/// A host with this many failures within [`CRASH_LOOP_S`] is in a crash loop, and reports rarely. Nodes of 0.5.0 expect
+/// its silence by the same two numbers, so they must not change.
+pub const CRASH_LOOP_FAILURES: usize = 3;
+const CRASH_LOOP_S: u64 = 5 * 60;
+/// A host flaps if two of its failures are at most this far apart.
+const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
+/// Flapping lasts at least this long after the last failure. That is less than a monitor waits.
+const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
 /// How far the clocks of two nodes may differ.
 const SKEW_MAX_S: u64 = 2 * 60;
 
@@ -82,8 +87,12 @@ pub struct Record {
     pub open_run: Option<OpenRun>,
     pub last_end: Option<End>,
     pub has_failed_start: bool,
+    /// When the host was last active. `None` if no run of it has worked.
     pub active_at: Option<u64>,
-    /// The last [`FLAPPING_FAILURES`], oldest first.
+    /// `active_at` comes only from the open run, whose start may still fail.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_first_run: bool,
+    /// The last [`CRASH_LOOP_FAILURES`], oldest first.
     pub failures: Vec<u64>,
     pub job: Option<JobRecord>,
 }
@@ -134,6 +143,9 @@ pub struct JobRecord {
 pub struct JobCall {
     pub at: u64,
     pub period: String,
+    /// When this host first found the job of this period taken, since its own last run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_skip_at: Option<u64>,
 }
 
 /// The value `26h`, or with an exit code `26h 1`.
@@ -146,7 +158,7 @@ pub struct Ping {
 impl Reason {
     pub const SUCCESS: Reason = Reason::Exited { code: 0 };
 
-    /// Whether this end counts towards flapping. A service must not exit by itself, even with 0.
+    /// Whether an end for this reason can count towards flapping. Even exit code 0 does after a short run.
     #[must_use]
     pub fn is_failure(self) -> bool {
         !matches!(self, Reason::Signal | Reason::Claimed | Reason::Lost | Reason::Vanished)
@@ -169,6 +181,7 @@ impl Record {
             last_end: None,
             has_failed_start: false,
             active_at: None,
+            is_first_run: false,
             failures: Vec::new(),
             job: None,
         }
@@ -193,6 +206,7 @@ impl Record {
             number: 0,
         });
         self.has_failed_start = false;
+        self.is_first_run = false;
     }
 
     pub(super) fn lacks_program(&self) -> bool {
@@ -200,16 +214,27 @@ impl Record {
     }
 
     pub(super) fn recent_failures(&self, now: u64) -> usize {
-        self.failures.iter().filter(|at| now.saturating_sub(**at) < FLAPPING_TIME_S).count()
+        self.failures.iter().filter(|at| now.saturating_sub(**at) < CRASH_LOOP_S).count()
     }
 
-    /// Whether this host alone makes the service flap. It then reports rarely.
+    /// Whether this host fails so often that it reports only once a minute.
+    #[must_use]
+    pub fn is_in_crash_loop(&self, now: u64) -> bool {
+        self.recent_failures(now) >= CRASH_LOOP_FAILURES
+    }
+
+    /// Whether this host has failed twice, and has not yet outlasted the time in which it would fail again.
     #[must_use]
     pub fn is_flapping(&self, now: u64) -> bool {
-        self.recent_failures(now) >= FLAPPING_FAILURES
+        let [.., earlier, last] = self.failures[..] else { return false };
+        let gap_s = last.saturating_sub(earlier);
+        if gap_s > FLAPPING_GAP_MAX_S || is_ahead(last, now) {
+            return false;
+        }
+        now.saturating_sub(last) < FLAPPING_TIME_MIN_S.max(2 * gap_s)
     }
 
-    /// Whether it has a time that would hide a late job, or make the service flap for long.
+    /// Whether it has a time in the future, which would hide a late job or repeated failures.
     #[must_use]
     pub fn is_ahead(&self, now: u64) -> bool {
         let mut times = self.failures.clone();

@@ -11,6 +11,9 @@ pub trait Cluster {
     /// The wall clock, in seconds since 1970.
     fn now(&self) -> u64;
 
+    /// The name of the node whose clock that is.
+    fn node_name(&self) -> &str;
+
     /// The first keys with this prefix, in order.
     fn keys(&self, prefix: &str, limit: usize) -> Vec<ServiceKey<'_>>;
 
@@ -46,7 +49,6 @@ pub enum LockPosition {
 #[derive(Clone, Copy)]
 pub(super) enum Defect {
     Unreadable,
-    Ahead,
     BeyondLimit,
 }
 
@@ -84,10 +86,7 @@ impl<'a> Folder<'a> {
         key: &ServiceKey<'_>,
         cluster: &dyn Cluster,
     ) -> Result<(), Defect> {
-        let now = cluster.now();
         match Fact::parse(key.key, &key.value).ok_or(Defect::Unreadable)? {
-            Fact::Record(record) if record.is_ahead(now) => return Err(Defect::Ahead),
-            Fact::Report(report) if report.is_ahead(now) => return Err(Defect::Ahead),
             Fact::Record(record) => {
                 let kind = record.kind;
                 if self.newest_record.is_none_or(|(revision, _)| revision < key.revision) {
@@ -102,9 +101,6 @@ impl<'a> Folder<'a> {
             }
             Fact::Ping(ping) => {
                 let at = key.written_at.ok_or(Defect::Unreadable)?;
-                if is_ahead(at, now) {
-                    return Err(Defect::Ahead);
-                }
                 self.pings.push(DatedPing { name, ping, at });
             }
         }
@@ -131,6 +127,12 @@ impl<'a> Folder<'a> {
 
     pub(super) fn processes(&self) -> impl Iterator<Item = &Process<'a>> {
         self.hosts.values().flat_map(|host| &host.processes)
+    }
+
+    /// Whether a job or a ping has a time in the future, so that it cannot be judged. A daemon needs no date.
+    pub(super) fn is_job_ahead(&self, now: u64) -> bool {
+        let mut jobs = self.hosts.values().filter(|host| host.record.job.is_some());
+        jobs.any(|host| host.record.is_ahead(now)) || self.pings.iter().any(|ping| is_ahead(ping.at, now))
     }
 
     /// `None` if no wrapper has reported.

@@ -3,6 +3,7 @@
 use crate::config::units::show_duration_ms;
 use crate::services::facts::{JobRecord, Reason, Record};
 use crate::services::folder::{DatedPing, Folder};
+use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
 use crate::services::text::{describe, retirement_advice, rough_time};
 
@@ -13,7 +14,9 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         let since = host.processes.iter().map(|process| process.report.since).min();
         let state =
             if since.is_some() { HostState::Active } else { judge_caller(verdict, name, &host.record, now) };
-        verdict.hosts.push(HostVerdict::new(name, state, since).with_past(&host.record, now));
+        let limit_seconds = host.record.job.as_ref().map(|job| job.limit_s);
+        let shown = HostVerdict::new(name, state, since).with_past(&host.record, now);
+        verdict.hosts.push(HostVerdict { limit_seconds, ..shown });
         if let Some(job) = &host.record.job {
             jobs.push(job);
             ends.extend(host.record.last_end.as_ref().map(|end| (name, end)));
@@ -36,32 +39,59 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     }
     if let Some(delay) = describe_delay(start_of_limit(&jobs), newest.limit_s, now) {
         let runner = folder.hosts.iter().find(|(_, host)| !host.processes.is_empty()).map(|(name, _)| *name);
-        let cause = runner.map(|name| format!("; it still runs on {name}")).unwrap_or_default();
-        verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}{cause}"));
+        let cause = match runner {
+            Some(name) => format!("it still runs on {name}"),
+            None => {
+                String::from("if the job runs less often, set --late-after, such as 32d for a monthly job")
+            }
+        };
+        verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}; {cause}"));
     }
 }
 
+/// The state of a host that does not run the job now. One missed call needs no action, because the host may have been
+/// off just then.
 fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) -> HostState {
-    let delay = match &record.job {
-        Some(job) => describe_delay(job.call.at, job.limit_s, now),
-        None => Some(String::from("yet")),
+    let advice = retirement_advice(&verdict.name, name);
+    let Some(job) = &record.job else {
+        let text = format!("{name} has not called the job yet; {advice}");
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+        return HostState::Gone;
     };
-    let Some(delay) = delay else {
-        return if record.lacks_program() { HostState::Sick } else { HostState::Idle };
-    };
-    let text = format!("{name} has not called the job {delay}; {}", retirement_advice(&verdict.name, name));
-    verdict.add_problem(ServiceState::Degraded, Some(name), text);
-    HostState::Gone
+
+    let silent_s = now.saturating_sub(job.call.at);
+    if silent_s > job.limit_s.saturating_mul(2) {
+        let text = format!(
+            "{name} has not called the job for {}; check its crontab, or {advice}",
+            rough_time(silent_s)
+        );
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    } else if job.lacks_program {
+        let text = format!(
+            "{name} could not execute the program at its last call; install it, and then clear this with keva rm {}{name}",
+            folder_of(&verdict.name)
+        );
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    }
+
+    if silent_s > job.limit_s {
+        HostState::Gone
+    } else if job.lacks_program {
+        HostState::Sick
+    } else {
+        HostState::Idle
+    }
 }
 
-/// A later call in the period of the last success counts too. Otherwise a test at 09:00 would make the job of 23:00 late.
+/// The time from which the job's limit counts: the last success, or a host's first skipped call after it in the same
+/// period. Otherwise a test at 09:00 would make the job of 23:00 late.
 fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
     let successes = jobs.iter().filter_map(|job| job.success.as_ref());
     let Some(success) = successes.max_by_key(|success| success.at) else {
         return jobs.iter().map(|job| job.first_call_at).min().unwrap_or_default();
     };
-    let calls = jobs.iter().flat_map(|job| job.calls());
-    calls.filter(|call| call.period == success.period).map(|call| call.at).fold(success.at, u64::max)
+    let calls = jobs.iter().flat_map(|job| job.calls()).filter(|call| call.period == success.period);
+    calls.map(|call| call.first_skip_at.unwrap_or(call.at)).fold(success.at, u64::max)
 }
 
 /// Each ping stands for itself: a good one must not hide the failure of another script.
@@ -78,7 +108,8 @@ pub(super) fn judge_ping(verdict: &mut Verdict, dated: &DatedPing<'_>, now: u64)
         let text = format!("no ping from {name} {delay}; {}", retirement_advice(&verdict.name, name));
         verdict.add_problem(ServiceState::Late, Some(name), text);
     }
-    verdict.hosts.push(HostVerdict::new(name, state, None).with_end(reason, Some(at), None, now));
+    let shown = HostVerdict::new(name, state, None).with_end(reason, Some(at), None, now);
+    verdict.hosts.push(HostVerdict { limit_seconds: Some(ping.limit_s), ..shown });
 }
 
 /// `None` within the limit.

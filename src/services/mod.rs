@@ -6,6 +6,9 @@
 //! | `HOST:PID:RANDOM` | a [`Report`]: a process lives, and this is its state |
 //! | any plain name | a [`Ping`]: a script has ended |
 //!
+//! The state says whether the work is being done, and whether an operator must act. `survives` says whether a reserve
+//! is ready. Nodes of 0.5.0 call a new key or state `unknown`, so the formats can only get new fields.
+//!
 //! What cannot be proved is not `ok`. A verdict has no grace time, because it also says whether a host may reboot. It
 //! uses the wall clock, so no replicated state may depend on it.
 //!
@@ -27,7 +30,7 @@ mod text;
 mod verdict;
 
 pub use self::facts::{
-    End, FLAPPING_FAILURES, JobCall, JobRecord, Kind, LockUse, OpenRun, Ping, Reason, Record, Report,
+    CRASH_LOOP_FAILURES, End, JobCall, JobRecord, Kind, LockUse, OpenRun, Ping, Reason, Record, Report,
     ReportedState,
 };
 pub use self::folder::{Cluster, LockPosition, ServiceKey};

@@ -52,6 +52,9 @@ pub struct HostVerdict {
     pub last_end: Option<ShownEnd>,
     /// The last end, and whether the host was ever active, for people.
     pub summary: String,
+    /// For a job or a ping: the time after which it is late.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_seconds: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]

@@ -1,15 +1,17 @@
 //! Verdicts in words, as a table, and for Prometheus.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 use crate::config::units::rough_duration;
 use crate::http::time::time_text;
-use crate::services::facts::{Reason, Record};
+use crate::services::facts::{Reason, Record, is_ahead};
 use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, Overview, ServiceState, ShownEnd};
 use crate::util::columns::aligned;
 
-const COLUMNS: [&str; 6] = ["SERVICE", "STATE", "SURVIVES", "HOST", "NOW", "LAST END"];
+const COLUMNS: [&str; 7] = ["SERVICE", "STATE", "SURVIVES", "KIND", "HOST", "NOW", "LAST END"];
 const NO_SERVICES: &str =
     "no service has reported; add --service NAME to a unit or job, and --write _services/NAME/ to its token";
 /// Most characters that are shown of a key.
@@ -26,10 +28,16 @@ impl Overview {
         let mut rows = vec![COLUMNS.map(String::from)];
         for service in &self.services {
             let survives = if service.survives { "yes" } else { "no" };
-            let mut first_cells = Some([service.name.clone(), word(service.state), survives.to_owned()]);
+            let kind = match service.kind {
+                Some(kind) => word(kind),
+                None if service.hosts.is_empty() => String::new(),
+                None => String::from("ping"),
+            };
+            let mut first_cells =
+                Some([service.name.clone(), word(service.state), survives.to_owned(), kind]);
             let mut add_row = |[host, now, summary]: [String; 3]| {
-                let [name, state, survives] = first_cells.take().unwrap_or_default();
-                rows.push([name, state, survives, host, now, summary]);
+                let [name, state, survives, kind] = first_cells.take().unwrap_or_default();
+                rows.push([name, state, survives, kind, host, now, summary]);
             };
             if service.hosts.is_empty() {
                 add_row(Default::default());
@@ -41,17 +49,28 @@ impl Overview {
         aligned(&rows)
     }
 
-    /// Why the overview is not `ok`.
+    /// Why the overview is not `ok`. A cause that makes several services `unknown` has one line.
     #[must_use]
     pub fn problem_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         if self.services.is_empty() {
             lines.push(NO_SERVICES.to_owned());
         }
+        let mut unknown_by_cause: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut others = Vec::new();
         for service in &self.services {
-            lines
-                .extend(service.problems.iter().map(|problem| format!("{}: {}", service.name, problem.text)));
+            for problem in &service.problems {
+                if problem.state == ServiceState::Unknown {
+                    unknown_by_cause.entry(&problem.text).or_default().push(&service.name);
+                } else {
+                    others.push(format!("{}: {}", service.name, problem.text));
+                }
+            }
         }
+        for (cause, names) in unknown_by_cause {
+            lines.push(format!("{}: {cause}", names.join(", ")));
+        }
+        lines.extend(others);
         lines
     }
 
@@ -93,12 +112,15 @@ impl HostVerdict {
             since: since.map(time_text),
             last_end: None,
             summary: String::new(),
+            limit_seconds: None,
         }
     }
 
     pub(super) fn with_past(mut self, record: &Record, now: u64) -> HostVerdict {
         if let Some(end) = &record.last_end {
-            if let Some(began_at) = end.began_at {
+            if let Some(began_at) = end.began_at
+                && !is_ahead(began_at, now)
+            {
                 self.summary = format!("in the last {}: ", rough_time(now.saturating_sub(began_at)));
             }
             self = self.with_end(end.reason, end.at, end.ran_s, now);
@@ -106,6 +128,9 @@ impl HostVerdict {
         // Only a move proves a standby.
         if record.active_at.is_none() && record.job.is_none() && self.state != HostState::Active {
             self.add_remark("never active");
+        }
+        if record.job.is_some() && self.state == HostState::Gone {
+            self.add_remark("has missed a call");
         }
         if record.lacks_program() {
             self.add_remark("no program at its last call");
@@ -127,7 +152,9 @@ impl HostVerdict {
         ran_s: Option<u64>,
         now: u64,
     ) -> HostVerdict {
-        if let Some(at) = at {
+        if let Some(at) = at
+            && !is_ahead(at, now)
+        {
             self.summary = format!("{} ago: ", rough_time(now.saturating_sub(at)));
         }
         self.summary += &describe(reason);

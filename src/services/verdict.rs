@@ -51,10 +51,6 @@ fn read_folders<'a>(cluster: &'a dyn Cluster, names: &BTreeSet<String>) -> BTree
 
 fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Verdict {
     let mut verdict = Verdict::new(name, folder.kind());
-    if cluster.refuses_writes() {
-        let text = "the cluster refuses writes, so reports may be missing or old; see keva status";
-        verdict.add_problem(ServiceState::Unknown, None, text);
-    }
     check_evidence(&mut verdict, folder);
     match verdict.kind {
         Some(Kind::Once) => jobs::judge_job(&mut verdict, folder, cluster.now()),
@@ -68,10 +64,34 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
         jobs::judge_ping(&mut verdict, ping, cluster.now());
     }
 
+    // Conclusions from such reports would be false, and their advice harmful.
+    if let Some(doubt) = general_doubt(folder, cluster) {
+        verdict.problems.clear();
+        verdict.add_problem(ServiceState::Unknown, None, doubt);
+    }
+
+    // No other host repeats a run that is cut short.
+    let is_job_running = verdict.kind == Some(Kind::Once) && folder.processes().next().is_some();
     let works = verdict.state >= ServiceState::Degraded;
-    verdict.survives = works && has_reserve && cluster.tolerates_failure();
+    verdict.survives = works && has_reserve && !is_job_running && cluster.tolerates_failure();
     verdict.problems.sort_by_key(|problem| problem.state);
     verdict
+}
+
+/// Why this node can trust none of the service's reports.
+fn general_doubt(folder: &Folder<'_>, cluster: &dyn Cluster) -> Option<String> {
+    if cluster.refuses_writes() {
+        return Some(String::from(
+            "the cluster refuses writes, so reports may be missing or old; see keva status",
+        ));
+    }
+    if !folder.is_job_ahead(cluster.now()) {
+        return None;
+    }
+    let node = cluster.node_name();
+    Some(format!(
+        "reports are dated in the future by the clock of {node}; compare it with the other nodes' clocks"
+    ))
 }
 
 fn count_able_hosts(verdict: &Verdict) -> usize {
@@ -113,7 +133,6 @@ fn describe_defect(key: &str, defect: Defect) -> String {
                 "the key {key} is not valid; delete it. A ping is {FOLDER}NAME/JOB, with a value such as 26h or 26h 1"
             )
         }
-        Defect::Ahead => format!("the key {key} is dated in the future; check the clocks of the nodes"),
         Defect::BeyondLimit => {
             format!(
                 "the keys from {key} on were not read, because there are more than {KEYS_MAX}; ask by name"

@@ -50,6 +50,10 @@ impl Cluster for OneKey<'_> {
         1000
     }
 
+    fn node_name(&self) -> &'static str {
+        "node"
+    }
+
     fn keys(&self, _: &str, _: usize) -> Vec<ServiceKey<'_>> {
         vec![self.0.clone()]
     }

@@ -13,6 +13,7 @@ mod history_rights;
 mod lines;
 mod listing;
 mod listing_stream;
+mod month;
 mod openapi;
 mod order;
 mod pages;

@@ -154,19 +154,62 @@ fn the_lock_and_its_queue_confirm_each_report() {
 }
 
 #[test]
-fn failures_of_all_hosts_count_for_five_minutes() {
+fn flapping_needs_two_failures_of_one_host_and_outlasts_their_gap() {
     let mut node = Node::new();
-    for (host, failures) in [("a", json!([NOW - 299, NOW])), ("b", json!([NOW]))] {
+    let fail = |node: &mut Node, host, failures: &[u64]| {
         let mut record = record("hold");
-        record["failures"] = failures;
+        record["failures"] = json!(failures);
         node.write(host, &record);
         node.write(&process(host), &report("hold", "active"));
+    };
+    for host in ["a", "b", "c"] {
+        fail(&mut node, host, &[NOW]);
     }
-    node.write(&process("c"), &report("hold", "active"));
-    node.expect("flapping", "also on b");
-    assert!(!node.text("").contains("also on c"));
-    node.set_clock(NOW + 1);
-    node.expect("ok", "active");
+    for (gap, age, state) in
+        [(901, 0, "ok"), (900, 1_799, "flapping"), (900, 1_800, "ok"), (1, 179, "flapping"), (1, 180, "ok")]
+    {
+        fail(&mut node, "a", &[NOW - age - gap, NOW - age]);
+        node.expect(state, if state == "ok" { "active" } else { "repeated failures on a" });
+        assert!(!node.text("").contains("failures on b"));
+    }
+}
+
+#[test]
+fn a_failed_start_is_forgiven_once_a_host_has_recovered_from_the_same_outage() {
+    let mut node = Node::new();
+    let [a, b] = ["a", "b"].map(process);
+    node.put("lock", &a);
+    let _waiter = node.0.open(&put("lock?if_absent&wait=1m", &b));
+    node.write(&b, &lock_report("waiting", "lock", &b));
+    node.write("b", &json!({"kind": "lock", "has_failed_start": true, "failures": [NOW - 500]}));
+
+    for (failure_age, active_s, state) in
+        [(560, 120, "ok"), (440, 120, "ok"), (561, 120, "degraded"), (560, 119, "degraded")]
+    {
+        node.write("a", &json!({"kind": "lock", "has_failed_start": false, "failures": [NOW - failure_age]}));
+        let mut holder = lock_report("active", "lock", &a);
+        holder["since"] = json!(NOW - active_s);
+        node.write(&a, &holder);
+        node.expect(state, if state == "ok" { "ready" } else { "b failed at its last start" });
+    }
+}
+
+#[test]
+fn a_slow_clock_is_named_once_and_hides_no_daemon() {
+    let mut node = Node::new();
+    node.write("a", &json!({"kind": "hold", "has_failed_start": false, "failures": [NOW - 1, NOW]}));
+    node.write(&process("a"), &report("hold", "active"));
+    node.put("_services/backup/nightly", "26h 1");
+    for host in ["a", "b"] {
+        node.put(&format!("_services/report/{host}"), &job(NOW, "1").to_string());
+    }
+    assert_eq!(node.text("format=json").matches("\"limit_seconds\":93600").count(), 3);
+
+    node.set_clock(NOW - 600);
+    node.expect("ok", "hold  a     active");
+    let text = node.text("");
+    assert_eq!(text.matches("problem: ").count(), 1, "{text}");
+    assert!(text.contains("backup, report: reports are dated in the future by the clock of "), "{text}");
 }
 
 #[test]
@@ -208,7 +251,7 @@ fn the_run_with_the_highest_revision_decides() {
 }
 
 #[test]
-fn the_limit_counts_from_the_last_call_in_the_period_of_the_success() {
+fn the_limit_counts_from_the_first_skipped_call_in_the_period_of_the_success() {
     let mut node = Node::new();
     node.write("a", &job(NOW - 26 * HOUR, "1"));
     node.expect("ok", "idle");
@@ -221,7 +264,12 @@ fn the_limit_counts_from_the_last_call_in_the_period_of_the_success() {
     node.expect("late", "no success for 38h");
     caller["job"]["earlier_call"] = json!({"at": NOW - 24 * HOUR, "period": "1"});
     node.write("b", &caller);
-    node.expect("degraded", "a has not called the job for 38h");
+    node.expect("ok", "has missed a call");
+    node.write("a", &finished_job(NOW - 53 * HOUR, "1", 0, 5));
+    node.expect("degraded", "a has not called the job for 2d");
+    caller["job"]["earlier_call"]["first_skip_at"] = json!(NOW - 30 * HOUR);
+    node.write("b", &caller);
+    node.expect("late", "no success for 30h (limit: 26h); if the job runs less often, set --late-after");
 }
 
 #[test]
@@ -282,13 +330,10 @@ fn a_broken_key_gives_unknown() {
     let mut node = Node::new();
     node.put("_services/s/good", "1h");
     let long = format!("1h{}", " ".repeat(1024));
-    let ahead = job(NOW + HOUR, "1").to_string();
-    for value in ["", "0", "yes", "1h 256", "1h 0 0", "{}", &long, &ahead, &record("once").to_string()] {
+    for value in ["", "0", "yes", "1h 256", "1h 0 0", "{}", &long, &record("once").to_string()] {
         node.put("_services/s/bad", value);
         node.expect("unknown", "the key \"_services/s/bad\"");
     }
-    node.write(&process("a"), &json!({"kind": "hold", "state": "active", "since": NOW + HOUR}));
-    node.expect("unknown", "dated in the future");
 }
 
 #[test]
@@ -351,6 +396,10 @@ struct SeveralNodes {
 impl Cluster for SeveralNodes {
     fn now(&self) -> u64 {
         NOW
+    }
+
+    fn node_name(&self) -> &'static str {
+        "node"
     }
 
     fn keys(&self, _: &str, _: usize) -> Vec<ServiceKey<'_>> {

@@ -186,7 +186,7 @@ fn a_caller_without_the_program_is_sick() {
     let (_cluster, caller) = one_node();
     caller.check(&["once", "job", "--every", "366d", "--", "true"], 0, "", "");
     caller.check(&["once", "job", "--every", "366d", "--service", "s", "--", "/no/such"], 0, "", "");
-    wait_verdict(&caller, "ok", "sick");
+    wait_verdict(&caller, "degraded", "sick");
 }
 
 #[cfg(feature = "tls")]
@@ -265,6 +265,7 @@ fn a_full_disk_and_an_outage_change_no_result() {
     assert!(errors.contains("cannot report the service s"), "{errors}");
     assert_eq!(wrap(&caller, "lock l", "exit 7").end().0, Some(7));
     wait_verdict(&caller, "unknown", "the cluster refuses writes");
+    assert_eq!(caller.ask("GET", "/v1/services?name=s", "").1.matches("problem: ").count(), 1);
 }
 
 #[test]

@@ -17,16 +17,16 @@ const SAVED_AT: u64 = 1_798_876_548;
 
 /// What `keva services` shows for the backup. The standby of `worker` is gone, because a backup has no waiters.
 const TABLE: &str = "\
-SERVICE  STATE     SURVIVES  HOST  NOW     LAST END
-backup   ok        no        web1  active  exit code 0, after 0s
-blog     ok        no        web1  active
-files    ok        no        web1  active
-report   failed    no        web1  idle    exit code 3, after 0s
-script   ok        no        web1  idle    exit code 0
-web      degraded  no        web1  active
-                             web2  gone    stopped by a signal
-worker   degraded  no        web1  active  exit code 4, after 2s
-                             web2  gone    never active
+SERVICE  STATE     SURVIVES  KIND  HOST  NOW     LAST END
+backup   ok        no        once  web1  active  exit code 0, after 0s
+blog     ok        no        env   web1  active
+files    ok        no        pull  web1  active
+report   failed    no        once  web1  idle    exit code 3, after 0s
+script   ok        no        ping  web1  idle    exit code 0
+web      degraded  no        hold  web1  active
+                                   web2  gone    stopped by a signal
+worker   degraded  no        lock  web1  active  exit code 4, after 2s
+                                   web2  gone    never active
 ";
 
 /// The keys of the backup, with their values.

@@ -106,8 +106,13 @@ impl Responder for Services {
         }
         let store = node.settled_store().ok_or_else(|| not_applied(NotApplied::Overloaded))?;
         let view = node.view();
-        let cluster =
-            NodeCluster { store, now: view.second, summary: Summary::of(&view), queues: RefCell::default() };
+        let cluster = NodeCluster {
+            store,
+            now: view.second,
+            node_name: view.own_identity(),
+            summary: Summary::of(&view),
+            queues: RefCell::default(),
+        };
         let overview = judge(&cluster, &self.names);
 
         if self.is_strict && !overview.ok {
@@ -125,6 +130,7 @@ type Queues<'a> = BTreeMap<(String, bool), BTreeSet<&'a [u8]>>;
 struct NodeCluster<'a> {
     store: &'a Store,
     now: u64,
+    node_name: &'a str,
     summary: Summary<'a>,
     /// Each is read once, however many reports name it.
     queues: RefCell<Queues<'a>>,
@@ -133,6 +139,10 @@ struct NodeCluster<'a> {
 impl Cluster for NodeCluster<'_> {
     fn now(&self) -> u64 {
         self.now
+    }
+
+    fn node_name(&self) -> &str {
+        self.node_name
     }
 
     fn keys(&self, prefix: &str, limit: usize) -> Vec<ServiceKey<'_>> {

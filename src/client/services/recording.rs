@@ -4,12 +4,12 @@ use std::mem;
 
 use crate::client::host::BootTime;
 use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
-use crate::services::{End, FLAPPING_FAILURES, JobCall, JobRecord, OpenRun, Reason, Record, Report};
+use crate::services::{CRASH_LOOP_FAILURES, End, JobCall, JobRecord, OpenRun, Reason, Record, Report};
 
-/// The pause between the writes of a host that flaps.
-const FLAPPING_PAUSE_S: u64 = 60;
+/// The pause between the writes of a host in a crash loop.
+const CRASH_LOOP_PAUSE_S: u64 = 60;
 /// A recorded failure of this age is replaced at once, or the host would soon look calm.
-const FAILURE_AGE_MAX_S: u64 = 3 * FLAPPING_PAUSE_S;
+const FAILURE_AGE_MAX_S: u64 = 3 * CRASH_LOOP_PAUSE_S;
 
 /// A reading of a node's wall clock. The host's own may be wrong.
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ impl Recording<'_> {
     /// Whether the write is left out, so that a crash loop does not wear the disks.
     pub(super) fn is_held_back(&self, record: &Record) -> bool {
         let now = self.clock.second;
-        if !record.is_flapping(now) {
+        if !record.is_in_crash_loop(now) {
             return false;
         }
         // The operator's restart must clear a failed start.
@@ -49,12 +49,12 @@ impl Recording<'_> {
         }
 
         let age_s = |time: u64| now.saturating_sub(time);
-        if self.new_ends().any(|end| end.reason.is_failure())
+        if self.new_ends().any(OwnEnd::is_failure)
             && let [oldest, .., newest] = record.failures[..]
         {
-            return age_s(newest) < FLAPPING_PAUSE_S && age_s(oldest) < FAILURE_AGE_MAX_S;
+            return age_s(newest) < CRASH_LOOP_PAUSE_S && age_s(oldest) < FAILURE_AGE_MAX_S;
         }
-        age_s(self.clock.second_at(self.status.since)) < FLAPPING_PAUSE_S
+        age_s(self.clock.second_at(self.status.since)) < CRASH_LOOP_PAUSE_S
     }
 
     pub(super) fn report(&self) -> Option<Report> {
@@ -89,6 +89,9 @@ impl Recording<'_> {
                 Some(OpenRun { process: self.process.to_owned(), began_at, revision: self.revision() });
         }
         if run.was_active {
+            if record.active_at.is_none() {
+                record.is_first_run = true;
+            }
             record.active_at = Some(self.clock.second);
         }
     }
@@ -98,7 +101,13 @@ impl Recording<'_> {
     }
 
     fn add_call(&self, record: &mut Record, own: &OwnCall) {
-        let call = JobCall { at: self.clock.second_at(own.at), period: own.period.clone() };
+        let at = self.clock.second_at(own.at);
+        let mut call = JobCall { at, period: own.period.clone(), first_skip_at: None };
+        if own.revision.is_none() {
+            let previous = record.job.as_ref().map(|job| &job.call).filter(|call| call.period == own.period);
+            call.first_skip_at = previous.and_then(|call| call.first_skip_at).or(Some(at));
+        }
+
         let limit_s = own.limit.as_secs();
         let job = record.job.get_or_insert(JobRecord {
             limit_s,
@@ -136,21 +145,28 @@ impl Recording<'_> {
             number: end.number,
         });
         if end.run.is_some_and(|run| run.was_active) {
-            record.active_at = Some(at);
+            if !end.is_failed_start {
+                record.active_at = Some(at);
+            } else if record.is_first_run {
+                record.active_at = None;
+            }
+            record.is_first_run = false;
         }
 
         if let (Some(job), Some(call)) = (&mut record.job, &self.status.call) {
             if end.reason == Reason::SUCCESS {
-                job.success = Some(JobCall { at, period: call.period.clone() });
+                job.success = Some(JobCall { at, period: call.period.clone(), first_skip_at: None });
+                // A call that was skipped during this run has come before the success.
+                job.call.first_skip_at = None;
             }
             return;
         }
         if end.run.is_some() || end.reason == Reason::Signal {
             record.has_failed_start = end.is_failed_start;
         }
-        if end.reason.is_failure() {
+        if end.is_failure() {
             record.failures.push(at);
-            record.failures.drain(..record.failures.len().saturating_sub(FLAPPING_FAILURES));
+            record.failures.drain(..record.failures.len().saturating_sub(CRASH_LOOP_FAILURES));
         }
     }
 }
@@ -194,7 +210,7 @@ mod tests {
             writes += u32::from(write(&mut record, &status, second));
             status.end(at(second), CRASH);
             writes += u32::from(write(&mut record, &status, second));
-            assert_eq!(record.is_flapping(second), second >= 2);
+            assert_eq!(record.is_in_crash_loop(second), second >= 2);
         }
         assert_eq!(writes, 6 + 59);
 
@@ -209,7 +225,8 @@ mod tests {
             let mut record = Record::new(Kind::Lock);
             for run in 0..100 {
                 let second = (run + 1) * period;
-                assert_eq!(record.is_flapping(second), run >= 3, "run {run} of {period} s");
+                assert_eq!(record.is_in_crash_loop(second), run >= 3, "run {run} of {period} s");
+                assert_eq!(record.is_flapping(second), run >= 2, "run {run} of {period} s");
                 let mut status = started(run * period, ReportedState::Active);
                 status.end(at(second), CRASH);
                 write(&mut record, &status, second);
@@ -244,6 +261,20 @@ mod tests {
             status.end(at(second + seconds), reason);
             assert!(write(&mut record, &status, second + seconds));
             assert_eq!(record.has_failed_start, has_failed_start, "{state:?} {reason:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_run_that_has_worked_proves_a_host() {
+        let mut record = Record::new(Kind::Lock);
+        for (second, run_s, is_proven) in
+            [(1_000, 9, false), (2_000, 9, false), (3_000, 10, true), (4_000, 1, true)]
+        {
+            let mut status = started(second, ReportedState::Active);
+            assert!(write(&mut record, &status, second) && write(&mut record, &status, second));
+            status.end(at(second + run_s), CRASH);
+            assert!(write(&mut record, &status, second + run_s));
+            assert_eq!(record.active_at.is_some(), is_proven, "at {second}");
         }
     }
 

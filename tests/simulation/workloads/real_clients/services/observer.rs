@@ -3,7 +3,7 @@
 
 use keva::services::{Overview, ServiceState, Verdict};
 
-use super::truth::{FLAPPING_US, Situation, Truth};
+use super::truth::{CRASH_LOOP_US, Situation, Truth};
 use super::unit::{Condition, Unit};
 use super::wrapper::{Outcome, Run};
 use super::{SECOND_US, Service, Services};
@@ -36,7 +36,7 @@ impl World {
         let flaps = verdicts.iter().any(|verdict| verdict.state == ServiceState::Flapping);
         if flaps && self.services().rng.u32(..8) == 0 {
             self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Well));
-            self.run_for(FLAPPING_US);
+            self.run_for(CRASH_LOOP_US);
             verdicts = self.settle_and_judge(core);
             self.env.mark(Mark::FlappingWaitedOut);
         }
@@ -157,7 +157,7 @@ fn check_verdict(env: &mut Env, service: Service, verdict: &Verdict, truth: &Tru
     assert!(truth.allows(*state), "the {name} is called {state:?}: {truth:?}, {verdict:?}");
     if *state < ServiceState::Degraded {
         assert!(!survives, "the {name} is {state:?}, and is said to survive");
-    } else if has_reserve && truth.able_hosts > 1 {
+    } else if has_reserve && truth.able_hosts > 1 && !truth.may_run {
         assert!(
             survives,
             "the {name} has a host and a voter to spare, and is not said to survive: {verdict:?}"

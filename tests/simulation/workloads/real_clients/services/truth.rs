@@ -11,8 +11,12 @@ use super::wrapper::{Outcome, ProcessFacts};
 use crate::cluster::env::Env;
 use crate::runner::marks::Mark;
 
-pub(super) const FLAPPING_US: u64 = 300 * SECOND_US;
-const FLAPPING_FAILURES: usize = 3;
+/// A host with this many failures within this time reports only once a minute.
+pub(super) const CRASH_LOOP_US: u64 = 300 * SECOND_US;
+const CRASH_LOOP_FAILURES: usize = 3;
+const FLAPPING_MIN_US: u64 = 180 * SECOND_US;
+const FLAPPING_GAP_MAX_US: u64 = 900 * SECOND_US;
+const MINUTE_US: u64 = 60 * SECOND_US;
 /// Times are rounded to seconds twice, and the wall clocks differ by one.
 const SLACK_US: u64 = 3 * SECOND_US;
 /// The TTL of a report on the slowest clock.
@@ -50,6 +54,8 @@ pub(super) struct Truth {
     possible: Vec<ServiceState>,
     /// The hosts that certainly serve, wait or call.
     pub(super) able_hosts: usize,
+    /// A job may run, or its report may not have expired yet.
+    pub(super) may_run: bool,
 }
 
 impl Truth {
@@ -118,7 +124,9 @@ impl Situation<'_> {
         if flaps == Known::Yes {
             return Some(truth);
         }
-        if self.has_changed_since(self.asked_at - QUIET_US) {
+        // A host in a crash loop reports a change only after a minute.
+        let quiet_us = if self.may_have_crash_loop() { MINUTE_US + QUIET_US } else { QUIET_US };
+        if self.has_changed_since(self.asked_at.saturating_sub(quiet_us)) {
             return None;
         }
 
@@ -136,7 +144,10 @@ impl Situation<'_> {
             _ => truth.add(Known::Yes, ServiceState::Down, Mark::DownWithoutHolder),
         }
         for unit in self.expected_units() {
-            let (is_unable, cause) = inability_of_worker(unit);
+            let (mut is_unable, cause) = inability_of_worker(unit);
+            if cause == Mark::DegradedByFailedStart && self.may_be_forgiven(unit) {
+                is_unable = is_unable.min(Known::Maybe);
+            }
             truth.add(is_unable, ServiceState::Degraded, cause);
             truth.able_hosts += usize::from(is_unable == Known::No);
         }
@@ -147,16 +158,41 @@ impl Situation<'_> {
     }
 
     fn flaps(&self) -> Known {
-        let mut certain = 0;
-        let mut possible = 0;
-        for facts in self.past() {
-            let Some(at) = failed_at(&facts) else { continue };
-            let age = self.env.now - at;
-            let is_sent = facts.is_end_sent && facts.changed_at < self.asked_at;
-            certain += usize::from(is_sent && at >= self.calm_since && age + SLACK_US < FLAPPING_US);
-            possible += usize::from(age < FLAPPING_US + SLACK_US);
-        }
-        Known::between(certain >= FLAPPING_FAILURES, possible >= FLAPPING_FAILURES)
+        self.units.iter().map(|unit| self.flaps_on(unit)).max().unwrap_or(Known::No)
+    }
+
+    fn flaps_on(&self, unit: &Unit) -> Known {
+        let now = self.env.now;
+        let sent = unit.past().filter(|facts| facts.is_end_sent && facts.changed_at < self.asked_at);
+        let sent = sent.filter_map(|facts| failed_at(&facts));
+        // The recorded failure may be a minute older than one that was held back.
+        let certain =
+            sent.filter(|at| *at >= self.calm_since && now - at + MINUTE_US + SLACK_US < FLAPPING_MIN_US);
+
+        // Any failures between the first and the last may be missing in the record.
+        let [first, .., last] = failures_of(unit)[..] else { return Known::No };
+        let longest_us = FLAPPING_MIN_US.max(2 * (last - first + SLACK_US).min(FLAPPING_GAP_MAX_US));
+        Known::between(certain.count() >= 2, now - last < longest_us + SLACK_US)
+    }
+
+    fn may_have_crash_loop(&self) -> bool {
+        let is_recent = |at: &u64| self.asked_at < at + CRASH_LOOP_US + QUIET_US;
+        self.units
+            .iter()
+            .any(|unit| failures_of(unit).into_iter().filter(is_recent).count() >= CRASH_LOOP_FAILURES)
+    }
+
+    /// Whether a host that has failed at about the same time as `standby` has run for two minutes.
+    fn may_be_forgiven(&self, standby: &Unit) -> bool {
+        let has_recovered = |facts: ProcessFacts| {
+            facts.run.is_some_and(|run| {
+                run.outcome == Outcome::Running && run.began_at + 2 * MINUTE_US < self.env.now + SLACK_US
+            })
+        };
+        let own_failures = failures_of(standby);
+        let recovered = self.units.iter().filter(|unit| unit.past().any(has_recovered));
+        let mut failures = recovered.flat_map(|unit| failures_of(unit));
+        failures.any(|at| own_failures.iter().any(|own| own.abs_diff(at) < MINUTE_US + 2 * SLACK_US))
     }
 
     /// `None` if a call has overlapped with the question.
@@ -167,6 +203,9 @@ impl Situation<'_> {
 
         let mut truth = self.new_truth();
         truth.add(self.lacks_last_run(), ServiceState::Unknown, Mark::UnknownAfterSilentRun);
+        truth.may_run = self.past().any(|facts| {
+            !facts.is_end_sent && facts.run.is_some_and(|run| run.ended_at >= self.asked_at - REPORT_GONE_US)
+        });
         let (has_failed, cause) = self.failure_of_job();
         truth.add(has_failed, ServiceState::Failed, cause);
         let hangs = self.units.iter().any(|unit| unit.condition == Condition::Hangs);
@@ -176,7 +215,9 @@ impl Situation<'_> {
             let last_call = unit.past().filter_map(|facts| facts.call).map(|call| call.at).max();
             let last_sent = unit.past().filter_map(|facts| sent_call_at(&facts)).max();
             let is_gone = self.has_limit_passed(last_sent, last_call);
-            truth.add(is_gone, ServiceState::Degraded, Mark::DegradedByMissingCaller);
+            let first_miss = |called_at: Option<u64>| called_at.map(|at| at + LIMIT_US);
+            let has_missed_again = self.has_limit_passed(first_miss(last_sent), first_miss(last_call));
+            truth.add(has_missed_again, ServiceState::Degraded, Mark::DegradedByMissingCaller);
             truth.able_hosts += usize::from(is_gone == Known::No);
         }
         Some(truth)
@@ -260,6 +301,11 @@ fn failed_at(facts: &ProcessFacts) -> Option<u64> {
     if matches!(run.outcome, Outcome::Failed | Outcome::FailedToStart) { Some(run.ended_at) } else { None }
 }
 
+/// The times of a unit's failures, oldest first.
+fn failures_of(unit: &Unit) -> Vec<u64> {
+    unit.past().filter_map(|facts| failed_at(&facts)).collect()
+}
+
 fn inability_of_worker(unit: &Unit) -> (Known, Mark) {
     match unit.condition {
         Condition::Dead => (Known::Yes, Mark::DegradedByDeadStandby),
@@ -278,7 +324,7 @@ fn has_failed_start(unit: &Unit) -> Known {
     for facts in unit.past().filter(|facts| facts.run.is_some() || facts.was_terminated) {
         let newer = Known::between(facts.outcome() == Some(Outcome::FailedToStart), false);
         let is_sent = facts.is_end_sent || facts.is_start_sent && facts.outcome() == Some(Outcome::Killed);
-        let may_be_held_back = failures >= FLAPPING_FAILURES && !facts.was_terminated;
+        let may_be_held_back = failures >= CRASH_LOOP_FAILURES && !facts.was_terminated;
         known = if is_sent && !may_be_held_back { newer } else { known.or(newer) };
         failures += usize::from(failed_at(&facts).is_some());
     }
