@@ -1,26 +1,22 @@
 //! The health check of `keva lock` and `keva hold`: a shell command that is repeated, one run at a time.
 
-use std::io;
 use std::time::Duration;
 
 use clap::{Args, value_parser};
-use rustix::process::{Pid, test_kill_process_group};
 
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
-use crate::cli::process::script::{Run, RunFailure, shell_script};
+use crate::cli::process::script::{Run, RunFailure, RunSeries, shell_script};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Worker};
 use crate::cli::terminal::output::warn;
 use crate::client::lock::{CheckVerdict, Health};
-use crate::os::processes::adopt_orphans;
+use crate::os::launch::Stream;
 
 /// How often a thread looks whether a run has exited. SIGCHLD wakes only the main thread.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// No run starts while this many have outlived SIGKILL. On a hanging disk, they would otherwise fill the memory.
-const STUCK_RUNS_MAX: usize = 16;
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct CheckOptions {
@@ -64,7 +60,7 @@ impl CheckOptions {
             timeout: self.timeout.unwrap_or(default_time),
             consequence,
             run: None,
-            groups: Vec::new(),
+            series: RunSeries::default(),
             health: Health::new(interval, self.failures_max, BootTime::now() + start_time),
         })
     }
@@ -113,8 +109,7 @@ pub(super) struct Check {
     timeout: Duration,
     consequence: &'static str,
     run: Option<Run>,
-    /// The process groups of the runs since the last success, as long as they have processes.
-    groups: Vec<Pid>,
+    series: RunSeries,
     pub(super) health: Health,
 }
 
@@ -139,30 +134,15 @@ impl Check {
                 Err(failure) => self.fail(&failure),
             }
         } else if self.run.is_none() && self.health.due_at().has_passed() {
-            match self.start_run() {
+            match self.series.start(&self.script, self.timeout, |process| process.stdout(Stream::Null)) {
                 Ok(run) => self.run = Some(run),
                 Err(failure) => self.fail(&failure),
             }
         }
     }
 
-    fn start_run(&mut self) -> Result<Run, RunFailure> {
-        // A zombie would stay in its group, and process 1 of a container may not reap it.
-        adopt_orphans();
-        self.groups.retain(|group| test_kill_process_group(*group).is_ok());
-        if self.groups.len() >= STUCK_RUNS_MAX {
-            let reason =
-                format!("{STUCK_RUNS_MAX} earlier runs have not ended after SIGKILL; check the disks");
-            return Err(RunFailure::NotStarted(io::Error::other(reason)));
-        }
-
-        let run = Run::start(&self.script, self.timeout)?;
-        self.groups.push(run.group());
-        Ok(run)
-    }
-
     fn pass(&mut self) {
-        self.groups.clear();
+        self.series.on_success();
         let has_recovered = self.health.on_success(BootTime::now());
         if has_recovered {
             warn("the check succeeds now");

@@ -3,13 +3,17 @@
 use std::io;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
 
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::children::{Child, Role, reap_unless_supervised};
 use crate::cli::process::tree::descendants;
 use crate::os::kill_switch::KillSwitch;
 use crate::os::launch::{Launch, Stream};
+use crate::os::processes::adopt_orphans;
+
+/// No run starts while this many have outlived SIGKILL. On a hanging disk, they would otherwise fill the memory.
+const STUCK_RUNS_MAX: usize = 16;
 
 /// It has a process group of its own. Dropping it kills what is left of it.
 #[derive(Debug)]
@@ -65,11 +69,6 @@ impl Run {
         Ok(Run { child, started_at, timeout, _kill_switch: kill_switch })
     }
 
-    /// The ID of its process group.
-    pub(crate) fn group(&self) -> Pid {
-        self.child.pid
-    }
-
     /// When it has a result at the latest.
     pub(crate) fn deadline(&self) -> BootTime {
         self.started_at + self.timeout
@@ -114,5 +113,38 @@ impl Drop for Run {
             }
         });
         let _ = kill_process_group(self.child.pid, Signal::KILL);
+    }
+}
+
+/// Starts the runs of a check that repeats without end, and limits how many of them can be stuck.
+#[derive(Debug, Default)]
+pub(crate) struct RunSeries {
+    /// The process groups of the runs since the last success, as long as they have processes.
+    groups: Vec<Pid>,
+}
+
+impl RunSeries {
+    pub(crate) fn start(
+        &mut self,
+        script: &str,
+        timeout: Duration,
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
+    ) -> Result<Run, RunFailure> {
+        // A zombie would stay in its group, and process 1 of a container may not reap it.
+        adopt_orphans();
+        self.groups.retain(|group| test_kill_process_group(*group).is_ok());
+        if self.groups.len() >= STUCK_RUNS_MAX {
+            let reason =
+                format!("{STUCK_RUNS_MAX} earlier runs have not ended after SIGKILL; check the disks");
+            return Err(RunFailure::NotStarted(io::Error::other(reason)));
+        }
+
+        let run = Run::start_with(script, timeout, prepare)?;
+        self.groups.push(run.child.pid);
+        Ok(run)
+    }
+
+    pub(crate) fn on_success(&mut self) {
+        self.groups.clear();
     }
 }
