@@ -60,6 +60,7 @@ mod readme;
 mod recipes;
 mod renewals;
 mod reporting;
+mod reporting_times;
 mod samples;
 mod scripts;
 mod secrets;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::cli::deliver::periodic_check::PeriodicCheck;
 use crate::cli::deliver::report::{Warnings, with_output};
 use crate::cli::deliver::target::{Activity, Setback, Target};
 use crate::cli::deliver::trial_options::TrialOptions;
@@ -55,6 +56,7 @@ pub(super) struct Delivery<'a, T> {
     go_back_warnings: Warnings,
     /// The target does not have the last keys that were delivered.
     pub(super) has_failed: bool,
+    periodic_check: PeriodicCheck<'a>,
 }
 
 impl<'a, T: Target> Delivery<'a, T> {
@@ -66,6 +68,7 @@ impl<'a, T: Target> Delivery<'a, T> {
             go_back_at: BootTime::NEVER,
             go_back_warnings: Warnings::default(),
             has_failed: false,
+            periodic_check: PeriodicCheck::new(options),
         }
     }
 
@@ -101,6 +104,19 @@ impl<'a, T: Target> Delivery<'a, T> {
             Ok(activity) => Ok(activity.due_at.min(self.go_back_at)),
             Err(setback) => warn_and_continue(setback).map(|()| BootTime::now()),
         }
+    }
+
+    /// Waits between changes, and advances the periodic check. It may return early.
+    pub(super) fn wait_idle(&mut self, until: BootTime) {
+        // Death by a signal would not end all processes of the run.
+        let _deferral = if self.periodic_check.is_running() { Some(self.signals.defer_exit()) } else { None };
+        self.target.wait(until.min(self.periodic_check.due_at()));
+        self.periodic_check.advance(&self.target);
+    }
+
+    /// Whether the check keeps failing between changes.
+    pub(super) fn is_sick(&self) -> bool {
+        self.periodic_check.is_sick()
     }
 
     /// After an error, the target has what it had before, or warns that it has not.
@@ -245,7 +261,11 @@ impl<'a, T: Target> Delivery<'a, T> {
             return Err(Setback::Fault(fault));
         }
         let Some(script) = &self.options.check else { return Ok(Ok(())) };
-        self.run_script("--check", script, self.options.check_timeout, supervisor)
+        let result = self.run_script("--check", script, self.options.check_timeout, supervisor)?;
+        if result.is_ok() {
+            self.periodic_check.on_success();
+        }
+        Ok(result)
     }
 
     /// Checks until one run succeeds, or one fails after `--check-start`.
@@ -281,6 +301,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     ) -> Result<ScriptResult, Setback> {
         // Death by a signal would not end all processes of the run.
         let _deferral = self.signals.defer_exit();
+        self.periodic_check.cancel();
         let (run, tail) = match self.start_script(script, timeout) {
             Ok(started) => started,
             Err(failure) => return Ok(Err(Fault::new(format!("{option} {failure}")))),
@@ -305,6 +326,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     }
 
     fn await_activation(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
+        self.periodic_check.cancel();
         self.wait(BootTime::NEVER, supervisor, |activity| !activity.is_activating)
     }
 

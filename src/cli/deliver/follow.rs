@@ -104,6 +104,9 @@ impl<'a, T: Target> Follower<'a, T> {
 
     fn report(&self, rollout: Option<&RolloutLink>) {
         let state = match (self.delivery.target.service_state(), self.trouble(rollout)) {
+            (ReportedState::Active | ReportedState::Outdated(_), _) if self.delivery.is_sick() => {
+                ReportedState::Sick(Reason::CheckFailed)
+            }
             (ReportedState::Active, Some(reason)) => ReportedState::Outdated(reason),
             (state, _) => state,
         };
@@ -208,6 +211,6 @@ impl<'a, T: Target> Follower<'a, T> {
 
     fn wait(&mut self, until: BootTime) {
         let retry_at = self.unplaced.as_ref().map_or(BootTime::NEVER, |(_, due_at)| *due_at);
-        self.delivery.target.wait(until.min(self.mirror.due_at()).min(retry_at));
+        self.delivery.wait_idle(until.min(self.mirror.due_at()).min(retry_at));
     }
 }

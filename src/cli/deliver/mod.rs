@@ -5,6 +5,7 @@
 //! | `pull`, `env` | the commands, and what each does to its `target`: files, or a program |
 //! | `follow` | the loop of both |
 //! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or go back |
+//! | `periodic_check` | the check between changes, for `--service` |
 //! | `rollout` | `keva rollout`, and the threads that take a host's turns |
 //! | `template` | one file from many keys |
 //! | `fallback` | the first read, during an outage |
@@ -17,6 +18,7 @@ mod exclude;
 mod fallback;
 mod file_names;
 mod follow;
+mod periodic_check;
 mod prefix;
 pub(super) mod pull;
 pub(super) mod push;

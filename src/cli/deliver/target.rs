@@ -53,6 +53,9 @@ pub(super) trait Target {
         None
     }
 
+    /// Whether no start, reload or stop is under way. Only then does a check between changes say anything.
+    fn is_steady(&self) -> bool;
+
     /// For `--service`, apart from changes that have failed.
     fn service_state(&self) -> ReportedState;
 

@@ -16,7 +16,8 @@ pub(super) struct TrialOptions {
     #[arg(long, value_name = "COMMAND", value_parser = shell_script)]
     pub(super) validate: Option<String>,
 
-    /// Run this shell command after the reload or restart; if it fails, go back
+    /// Run this shell command after the reload or restart; if it fails, go back. With --service, also run it once a
+    /// minute, only for the report
     #[arg(long, value_name = "COMMAND", value_parser = shell_script)]
     pub(super) check: Option<String>,
 

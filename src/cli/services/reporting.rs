@@ -11,6 +11,7 @@ use clap::{ArgGroup, Args};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
 use crate::cli::process::signals::{Signals, call_before_death};
 use crate::cli::process::worker::{IdleWorker, Shared};
 use crate::cli::services::program::can_execute;
@@ -19,7 +20,7 @@ use crate::client::services::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
 use crate::client::{Client, Error};
 use crate::services::{Kind, NAME_RULE, Reason, folder_of, is_name};
 
-/// How long the exit waits for the last write.
+/// How long the exit waits for the last write, even after a signal.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
 
 static REPORTING: Mutex<Option<Arc<Shared<Reporting>>>> = Mutex::new(None);
@@ -35,6 +36,8 @@ pub(in crate::cli) struct ServiceOption {
 struct Reporting {
     status: OwnStatus,
     exit_by: BootTime,
+    /// The deadline from [`extend_exit_wait`].
+    extended_until: BootTime,
     is_finished: bool,
 }
 
@@ -71,7 +74,12 @@ impl ServiceOption {
         own_client.writes = Arc::default();
         let command = command.to_vec();
         let status = OwnStatus::new(BootTime::now(), kind, !command.is_empty());
-        let reporting = Reporting { status, exit_by: BootTime::NEVER, is_finished: false };
+        let reporting = Reporting {
+            status,
+            exit_by: BootTime::NEVER,
+            extended_until: BootTime::default(),
+            is_finished: false,
+        };
         let worker =
             worker.run(reporting, move |shared| keep_reporting(&service, &command, own_client, shared));
         *REPORTING.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&worker.shared));
@@ -80,12 +88,18 @@ impl ServiceOption {
         let result = work(client);
         signals.defer().keep_until_exit();
         finish(result.as_ref().err().and_then(Failure::reason_for_service));
+        await_extension(&worker.shared, signals);
         result
     }
 }
 
 fn current() -> Option<Arc<Shared<Reporting>>> {
     REPORTING.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+/// Whether this process reports a service.
+pub(in crate::cli) fn is_reporting() -> bool {
+    current().is_some()
 }
 
 /// Does nothing without `--service`. `change` gets the present time.
@@ -106,6 +120,20 @@ pub(in crate::cli) fn report(change: impl FnOnce(&mut OwnStatus, BootTime)) {
 pub(in crate::cli) fn exit_by(deadline: BootTime) {
     if let Some(shared) = current() {
         shared.lock().exit_by = deadline;
+    }
+}
+
+/// Lets the exit wait for the last write until `deadline`. A signal shortens that wait to [`EXIT_WAIT`].
+pub(in crate::cli) fn extend_exit_wait(deadline: BootTime) {
+    if let Some(shared) = current() {
+        shared.lock().extended_until = deadline;
+    }
+}
+
+fn await_extension(shared: &Shared<Reporting>, signals: &Signals) {
+    let deadline = shared.lock().extended_until;
+    while !deadline.has_passed() && !signals.is_pending() && !shared.lock().is_finished {
+        Job::new(signals).wait(deadline);
     }
 }
 
@@ -148,7 +176,7 @@ fn keep_reporting(service: &str, command: &[OsString], mut client: Client, share
             Ok(Round::Pause) | Err(_) => shared.pause(REPORT_INTERVAL),
         }
     }
-    shared.lock().is_finished = true;
+    shared.tell_main(|reporting| reporting.is_finished = true);
     FINISHED.notify_all();
 }
 

@@ -325,6 +325,11 @@ impl Target for Program<'_> {
         Some(Fault::new(format!("the command {end}; see its output in the log of its host")))
     }
 
+    fn is_steady(&self) -> bool {
+        let is_running = self.job.shutdown().is_some_and(|command| !command.is_ending());
+        is_running && self.running == self.wanted && self.survives_at().has_passed()
+    }
+
     fn service_state(&self) -> ReportedState {
         if self.job.start_failure().is_some() {
             return ReportedState::Sick(Reason::NotStarted);

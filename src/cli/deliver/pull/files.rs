@@ -383,6 +383,10 @@ impl Target for Files<'_> {
         Ok(Activity { is_activating, due_at: self.reload_at() })
     }
 
+    fn is_steady(&self) -> bool {
+        self.reloader.due_at().is_none() && !self.signals.is_pending()
+    }
+
     fn service_state(&self) -> ReportedState {
         if self.reloader.has_failed {
             ReportedState::Outdated(Reason::ReloadFailed)

@@ -19,7 +19,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
-use crate::cli::services::reporting::{ServiceOption, report};
+use crate::cli::services::reporting::{ServiceOption, extend_exit_wait, report};
 use crate::cli::slips::lookup::{find_permanent, look_after, look_before};
 use crate::cli::slips::names::warn_of_unfinished_key;
 use crate::cli::terminal::output::warn;
@@ -183,6 +183,10 @@ impl Once {
         let exit = job.finish();
         let reason = exit.as_ref().map_or(Reason::NotStarted, |exit| Reason::Exited { code: exit.code() });
         report(|status, now| status.end(now, reason));
+        if exit.as_ref().is_ok_and(|exit| !exit.was_asked_to_stop()) {
+            // Without its record, the run would count as killed until the next one.
+            extend_exit_wait(BootTime::now() + timeout);
+        }
 
         let is_to_be_retried = match &exit {
             Ok(exit) => self.until_success && !exit.has_succeeded(),
