@@ -104,6 +104,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The service {{ $labels.service }} is not ok: run keva services for the host and the reason"
+      # KevaServiceNotOk may already be firing for a degraded service, and does not fire again when that service goes down.
+      - alert: KevaServiceDown
+        expr: max by (service) (keva_service_state{job="keva-services", state="down"}) == 1
+        for: 4m
+        labels: {severity: critical}
+        annotations:
+          summary: "The service {{ $labels.service }} is active on no host: run keva services for the reason"
       # Without the job there is no series "up", and so no alert.
       - alert: KevaServicesUnwatched
         expr: count(up{job="keva-services"}) unless max(keva_services{job="keva-services"}) > 0

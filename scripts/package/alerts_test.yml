@@ -106,6 +106,32 @@ tests:
             exp_annotations: {summary: "The service worker is not ok: run keva services for the host and the reason"}
       - {eval_time: 7m, alertname: KevaServiceNotOk, exp_alerts: *worker}
       - {eval_time: 10m, alertname: KevaServiceNotOk}
+  # The worker is always degraded or worse. It is down for a move in minute 5, and from minute 10 to 19. One node stops answering.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="ok"}', values: "0x20"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="down"}', values: "0x4 1 0x3 1x9 0"}
+      - {series: 'keva_service_state{job="keva-services", instance="host2", service="worker", state="down"}', values: "0x4 1 0x3 1x5 stale"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KevaServiceDown}
+      - {eval_time: 13m, alertname: KevaServiceDown}
+      - eval_time: 14m
+        alertname: KevaServiceDown
+        exp_alerts: &down
+          - exp_labels: {service: worker, severity: critical}
+            exp_annotations: {summary: "The service worker is active on no host: run keva services for the reason"}
+      - {eval_time: 17m, alertname: KevaServiceDown, exp_alerts: *down}
+      - {eval_time: 20m, alertname: KevaServiceDown}
+      - {eval_time: 20m, alertname: KevaServiceNotOk, exp_alerts: *worker}
+  # A job runs for an hour. It would not survive the loss of its host, but the operator has nothing to do.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_has_leader{job="keva", instance="host1"}', values: "1x60"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="report", state="ok"}', values: "1x60"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="report", state="down"}', values: "0x60"}
+      - {series: 'keva_service_survives{job="keva-services", instance="host1", service="report"}', values: "0x60"}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 1h, exp_samples: []}
   # Ten minutes each: one of two nodes answers, none answers, one answers without services, and with services again.
   - interval: 1m
     input_series:
