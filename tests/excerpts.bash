@@ -22,7 +22,8 @@ first-services       README.md                 inline   keva services
 more-nodes           README.md                 sh       keva --join host1,host2,host3
 first-node           src/help/cluster.md       sh       keva init
 without-package      src/help/install.md       sh       useradd
-failover-mail        src/help/monitoring.md    sh       keva watch address/lock
+failover-mail        src/help/monitoring.md    sh       keva watch --prefix address/lock
+failover-token       src/help/monitoring.md    inline   keva access add failover
 backup-token         src/help/backup.md        inline   keva access add backup
 backup-crontab       src/help/backup.md        text     put _services/backup/nightly
 backup-check-line    src/help/backup.md        text     services --strict backup
@@ -35,7 +36,8 @@ production-service   src/help/cluster.md       sh       sudo systemctl enable --
 production-tokens    src/help/cluster.md       sh       keva access add root
 reboot-check         src/help/cluster.md       sh       keva services --strict
 monitor-token        src/help/monitoring.md    inline   keva access add monitor
-monitor-crontab      src/help/monitoring.md    text     keva services --strict --wait 4m
+monitor-crontab      src/help/monitoring.md    text     sh monitor.sh services
+monitor-script       src/help/monitoring.md    sh       for wait in 10s 4m
 certificate-settings src/help/security.md      toml     certificate_file
 certificate-variable src/help/security.md      inline   export KEVA_CONFIG_FILE
 certificate-update   src/help/security.md      inline   keva access add NAME --config-file

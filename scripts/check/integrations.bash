@@ -57,7 +57,7 @@ check_doors() {
     for row in 'terraform.sh terraform:terraform' 'terraform.sh tofu:tofu' prometheus.sh:prometheus caddy.sh:caddy \
         'upstreams.sh:nginx haproxy python3' 'dnsmasq.sh:dnsmasq busybox' 'certbot.sh:certbot pebble openssl' \
         ansible.sh:ansible-playbook 'backups.sh:age age-keygen restic' \
-        'proxies.sh:network-namespace nginx haproxy nft openssl'; do
+        'proxies.sh:network-namespace nginx haproxy nft openssl' monitor.sh:dash; do
         script=tests/doors/${row%:*}
         # shellcheck disable=SC2086 # words
         if can_check "$script" ${row#*:} && ! $script; then

@@ -38,7 +38,7 @@ class Result:
 
 
 def shorten(script: str) -> str:
-    return re.sub(r"--wait \w+", f"--wait {SHORT_WAIT}", script)
+    return re.sub(r"--wait \S+", f"--wait {SHORT_WAIT}", script)
 
 
 def query(expression: str) -> list[dict[str, str]]:
@@ -56,9 +56,22 @@ class Monitor:
         self.home = services.directory / "shared/monitor"
         self.reboot_check = (self.home / "reboot-check.sh").read_text()
         crontab = (self.home / "crontab.txt").read_text()
-        crontab = crontab.replace("keva services", " ".join(["keva services", *names]))
+        crontab = crontab.replace("monitor.sh services", " ".join(["monitor.sh services", *names]))
         self.lines = [line.split(maxsplit=CRON_TIME_FIELDS)[-1] for line in crontab.splitlines()]
-        (self.services_line,) = [line for line in self.lines if "keva services" in line]
+        (self.services_line,) = [line for line in self.lines if "monitor.sh services" in line]
+        # The copy has its own state files, because the script names them after itself.
+        (self.home / "short-monitor.sh").write_text(shorten((self.home / "monitor.sh").read_text()))
+        self.forget_mails()
+
+    def forget_mails(self) -> None:
+        """Deletes the script's state files, so that it reports a lasting problem again."""
+        for file in self.home.glob("*monitor.sh.*"):
+            file.unlink()
+
+    def first_mail(self) -> Result:
+        """What the line for the services mails after a short wait, if all was ok before."""
+        self.forget_mails()
+        return self.run(self.services_line.replace("monitor.sh", "short-monitor.sh"))
 
     def run(self, script: str) -> Result:
         """Each script has its own time limit, which can exceed that of other commands."""

@@ -19,7 +19,7 @@ JOB = "report-10s"
 ELECTIONS = 20
 # Longer than the period of the job that cron runs.
 OK_WAIT = "100s"
-# Five minutes after the last failure, and some reserve.
+# Flapping ends at least three minutes after the last failure.
 FLAPPING_WAIT = "6m"
 
 
@@ -39,7 +39,7 @@ def await_ok(services: Services, names: list[str]) -> None:
 
 
 def forget_earlier_faults(services: Services) -> None:
-    """Their failures would count for five minutes, and their failed starts until a restart."""
+    """Their failures would count toward flapping, and their failed starts until a restart."""
     services.observer.record("drill", "says", services.keva("services"))
     reported = kinds(services)
     for name, kind in reported.items():
@@ -84,13 +84,11 @@ def await_alarm(monitor: Monitor, service: str, state: str, reasons: list[str]) 
     """Each reason is a pattern for the beginning of a line about the service."""
 
     def is_mailed() -> bool:
-        result = monitor.run(shorten(monitor.services_line))
+        result = monitor.first_mail()
         monitor.services.observer.record("monitor", "says", str(result))
-        return result.code == 1 and all(
-            re.search(f"keva: {service}: {reason}", result.output) for reason in reasons
-        )
+        return all(re.search(f"keva: {service}: {reason}", result.output) for reason in reasons)
 
-    wait_for(f"the monitor's line fails for {service} with {reasons}", is_mailed, SLOW_POLL_SECONDS)
+    wait_for(f"the monitor's line mails for {service} with {reasons}", is_mailed, SLOW_POLL_SECONDS)
     alert = f'ALERTS{{alertname="KevaServiceNotOk", alertstate="firing", service="{service}"}}'
     expression = f'{alert} and on (service) keva_service_state{{state="{state}"}} == 1'
     wait_for(f"{service} is {state}, and its alert fires", lambda: query(expression), SLOW_POLL_SECONDS)
@@ -133,6 +131,8 @@ def sicken_all(fault: Fault) -> None:
         run_on(services.hosts, "touch /run/sick")
         wait_for("no host has the address", lambda: not services.holders(ADDRESS))
         await_alarm(monitor, "address", "down", ["no host is active", *sickness(services.hosts)])
+        alert = 'ALERTS{alertname="KevaServiceDown", alertstate="firing", service="address"}'
+        wait_for("the alert for a service that is down fires", lambda: query(alert), SLOW_POLL_SECONDS)
         run_on(services.hosts, "rm /run/sick")
 
 

@@ -84,9 +84,10 @@ step_monitor() {
     echo "127.0.0.1 $HOSTNAME" >>/etc/hosts
     dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
     excerpt monitor-crontab >crontab.txt
+    excerpt monitor-script >monitor.sh
     excerpt reboot-check >reboot-check.sh
     # See step_plant.
-    if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' crontab.txt; fi
+    if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' monitor.sh; fi
     if [[ -e lax-reboot ]]; then sed -i 's/services --strict/services/' reboot-check.sh; fi
     mkdir -p /run/sshd
     run_excerpt firewall-monitor

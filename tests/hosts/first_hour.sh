@@ -110,17 +110,21 @@ case_the_backups_stop() {
     mv monitor/backups monitor/unmounted
     [[ $(run_crontab monitor) == *backups*'backup: exit code'* && $(run_crontab host1) == *'backup: exit code'* ]]
     mv monitor/unmounted monitor/backups
+    [[ $(run_crontab monitor) =~ backup\ +ok ]]
     [[ -z $(run_crontab monitor) && -z $(run_crontab host1) ]]
 }
 
 case_the_address_floats() {
-    local line first second
+    local line first second third
     three_nodes
     float_address
     first=$(holder)
+    line=$(excerpt failover-token)
+    type_on host1 "$line"
+    cp host1/failover.access monitor
     line=$(excerpt failover-mail)
     printf '%s\n' '#!/bin/sh' 'cat >>mailbox' | install /dev/stdin monitor/mail
-    start_on monitor env KEVA_ACCESS_FILE=../host1/address.access PATH="$PWD/monitor:$PATH" sh -c "exec $line"
+    start_on monitor env PATH="$PWD/monitor:$PATH" sh -c "exec $line"
     wait_until grep "$first" monitor/mailbox
 
     rm "$first/www/index.html"
@@ -133,6 +137,12 @@ case_the_address_floats() {
 
     unplug "$second"
     wait_until has_moved_from "$second"
+
+    third=$(holder)
+    wait_until grep "$third" monitor/mailbox
+    : >monitor/mailbox
+    rm "$third/www/index.html"
+    wait_until grep -F '"keys":[]' monitor/mailbox
 }
 
 case_a_host_is_retired() {

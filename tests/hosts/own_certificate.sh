@@ -143,10 +143,43 @@ case_production_with_only_names() {
     issue host1 DNS:host1
     start_node host1
     wait_until has_three_voters
+    monitor_mails healthy:
     [[ -z $(run_crontab monitor) ]]
 
     float_address
     no_token_was_readable
+}
+
+# issue_expiring HOST DAYS: like issue, but the certificate is years old. Only `openssl ca` can set the start.
+issue_expiring() {
+    printf '%s\n' '[old]' database=issued serial=serial new_certs_dir=. default_md=sha256 policy=names '[names]' CN=supplied >ca.conf
+    : >issued
+    openssl req "${NEW_KEY[@]}" -keyout "$1/key.pem" -subj /CN=Node -out request.pem
+    openssl ca -batch -notext -config ca.conf -name old -rand_serial -cert ca.pem -keyfile ca.key -in request.pem \
+        -startdate 20200101000000Z -days "$2" -extfile <(echo "subjectAltName=DNS:$1") -out "$1/fullchain.pem"
+}
+
+case_a_certificate_expires_soon() {
+    local host
+    hosts_with_authority
+    for host in host1 host2 host3; do issue "$host" "DNS:$host"; done
+    start_three_nodes
+    monitor_and_back_up
+
+    issue_expiring host1 5
+    restart_node host1
+    wait_until has_three_voters
+    monitor_mails 'the certificate at host1:8380 expires in'
+
+    # Less time is left, but the state is the same.
+    issue_expiring host1 1
+    restart_node host1
+    wait_until has_three_voters
+    [[ -z $(run_crontab monitor) ]]
+
+    # The last mail was sent on another day.
+    sed -i s/today/yesterday/ monitor/monitor.sh.status
+    monitor_mails 'the certificate at host1:8380 expires in'
 }
 
 # The nodes know each other by short names, which no public CA certifies.

@@ -23,8 +23,8 @@ hosts() {
 # type_on HOST COMMANDS
 type_on() { on "$1" bash -ec "$2"; }
 
-# add_to_crontab HOST: takes the lines from standard input, and shortens their wait.
-add_to_crontab() { sed "s:/usr/bin/keva:$KEVA_BIN:g; s/--wait 4m/--wait 10s/" >>"$1/crontab"; }
+# add_to_crontab HOST: takes the lines from standard input.
+add_to_crontab() { sed "s:/usr/bin/keva:$KEVA_BIN:g" >>"$1/crontab"; }
 
 # run_crontab HOST: runs each line once, and prints what cron would mail. Cron's PATH does not lead to the program.
 run_crontab() {
@@ -52,6 +52,8 @@ monitor_and_back_up() {
     cp host1/{monitor,backup}.access monitor
     mkdir monitor/backups
     excerpt backup-crontab | add_to_crontab monitor
+    # The waits are shorter, and the date is fixed, so that midnight causes no mail.
+    excerpt monitor-script | sed "s:/usr/bin/keva:$KEVA_BIN:; s/in 10s 4m/in 1s 10s/; s/date +%F/echo today/" >monitor/monitor.sh
     excerpt monitor-crontab | add_to_crontab monitor
     excerpt backup-check-line | add_to_crontab host1
     [[ -z $(run_crontab monitor) ]]
