@@ -13,7 +13,7 @@ const SIZE_UNITS = [
 const TIME_UNITS = [
   ["d", 86400],
   ["h", 3600],
-  ["min", 60],
+  ["m", 60],
 ];
 
 /** @param {number} count @param {string} noun */
@@ -31,14 +31,20 @@ export function sizeText(bytes) {
   return `${bytes} B`;
 }
 
-/** @param {number} seconds */
-export function durationText(seconds) {
+/** A rough duration in the format of the node's own texts, such as `90m`. @param {number} seconds */
+export function durationText(seconds, round = Math.round) {
   for (const [name, unit] of TIME_UNITS) {
     if (seconds >= 2 * unit) {
-      return `${Math.round(seconds / unit)} ${name}`;
+      return `${round(seconds / unit)}${name}`;
     }
   }
-  return `${seconds} s`;
+  return `${seconds}s`;
+}
+
+/** A duration in the largest unit that needs no fraction, such as `49h`. @param {number} seconds */
+export function exactDurationText(seconds) {
+  const [name, unit] = TIME_UNITS.find(([, length]) => seconds % length === 0) ?? ["s", 1];
+  return `${seconds / unit}${name}`;
 }
 
 /** How long ago a write was, by the node's clock. @param {string | undefined} written */
@@ -47,7 +53,8 @@ export function age(written) {
     return "";
   }
   const seconds = Math.round((Date.now() + connection.clockOffsetMs - Date.parse(written)) / 1000);
-  const text = seconds < 2 ? "just now" : `${durationText(seconds)} ago`;
+  // The node rounds its ages down, and Services shows both side by side.
+  const text = seconds < 2 ? "just now" : `${durationText(seconds, Math.floor)} ago`;
   return make("time", { datetime: written, title: new Date(written).toLocaleString() }, text);
 }
 
