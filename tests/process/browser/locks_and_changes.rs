@@ -135,3 +135,41 @@ fn the_filters_of_the_changes_are_kept_in_the_url() {
         console.sees(text);
     }
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn pings_and_stops_of_rollouts_are_hidden_and_have_no_undo() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for key in ["rollout/web/stop", "_services/backup/nightly", "_services/backup/retired", "bus/stop"] {
+        put(&mut client, key, "25h");
+        put(&mut client, key, "26h");
+    }
+    for key in ["rollout/web/stop", "_services/backup/retired"] {
+        assert_eq!(client.ask("DELETE", &format!("/v1/storage/key/{key}"), &[], b"").status, 200);
+    }
+    let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
+    let undo_count = "document.querySelectorAll('td button').length";
+    console.sees("changed bus/stop");
+    console.sees("deleted _services/backup/retired");
+    assert!(!console.shows("web/stop") && !console.shows("nightly"));
+    assert_eq!(console.browser.run(undo_count), 1);
+    console.check_view();
+
+    for (folder, row) in
+        [("rollout/", "deleted rollout/web/stop"), ("_services/", "changed _services/backup/nightly")]
+    {
+        console.fill("Search names", "");
+        console.click(folder);
+        console.sees(row);
+        assert_eq!(console.browser.run(undo_count), 0);
+    }
+
+    console.click("_services/backup/nightly");
+    console.sees("changed it");
+    assert!(!console.offers("Undo") && !console.shows("Restore"));
+
+    console.click("backup/");
+    console.click("Delete folder");
+    console.sees("Undo does not bring those back");
+}

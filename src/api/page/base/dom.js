@@ -53,6 +53,11 @@ export function nameInput(attributes) {
   return make("input", { autocomplete: "off", autocapitalize: "none", spellcheck: "false", ...attributes });
 }
 
+/** The entries of a `datalist`. @param {(string | undefined)[]} values */
+export function suggestionsOf(values) {
+  return [...new Set(values)].map((value) => value && make("option", { value }));
+}
+
 /** Each column is a title and the class of its cells. @param {[string, string][]} columns */
 export function tableHead(columns) {
   const titles = columns.map(([title, kind]) => make("th", { scope: "col", class: kind }, title));

@@ -3,13 +3,23 @@
 /** @import {Change} from "../base/api.js" */
 /** @import {ChangeFilter} from "./filter.js" */
 import { historyPages, KEYS_PATH } from "../base/api.js";
-import { button, code, emptyState, field, make, nameInput, renew, table } from "../base/dom.js";
+import {
+  button,
+  code,
+  emptyState,
+  field,
+  make,
+  nameInput,
+  renew,
+  suggestionsOf,
+  table,
+} from "../base/dom.js";
 import { age, commonFolder, counted } from "../base/format.js";
 import { health } from "../base/health.js";
-import { addressOf, keyLink } from "../base/links.js";
+import { addressOf, currentAddress, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { viewer } from "../base/session.js";
-import { isRecent, isSelected, nodeTimeMs, parseSince } from "./filter.js";
+import { isRecent, isSelected, matchesFilter, nodeTimeMs, parseSince, routineFolderOf } from "./filter.js";
 import { canUndo, undoWrite } from "./undo.js";
 import { verbOf } from "./versions.js";
 
@@ -111,7 +121,7 @@ function writeRow(write, refresh) {
 function noChanges({ search, writer, sinceMs }, hasMore) {
   if (!search && !writer && sinceMs === null) {
     return emptyState(
-      "No changes yet",
+      hasMore ? "No recent changes" : "No changes yet",
       "Writes and deletions appear here, except those of keys with a time to live.",
     );
   }
@@ -172,6 +182,21 @@ function historyGaps(filter, seen) {
   return gaps.length > 0 && make("p", { class: "card warn", "data-id": "gaps" }, gaps.join(" "));
 }
 
+/** Says that routine changes are hidden, with links to them. @param {ChangeFilter} filter @param {Change[]} seen */
+function routineNote(filter, seen) {
+  const hidden = seen.filter((change) => matchesFilter(change, filter) && !isSelected(change, filter));
+  if (hidden.length === 0) {
+    return null;
+  }
+
+  const query = Object.fromEntries(currentAddress().parameters);
+  const [first, second] = [...new Set(hidden.map(routineFolderOf))].sort().map((search) => {
+    return make("a", { href: addressOf("changes", { ...query, search }) }, search);
+  });
+  const text = ["Routine changes are hidden. Show those in ", first, second && " or ", second, "."];
+  return make("p", { class: "quiet", "data-id": "routine" }, ...text);
+}
+
 /** @param {URLSearchParams} parameters @returns {FilterFields} */
 function filterFields(parameters) {
   const fields = {
@@ -195,11 +220,6 @@ function filterOf({ search, writer, since }) {
 function keepInAddress(fields) {
   const query = Object.entries(fields).map(([name, input]) => [name, input.value || undefined]);
   history.replaceState(null, "", addressOf("changes", Object.fromEntries(query)));
-}
-
-/** The entries of a `datalist`. @param {(string | undefined)[]} values */
-function suggestionsOf(values) {
-  return [...new Set(values)].map((value) => value && make("option", { value }));
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
@@ -238,6 +258,7 @@ export function showChanges(view, parameters, viewSignal) {
     renew(
       list,
       historyGaps(filter, seen),
+      routineNote(filter, seen),
       content,
       hasMore && button("Show more", showMore, { class: "more" }),
     );

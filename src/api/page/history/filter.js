@@ -2,6 +2,8 @@
 
 /** @import {Change} from "../base/api.js" */
 import { connection } from "../base/api.js";
+import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
+import { isRolloutStop, ROLLOUT_FOLDER } from "./undo.js";
 
 /** @typedef {{search: string, writer: string, sinceMs: number | null}} ChangeFilter An empty text selects all. */
 
@@ -43,8 +45,25 @@ export function isRecent({ written }, { sinceMs }) {
   return sinceMs === null || Date.parse(written ?? "") >= sinceMs;
 }
 
-/** @param {Change} change @param {ChangeFilter} filter */
+/**
+ * The folder of a routine change, which hosts make all day, or "" for any other change. The deletion of a service's key is
+ * not routine: an operator has retired a host.
+ * @param {Change} change
+ */
+export function routineFolderOf({ key, event }) {
+  if (isRolloutStop(key)) {
+    return ROLLOUT_FOLDER;
+  }
+  return event === "put" && serviceOf(key) ? SERVICES_FOLDER : "";
+}
+
+/** Whether the list shows a change. Routine changes need a search for their folder. @param {Change} change @param {ChangeFilter} filter */
 export function isSelected(change, filter) {
+  return matchesFilter(change, filter) && filter.search.toLowerCase().startsWith(routineFolderOf(change));
+}
+
+/** @param {Change} change @param {ChangeFilter} filter */
+export function matchesFilter(change, filter) {
   if (filter.writer && change.writer !== filter.writer) {
     return false;
   }

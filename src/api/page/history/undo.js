@@ -5,20 +5,36 @@ import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPat
 import { code, make } from "../base/dom.js";
 import { commonFolder, counted } from "../base/format.js";
 import { act, confirmAction, tell } from "../base/notices.js";
+import { serviceOf } from "../base/overview.js";
 import { readableParts } from "../base/session.js";
 import { looksSecret } from "../keys/previews.js";
 import { mayBeUsedByTool } from "../keys/tools.js";
 import { bytesOf } from "../keys/value.js";
 
+export const ROLLOUT_FOLDER = "rollout/";
 const BATCH_KEYS_MAX = 1000;
 /** A character takes at most three bytes, so a batch stays below the 1 MiB of a transaction. */
 const BATCH_CHARACTERS_MAX = 250_000;
 const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
 
+/** Whether this is the key that stops a rollout. Hosts write and delete it for each trial. @param {string} key */
+export function isRolloutStop(key) {
+  return key.startsWith(ROLLOUT_FOLDER) && key.endsWith("/stop");
+}
+
+/**
+ * Whether the key has the status of a service or a rollout. The console never writes an earlier value there: an old ping
+ * would count as new, and an old stop would block the rollout.
+ * @param {string} key
+ */
+export function isStatusKey(key) {
+  return serviceOf(key) !== undefined || isRolloutStop(key);
+}
+
 /** @param {Change} change */
-export function canUndo({ latest, previous }) {
-  return latest && (previous === null || previous?.kept === true);
+export function canUndo({ key, latest, previous }) {
+  return latest && !isStatusKey(key) && (previous === null || previous?.kept === true);
 }
 
 /** @param {Change[]} changes */
@@ -121,7 +137,7 @@ function describePlan(steps, leftAlone) {
     return make("li", {}, code(key), ...outcomeOf(key, previous));
   });
   const rest = steps.length - items.length;
-  const reasons = "changed again, with a time to live, or without a kept value";
+  const reasons = "changed again, with a time to live, without a kept value, or of a service or rollout";
   return [
     make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`)),
     leftAlone > 0 && make("p", {}, `Left alone: ${counted(leftAlone, "key")} (${reasons}).`),
@@ -137,7 +153,7 @@ export function undoWrite(revision, scope, refresh) {
     const { steps, leftAlone } = await planUndo(revision, scope);
     if (steps.length === 0) {
       tell(
-        "Not undone: its keys were changed again, have a time to live, or their old values are not kept.",
+        "Not undone: its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept.",
         "bad",
       );
       return;

@@ -7,7 +7,7 @@ import { button, make } from "../base/dom.js";
 import { age } from "../base/format.js";
 import { bytesOf } from "../keys/value.js";
 import { diffView } from "./diff.js";
-import { canUndo, restoreVersion, undoWrite } from "./undo.js";
+import { canUndo, isStatusKey, restoreVersion, undoWrite } from "./undo.js";
 
 /** @param {Change} change */
 export function verbOf({ event, previous }) {
@@ -45,7 +45,7 @@ function replacedValue(change, changes) {
 
 /** @param {Change["previous"]} value @param {Item} item @param {() => void} refresh */
 function restoreButton(value, item, refresh) {
-  if (!value?.kept || item.ttl !== null) {
+  if (!value?.kept || item.ttl !== null || isStatusKey(item.key)) {
     return false;
   }
   return button("Restore", () => restoreVersion(item, value, refresh), {

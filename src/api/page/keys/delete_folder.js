@@ -5,8 +5,9 @@ import { button, code, make } from "../base/dom.js";
 import { counted } from "../base/format.js";
 import { health } from "../base/health.js";
 import { act, clearNotice, confirmAction, tell } from "../base/notices.js";
+import { SERVICES_FOLDER } from "../base/overview.js";
 import { mayWrite } from "../base/session.js";
-import { undoWrite } from "../history/undo.js";
+import { isStatusKey, undoWrite } from "../history/undo.js";
 import { mayBeUsedByTool } from "./tools.js";
 
 /** @typedef {{count: number, revision: number}} FolderDeletion */
@@ -71,6 +72,9 @@ async function describeFolder(prefix, count) {
       "Some keys have a time to live, as locks do. Their clients lose them, and no undo brings them back.",
     );
   }
+  if (names.some(isStatusKey)) {
+    warnings.push("Some keys have the status of a service or a rollout. Undo does not bring those back.");
+  }
   if (await mayBeUsedByTool(names)) {
     warnings.push(
       "Terraform or Patroni may be using these keys. Only the command keva undo brings them back.",
@@ -132,6 +136,6 @@ export function deletedFolder(prefix, { count, revision }, refresh) {
     { class: "card empty" },
     make("h2", {}, "This folder was deleted"),
     make("p", {}, `Revision ${revision} deleted ${counted(count, "key")}.`),
-    Boolean(health.cluster?.history?.budget) && undo,
+    Boolean(health.cluster?.history?.budget) && !prefix.startsWith(SERVICES_FOLDER) && undo,
   );
 }
