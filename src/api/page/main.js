@@ -19,6 +19,7 @@ import { showLocks } from "./keys/locks.js";
 /** @typedef {(view: HTMLElement, parameters: URLSearchParams, signal: AbortSignal) => unknown} Show It ends with `signal`. */
 
 const HEALTH_REFRESH_MS = 2000;
+const HIDDEN_REFRESH_MS = 60_000;
 /** Each view with its tab. @type {Map<string, [Show, string]>} */
 const VIEWS = new Map([
   ["keys", [showKeys, "keys"]],
@@ -37,6 +38,15 @@ const PAGE_TITLE = document.title;
 
 let shownView = new AbortController();
 
+/** Sets the title of the browser's tab. A problem comes first, because a narrow tab shows only the beginning. */
+function showTitle() {
+  const { parameters } = currentAddress();
+  const subject = parameters.get("key") || parameters.get("prefix") || parameters.get("topic");
+  const tabName = byId("tabs").querySelector("[aria-current]")?.textContent;
+  const problem = health.headline && `⚠ ${health.headline} – `;
+  document.title = `${problem}${subject || tabName} – ${PAGE_TITLE}`;
+}
+
 function showView() {
   shownView.abort();
   shownView = new AbortController();
@@ -46,9 +56,7 @@ function showView() {
   for (const link of byId("tabs").querySelectorAll("a")) {
     link.ariaCurrent = link.hash === `#/${tab}` ? "page" : null;
   }
-  const subject = parameters.get("key") || parameters.get("prefix") || parameters.get("topic");
-  const tabName = byId("tabs").querySelector("[aria-current]")?.textContent;
-  document.title = `${subject || tabName} – ${PAGE_TITLE}`;
+  showTitle();
 
   showFailure("");
   byId("notice").querySelector(".bad")?.remove();
@@ -64,6 +72,13 @@ async function refreshNode() {
   await refreshHealth();
 }
 
+/** Reads the health while the page is hidden, because the title of its tab is still visible. */
+function refreshHiddenPage() {
+  if (document.hidden && !health.isRefused) {
+    refreshHealth();
+  }
+}
+
 async function start() {
   const [loaded] = await Promise.allSettled([loadViewer(), refreshNode()]);
   showView();
@@ -71,6 +86,8 @@ async function start() {
     showFailure(`Your rights are unknown, so reload this page later: ${messageOf(loaded.reason)}`);
   }
 
+  health.addEventListener("change", showTitle);
+  setInterval(refreshHiddenPage, HIDDEN_REFRESH_MS);
   addEventListener("hashchange", () => {
     showView();
     // The link that had the focus may be gone, and a screen reader must hear of the new view.

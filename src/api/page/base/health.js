@@ -52,6 +52,8 @@ export const health = Object.assign(new EventTarget(), {
   lostAt: null,
   /** The node has refused the viewer's token. */
   isRefused: false,
+  /** The worst problem in a few words, for the title of the browser's tab. Empty if there is none. */
+  headline: "",
 });
 
 /** @param {Cluster} cluster */
@@ -80,9 +82,23 @@ function summarizeServices({ services, failure, isUnused }) {
   if (broken.length === 0) {
     return { grade: "good", text: services.length > 0 ? `${counted(services.length, "service")} ok` : "" };
   }
-  const problems = broken.flatMap((service) => service.problems);
-  const text = `${counted(problems.length, "problem")} in ${counted(broken.length, "service")}`;
+  const count = broken.reduce((sum, { problems }) => sum + Math.max(problems.length, 1), 0);
+  const text = `${counted(count, "problem")} in ${counted(broken.length, "service")}`;
   return { grade: worstGrade(broken.map(serviceGrade)), text };
+}
+
+/** @param {string} clusterGrade @param {{grade: string, text: string}} services */
+function headlineOf(clusterGrade, services) {
+  if (health.lostAt) {
+    return health.isRefused ? "Token refused" : "Node unavailable";
+  }
+  if (clusterGrade === "bad") {
+    return "Cluster not working";
+  }
+  if (services.grade !== "good") {
+    return services.text;
+  }
+  return clusterGrade === "warn" ? "Cluster warning" : "";
 }
 
 /** @param {string} grade @param {string} text Both are about the cluster. @param {Overview} overview */
@@ -91,7 +107,9 @@ function showHealth(grade, text, overview) {
   // An outage explains why the services are unknown, and a narrow screen needs the space for it.
   const isExplained = grade === "bad" && overview.failure !== undefined;
   renew(byId("service-summary"), !isExplained && services.text);
-  byId("health").className = worstGrade([grade, services.grade]);
+  byId("service-summary").className = services.grade;
+  byId("health").className = grade;
+  health.headline = headlineOf(grade, services);
   byId("summary").title = text;
 
   // Beside a broken service, "healthy" needs its subject.
@@ -134,5 +152,6 @@ export async function refreshHealth() {
 addEventListener("login", () => {
   health.overview = null;
   byId("health").classList.replace("good", "pending");
+  byId("service-summary").classList.replace("good", "pending");
   refreshHealth();
 });

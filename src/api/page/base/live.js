@@ -1,4 +1,4 @@
-// Keeps a view current. A hidden page sends no requests.
+// Keeps a view current. A view sends no requests while the page is hidden.
 
 import { ApiError, ask, connection, KEYS_PATH, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
