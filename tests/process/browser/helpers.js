@@ -50,10 +50,42 @@
     input.dispatchEvent(new Event("change"));
   }
 
-  /** The color of the line of health, and its text about services. */
+  /** The color and the text of the services in the line of health. */
   function header() {
-    const grade = document.getElementById("health")?.className;
-    return `${grade}: ${document.getElementById("service-summary")?.textContent}`;
+    const summary = document.getElementById("service-summary");
+    return `${summary?.className}: ${summary?.textContent}`;
+  }
+
+  /** The color of the innermost element with this text: good, warn, bad or plain. @param {string} text @param {string} scope A selector. */
+  function colorOf(text, scope) {
+    const elements = Array.from(document.querySelectorAll(`${scope} *`));
+    const [element] = elements.filter(({ textContent }) => textContent?.includes(text)).slice(-1);
+    const style = getComputedStyle(element);
+    const probe = document.createElement("span").style;
+    const grade = ["good", "warn", "bad"].find((name) => {
+      probe.color = style.getPropertyValue(`--${name}`);
+      return probe.color === style.color;
+    });
+    return grade ?? "plain";
+  }
+
+  /** The words of the view that take more than one line. */
+  function brokenWords() {
+    const broken = [];
+    const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    const range = new Range();
+    while (texts.nextNode()) {
+      const node = texts.currentNode;
+      const text = node.parentElement?.closest("#view") ? String(node.nodeValue) : "";
+      for (const word of text.matchAll(/[a-z0-9]+/gi)) {
+        range.setStart(node, word.index);
+        range.setEnd(node, word.index + word[0].length);
+        if (range.getClientRects().length > 1) {
+          broken.push(word[0]);
+        }
+      }
+    }
+    return broken;
   }
 
   performance.setResourceTimingBufferSize(100_000);
@@ -61,10 +93,15 @@
 
   /** Plays a node that refuses one path. @param {string} path @param {number} status @param {string} code */
   function refuse(path, status, code) {
+    answerWith(path, status, { code });
+  }
+
+  /** Plays a node that has a fixed answer for one path. @param {string} path @param {number} status @param {object} body */
+  function answerWith(path, status, body) {
     const send = window.fetch;
     window.fetch = (url, options) => {
       if (new URL(String(url)).pathname === path) {
-        return Promise.resolve(Response.json({ code }, { status }));
+        return Promise.resolve(Response.json(body, { status }));
       }
       return send(url, options);
     };
@@ -98,8 +135,11 @@
     fill,
     upload,
     header,
+    colorOf,
+    brokenWords,
     requests,
     refuse,
+    answerWith,
     stallReads,
     faults,
   });

@@ -3,10 +3,19 @@
 import { ApiError, ask, connection, keyPages, messageOf } from "./api.js";
 import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
 
-/** @typedef {{name: string, state: string, since: string | null, summary: string}} HostVerdict */
+/**
+ * @typedef {object} HostVerdict
+ * @property {string} name
+ * @property {string} state
+ * @property {string | null} since
+ * @property {{reason: string, code?: number} | null} last_end
+ * @property {string} summary
+ * @property {number} [limit_seconds] The time after which a job or a ping is late. Older nodes do not send it.
+ */
 /**
  * @typedef {object} Verdict
  * @property {string} name
+ * @property {string | null} kind The command that reports the service. Pings have none.
  * @property {string} state
  * @property {boolean} survives
  * @property {HostVerdict[]} hosts

@@ -1,11 +1,11 @@
 // The view "Services": what runs where, how it last ended, and whether it would survive the loss of its host.
 
 /** @import {HostVerdict, Overview, Verdict} from "../base/overview.js" */
-import { code, emptyState, make, renew, tableHead } from "../base/dom.js";
-import { age } from "../base/format.js";
+import { code, emptyState, make, nameInput, renew, suggestionsOf, tableHead } from "../base/dom.js";
+import { age, counted, exactDurationText } from "../base/format.js";
 import { health } from "../base/health.js";
-import { helpLink } from "../base/links.js";
-import { SERVICES_FOLDER, serviceGrade, servicePrefixes } from "../base/overview.js";
+import { addressOf, helpLink } from "../base/links.js";
+import { SERVICES_FOLDER, serviceGrade, serviceOf, servicePrefixes } from "../base/overview.js";
 import { mayRead } from "../base/session.js";
 
 /** @type {[string, string][]} */
@@ -16,9 +16,14 @@ const SERVICE_COLUMNS = [
   ["Host", "host"],
   ["Now", "now"],
   ["Since", "since"],
-  ["Last end", "rest"],
+  ["Last end", "last-end"],
+  ["Late after", "limit"],
 ];
-const HOST_COLUMN_COUNT = 4;
+const HOST_COLUMN_COUNT = 5;
+/** The reasons for the end of a run that an operator has asked for. */
+const PLANNED_ENDS = ["signal", "claimed"];
+/** The positions after the separators in a name. */
+const NAME_BREAKS = /(?<=[._-])/;
 const HOST_GRADES = new Map([
   ["active", "good"],
   ["starting", "warn"],
@@ -33,47 +38,135 @@ function stateBadge(state, grade = "") {
   return make("span", { class: `badge ${grade}` }, state);
 }
 
+/** A name that wraps at its separators if it is too long. @param {string} name @param {string} [href] @param {string} [title] */
+function nameLabel(name, href, title) {
+  const parts = name.split(NAME_BREAKS).flatMap((part) => [part, make("wbr")]);
+  return make(href ? "a" : "span", { class: "label", href, title }, ...parts);
+}
+
+/** The name of a service, with a link to its keys. An invalid name is quoted, and names no folder. @param {Verdict} service */
+function serviceLabel({ name }) {
+  const prefix = `${SERVICES_FOLDER}${name}/`;
+  if (serviceOf(prefix) !== name || !mayRead(prefix)) {
+    return nameLabel(name);
+  }
+  return nameLabel(name, addressOf("keys", { prefix }), "The keys of this service");
+}
+
+/** @param {Verdict} service */
+function kindLabel({ kind, hosts }) {
+  const text = kind ?? (hosts.length > 0 && "ping");
+  return text && make("small", { class: "kind" }, text);
+}
+
+/** The content of the column Survives. Pings and running jobs never survive, so they get no warning. @param {Verdict} service */
+function survivalOf({ survives, kind, hosts }) {
+  if (survives) {
+    return [stateBadge("yes", "good")];
+  }
+  if (kind === "once" && hosts.some(({ state }) => state === "active")) {
+    return [stateBadge("no"), " ", make("small", {}, "job is running")];
+  }
+  return [stateBadge("no", kind ? "warn" : "")];
+}
+
 /** @param {HostVerdict} host */
-function hostRow({ name, state, since, summary }) {
+function hasEndedBadly({ last_end }) {
+  return last_end !== null && last_end.code !== 0 && !PLANNED_ENDS.includes(last_end.reason);
+}
+
+/** @param {HostVerdict} host @param {Verdict} service @param {boolean} isMatch The filter selects this host. */
+function hostRow(host, service, isMatch) {
+  const { name, state, since, summary, limit_seconds } = host;
+  // Red asks the operator to act, so a service that is ok has none.
+  const failureGrade = service.state === "ok" ? "warn" : "bad";
+  const grade = HOST_GRADES.get(state);
+  const label = nameLabel(name, addressOf("services", { host: name }), "The services of this host");
   return make(
     "tr",
     {},
-    make("td", { class: "host" }, name),
-    make("td", { class: "now" }, stateBadge(state, HOST_GRADES.get(state))),
+    make("td", { class: isMatch ? "host match" : "host" }, label),
+    make("td", { class: "now" }, stateBadge(state, grade === "bad" ? failureGrade : grade)),
     make("td", { class: "since quiet" }, since && age(since)),
-    make("td", { class: "last-end quiet" }, summary),
+    make("td", { class: `last-end ${hasEndedBadly(host) ? failureGrade : "quiet"}` }, summary),
+    make("td", { class: "limit quiet" }, limit_seconds !== undefined && exactDurationText(limit_seconds)),
   );
+}
+
+/** A problem as a list item. Each word is a box, so that no name wraps at a hyphen. @param {Verdict["problems"][0]} problem */
+function problemItem(problem) {
+  const words = problem.text.split(" ").flatMap((word) => [make("span", {}, word), " "]);
+  return make("li", { class: serviceGrade(problem) }, ...words);
 }
 
 /** @param {Verdict} service */
 function problemsRow({ problems }) {
-  const items = problems.map((problem) => make("li", { class: serviceGrade(problem) }, problem.text));
+  const items = problems.map(problemItem);
   const cell = make("td", { class: "problems", colspan: HOST_COLUMN_COUNT }, make("ul", {}, ...items));
   return make("tr", {}, cell);
 }
 
-/** @param {Verdict} service */
-function serviceRows(service) {
-  const rows = service.hosts.map(hostRow);
-  if (service.problems.length > 0) {
+/** @param {Verdict} service @param {string[]} matches The hosts that the filter selects. */
+function serviceRows(service, matches) {
+  const rows = service.hosts.map((host) => hostRow(host, service, matches.includes(host.name)));
+  if (service.problems.length > 0 || rows.length === 0) {
     rows.push(problemsRow(service));
   }
 
   const rowspan = rows.length;
+  const title = [serviceLabel(service), kindLabel(service)];
   rows[0].prepend(
-    make("th", { class: "service", scope: "rowgroup", rowspan }, service.name),
+    make("th", { class: "service", scope: "rowgroup", rowspan }, ...title),
     make("td", { class: "state", rowspan }, stateBadge(service.state, serviceGrade(service))),
-    make("td", { class: "survives", rowspan }, service.survives ? "yes" : "no"),
+    make("td", { class: "survives", rowspan }, ...survivalOf(service)),
   );
   return make("tbody", { "data-id": service.name }, ...rows);
 }
 
-/** Those with a problem come first, so that a long list does not hide them. @param {Verdict[]} services */
-function servicesTable(services) {
+/** Services with a problem come first, so that a long list does not hide them. @param {Verdict[]} services @param {string[]} matches */
+function servicesTable(services, matches) {
   const broken = services.filter(({ state }) => state !== "ok");
   const working = services.filter(({ state }) => state === "ok");
-  const groups = [...broken, ...working].map(serviceRows);
+  const groups = [...broken, ...working].map((service) => serviceRows(service, matches));
   return make("div", { class: "card services" }, make("table", {}, tableHead(SERVICE_COLUMNS), ...groups));
+}
+
+/** @param {Verdict[]} services */
+function hostNamesOf(services) {
+  return services.flatMap(({ hosts }) => hosts.map(({ name }) => name)).sort();
+}
+
+/** The hosts that a search selects. A whole name selects only itself: web1 is not web10. @param {Verdict[]} services @param {string} search */
+function matchingHosts(services, search) {
+  const wanted = search.toLowerCase();
+  const partial = hostNamesOf(services).filter((name) => name.toLowerCase().includes(wanted));
+  const whole = partial.filter((name) => name.length === wanted.length);
+  return whole.length > 0 ? whole : partial;
+}
+
+/** The services of some hosts. Each keeps its other hosts, because they are its reserve. @param {Verdict[]} services @param {string} search */
+function filteredServices(services, search) {
+  const matches = matchingHosts(services, search);
+  const showAll = make("a", { href: addressOf("services") }, "Show all services");
+  if (matches.length === 0) {
+    return [emptyState("No host matches", "No host has ", code(search), " in its name. ", showAll)];
+  }
+
+  const shown = services.filter(({ hosts }) => hosts.some(({ name }) => matches.includes(name)));
+  const count = `${shown.length} of ${counted(services.length, "service")}. `;
+  return [make("p", { class: "quiet" }, count, showAll), servicesTable(shown, matches)];
+}
+
+function helpOnStates() {
+  return make(
+    "p",
+    { class: "quiet" },
+    "The help explains ",
+    helpLink("monitoring-details", "the-states-of-a-service", "the states of a service"),
+    " and ",
+    helpLink("monitoring-details", "the-states-of-a-host", "the states of a host"),
+    ".",
+  );
 }
 
 function noServices() {
@@ -97,32 +190,45 @@ function noServices() {
   );
 }
 
-/** @param {Overview} overview */
-function overviewCard({ services, failure, isUnused }) {
+/** @param {Overview} overview @param {string} search The text of the filter by host. */
+function overviewContent({ services, failure, isUnused }, search) {
   if (failure) {
-    return make(
-      "section",
-      { class: isUnused ? "card" : "card warn" },
-      make("h2", {}, "The state of the services is unknown"),
-      make("p", { class: "note" }, failure, "."),
-    );
+    const title = make("h2", {}, "The state of the services is unknown");
+    const reason = make("p", { class: "note" }, failure, ".");
+    return [make("section", { class: isUnused ? "card" : "card warn" }, title, reason)];
   }
-  return services.length > 0 ? servicesTable(services) : noServices();
+  if (services.length === 0) {
+    return [noServices()];
+  }
+  const list = search ? filteredServices(services, search) : [servicesTable(services, [])];
+  return [...list, helpOnStates()];
 }
 
-/** @param {HTMLElement} view @param {URLSearchParams} _parameters @param {AbortSignal} viewSignal */
-export function showServices(view, _parameters, viewSignal) {
+/** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
+export function showServices(view, parameters, viewSignal) {
+  const label = "Filter by host";
+  const filter = nameInput({ type: "search", list: "hosts", "aria-label": label, placeholder: label });
+  filter.value = parameters.get("host") ?? "";
+  const hosts = make("datalist", { id: "hosts" });
+  const tools = make("div", { class: "toolbar" }, filter, hosts);
   const content = make("div");
   const render = () => {
-    const isPartial = !mayRead(SERVICES_FOLDER) && servicePrefixes().length > 0;
+    const maySeeAny = servicePrefixes().length > 0;
+    const isPartial = maySeeAny && !mayRead(SERVICES_FOLDER);
+    tools.hidden = !maySeeAny;
+    renew(hosts, ...suggestionsOf(hostNamesOf(health.overview?.services ?? [])));
     renew(
       content,
-      health.overview && overviewCard(health.overview),
+      ...(health.overview ? overviewContent(health.overview, filter.value.trim()) : []),
       isPartial && make("p", { class: "quiet" }, "You see only the services that you may read."),
     );
   };
 
+  filter.addEventListener("input", () => {
+    history.replaceState(null, "", addressOf("services", { host: filter.value || undefined }));
+    render();
+  });
   health.addEventListener("change", render, { signal: viewSignal });
   render();
-  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "Services")), content);
+  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "Services"), tools), content);
 }
