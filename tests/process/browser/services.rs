@@ -215,6 +215,7 @@ fn links_lead_to_the_services_of_a_host_and_to_the_help() {
     assert_eq!(console.browser.run("location.hash"), "#/services?host=%3Cimg%3E");
     console.click("Show all services");
     console.sees("report ping ok");
+    console.sees("exit code 0 26h");
 
     for subject in ["service", "host"] {
         console.click(&format!("the states of a {subject}"));
