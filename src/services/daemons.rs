@@ -22,9 +22,13 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
     let is_served =
         verdict.hosts.iter().any(|host| matches!(host.state, HostState::Active | HostState::Outdated));
     // Hosts in a crash loop report rarely, so their silence means nothing.
-    if flaps {
+    let may_be_restarting = folder.hosts.values().any(|host| host.record.recent_failures(now) > 0);
+    if flaps && (is_served || may_be_restarting) {
         explain_flapping(verdict, folder, now);
     } else if has_position(LockPosition::Waits) && !has_position(LockPosition::Holds) {
+        // A host without a report may be that holder, so it must not be called gone.
+        let has_report = |name: &str| !folder.hosts[name].processes.is_empty();
+        verdict.problems.retain(|problem| problem.host.as_deref().is_none_or(has_report));
         let text =
             "the holder of the lock does not report: it has died, or lacks --service or the right for it";
         verdict.add_problem(ServiceState::Unknown, None, text);
@@ -41,12 +45,17 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
 /// Whether the last failure of `standby` had a cause that is over, such as a short outage of a database.
 fn is_forgiven(standby: &Record, folder: &Folder<'_>, now: u64) -> bool {
     let Some(failed_at) = standby.failures.last() else { return false };
-    let has_recovered = |process: &Process<'_>| {
+    let works_now = |process: &Process<'_>| {
         let is_active =
             process.report.state == ReportedState::Active && process.position == LockPosition::Holds;
         is_active && now.saturating_sub(process.report.since) >= RECOVERY_S
     };
-    let mut recovered = folder.hosts.values().filter(|host| host.processes.iter().any(has_recovered));
+    // Without this, the next move would make the standby sick again.
+    let has_worked = |record: &Record| {
+        !record.has_failed_start && record.active_at >= Some(failed_at.saturating_add(RECOVERY_S))
+    };
+    let mut recovered =
+        folder.hosts.values().filter(|host| host.processes.iter().any(works_now) || has_worked(&host.record));
     recovered.any(|host| host.record.failures.iter().any(|at| at.abs_diff(*failed_at) <= SAME_CAUSE_S))
 }
 

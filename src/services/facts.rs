@@ -4,14 +4,16 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A host with this many failures within [`CRASH_LOOP_S`] is in a crash loop, and reports rarely. Nodes of 0.5.0 expect
-/// its silence by the same two numbers, so they must not change.
+/// A host with this many failures within [`CRASH_LOOP_S`] is in a crash loop, and reports rarely. Nodes of 0.5.0 use
+/// the same two numbers to detect a crash loop, so they must not change.
 pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.
 const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
 /// Flapping lasts at least this long after the last failure. That is less than a monitor waits.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
+/// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
+pub(crate) const LONG_RUN_S: u64 = 60;
 /// How far the clocks of two nodes may differ.
 const SKEW_MAX_S: u64 = 2 * 60;
 
@@ -89,7 +91,7 @@ pub struct Record {
     pub has_failed_start: bool,
     /// When the host was last active. `None` if no run of it has worked.
     pub active_at: Option<u64>,
-    /// `active_at` comes only from the open run, whose start may still fail.
+    /// Whether the open run is the host's first active one. If its start fails, `active_at` is cleared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first_run: bool,
     /// The last [`CRASH_LOOP_FAILURES`], oldest first.
@@ -223,14 +225,19 @@ impl Record {
         self.recent_failures(now) >= CRASH_LOOP_FAILURES
     }
 
-    /// Whether this host has failed twice, and has not yet outlasted the time in which it would fail again.
+    /// Whether this host has failed twice within 15 minutes, and its last failure is recent.
     #[must_use]
     pub fn is_flapping(&self, now: u64) -> bool {
-        let [.., earlier, last] = self.failures[..] else { return false };
-        let gap_s = last.saturating_sub(earlier);
-        if gap_s > FLAPPING_GAP_MAX_S || is_ahead(last, now) {
+        // Wrappers of 0.5.0 record such an exit as a failure.
+        let is_clean = |end: &End| end.reason == Reason::SUCCESS && end.ran_s >= Some(LONG_RUN_S);
+        let Some(&last) = self.failures.last() else { return false };
+        if is_ahead(last, now) || self.last_end.as_ref().is_some_and(is_clean) {
             return false;
         }
+
+        // The longest gap counts, because each crash may be followed by a restart that fails at once.
+        let gaps = self.failures.windows(2).rev().map(|pair| pair[1].saturating_sub(pair[0]));
+        let Some(gap_s) = gaps.take_while(|gap_s| *gap_s <= FLAPPING_GAP_MAX_S).max() else { return false };
         now.saturating_sub(last) < FLAPPING_TIME_MIN_S.max(2 * gap_s)
     }
 

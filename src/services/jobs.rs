@@ -1,7 +1,7 @@
 //! The rules for a job: `once --every`, and pings.
 
 use crate::config::units::show_duration_ms;
-use crate::services::facts::{JobRecord, Reason, Record};
+use crate::services::facts::{JobRecord, Reason};
 use crate::services::folder::{DatedPing, Folder};
 use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
@@ -13,7 +13,7 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     for (name, host) in &folder.hosts {
         let since = host.processes.iter().map(|process| process.report.since).min();
         let state =
-            if since.is_some() { HostState::Active } else { judge_caller(verdict, name, &host.record, now) };
+            if since.is_some() { HostState::Active } else { judge_caller(verdict, folder, name, now) };
         let limit_seconds = host.record.job.as_ref().map(|job| job.limit_s);
         let shown = HostVerdict::new(name, state, since).with_past(&host.record, now);
         verdict.hosts.push(HostVerdict { limit_seconds, ..shown });
@@ -51,9 +51,9 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
 
 /// The state of a host that does not run the job now. One missed call needs no action, because the host may have been
 /// off just then.
-fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) -> HostState {
+fn judge_caller(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, now: u64) -> HostState {
     let advice = retirement_advice(&verdict.name, name);
-    let Some(job) = &record.job else {
+    let Some(job) = &folder.hosts[name].record.job else {
         let text = format!("{name} has not called the job yet; {advice}");
         verdict.add_problem(ServiceState::Degraded, Some(name), text);
         return HostState::Gone;
@@ -67,10 +67,12 @@ fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) ->
         );
         verdict.add_problem(ServiceState::Degraded, Some(name), text);
     } else if job.lacks_program {
-        let text = format!(
-            "{name} could not execute the program at its last call; install it, and then clear this with keva rm {}{name}",
-            folder_of(&verdict.name)
+        let mut text = format!(
+            "{name} could not execute the program at its last call; install it, and wait for the next"
         );
+        if has_later_success(folder, job) {
+            text += &format!(", or clear this with keva rm {}{name}", folder_of(&verdict.name));
+        }
         verdict.add_problem(ServiceState::Degraded, Some(name), text);
     }
 
@@ -81,6 +83,13 @@ fn judge_caller(verdict: &mut Verdict, name: &str, record: &Record, now: u64) ->
     } else {
         HostState::Idle
     }
+}
+
+/// Whether another host has succeeded after the last run in `job`. Only then can that record be deleted without making
+/// the job look late.
+fn has_later_success(folder: &Folder<'_>, job: &JobRecord) -> bool {
+    let mut successes = folder.hosts.values().filter_map(|host| host.record.job.as_ref()?.success.as_ref());
+    successes.any(|success| job.run_period.as_ref() < Some(&success.period))
 }
 
 /// The time from which the job's limit counts: the last success, or a host's first skipped call after it in the same

@@ -29,6 +29,7 @@ mod overview;
 mod text;
 mod verdict;
 
+pub(crate) use self::facts::LONG_RUN_S;
 pub use self::facts::{
     CRASH_LOOP_FAILURES, End, JobCall, JobRecord, Kind, LockUse, OpenRun, Ping, Reason, Record, Report,
     ReportedState,

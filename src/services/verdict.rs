@@ -64,7 +64,7 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
         jobs::judge_ping(&mut verdict, ping, cluster.now());
     }
 
-    // Conclusions from such reports would be false, and their advice harmful.
+    // Old or misdated reports would give false problems and harmful advice.
     if let Some(doubt) = general_doubt(folder, cluster) {
         verdict.problems.clear();
         verdict.add_problem(ServiceState::Unknown, None, doubt);

@@ -147,7 +147,9 @@ fn the_lock_and_its_queue_confirm_each_report() {
     node.write(&a, &lock_report("stopping", "lock", &a));
     node.expect("down", "a is still stopping");
     node.put("lock", "another");
+    node.delete(&format!("_services/s/{a}"));
     node.expect("unknown", "the holder of the lock does not report");
+    assert!(!node.text("").contains("retired"));
     node.put("typo", &a);
     node.write(&a, &lock_report("active", "typo", &a));
     node.expect("unknown", "different commands or locks");
@@ -172,6 +174,44 @@ fn flapping_needs_two_failures_of_one_host_and_outlasts_their_gap() {
         node.expect(state, if state == "ok" { "active" } else { "repeated failures on a" });
         assert!(!node.text("").contains("failures on b"));
     }
+    fail(&mut node, "a", &[NOW - 1_100, NOW - 502, NOW - 500]);
+    node.expect("flapping", "repeated failures on a");
+    fail(&mut node, "a", &[NOW - 5_001, NOW - 5_000, NOW]);
+    node.expect("ok", "active");
+}
+
+#[test]
+fn flapping_hides_no_service_that_stays_down() {
+    let mut node = Node::new();
+    node.write("a", &json!({"kind": "hold", "has_failed_start": false, "failures": [NOW - 800, NOW]}));
+    node.expect("flapping", "repeated failures on a");
+    node.set_clock(NOW + 300);
+    node.expect("down", "no host is active");
+}
+
+#[test]
+fn the_clean_exits_that_an_older_wrapper_records_are_no_failures() {
+    let mut node = Node::new();
+    node.write(&process("a"), &report("hold", "active"));
+    let mut record = json!({"kind": "hold", "has_failed_start": false, "failures": [NOW - 300, NOW]});
+    for (code, ran_s, state) in [(0, 60, "ok"), (0, 59, "flapping"), (1, 60, "flapping")] {
+        record["last_end"] =
+            json!({"reason": "exited", "code": code, "ran_s": ran_s, "process": "p", "number": 1});
+        node.write("a", &record);
+        node.expect(state, "active");
+    }
+}
+
+#[test]
+fn no_advice_deletes_the_last_success_of_a_job() {
+    let mut node = Node::new();
+    let mut runner = finished_job(NOW, "1", 0, 5);
+    runner["job"]["run_period"] = json!("1");
+    runner["job"]["lacks_program"] = json!(true);
+    node.write("a", &runner);
+    node.expect("degraded", "install it, and wait for the next\n");
+    node.write("b", &finished_job(NOW, "2", 0, 6));
+    assert!(node.text("").contains("clear this with keva rm _services/s/a"));
 }
 
 #[test]
@@ -181,7 +221,7 @@ fn a_failed_start_is_forgiven_once_a_host_has_recovered_from_the_same_outage() {
     node.put("lock", &a);
     let _waiter = node.0.open(&put("lock?if_absent&wait=1m", &b));
     node.write(&b, &lock_report("waiting", "lock", &b));
-    node.write("b", &json!({"kind": "lock", "has_failed_start": true, "failures": [NOW - 500]}));
+    node.write("b", &json!({"kind": "lock", "has_failed_start": true, "failures": [NOW - 9_000, NOW - 500]}));
 
     for (failure_age, active_s, state) in
         [(560, 120, "ok"), (440, 120, "ok"), (561, 120, "degraded"), (560, 119, "degraded")]
@@ -192,6 +232,12 @@ fn a_failed_start_is_forgiven_once_a_host_has_recovered_from_the_same_outage() {
         node.write(&a, &holder);
         node.expect(state, if state == "ok" { "ready" } else { "b failed at its last start" });
     }
+
+    // The host that has recovered need not stay active.
+    let recovered =
+        json!({"kind": "lock", "has_failed_start": false, "failures": [NOW - 500], "active_at": NOW});
+    node.write("c", &recovered);
+    node.expect("degraded", "ready");
 }
 
 #[test]

@@ -29,9 +29,8 @@ A service appears when lock, hold, once, pull or env runs with --service NAME. A
 with a time limit and its exit code:
   keva put _services/backup/nightly \"26h $?\"
 
-SURVIVES says whether the service would go on after the loss of its host. Problems go to standard error, so cron \
-mails them. A move takes a moment, so let a monitor wait:
-  keva services --strict --wait 4m > /dev/null
+SURVIVES says whether the service would go on after the loss of its host. Problems go to standard error. \
+To get mail when a state changes, see keva help monitoring.
 
 The token needs --read _services/. For the states, see keva help monitoring-details.
 

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 use crate::client::lock::{LockKey, Tenure, TenureEnd, TenureFacts};
-use crate::services::{CRASH_LOOP_FAILURES, Kind, LockUse, Reason, ReportedState};
+use crate::services::{CRASH_LOOP_FAILURES, Kind, LONG_RUN_S, LockUse, Reason, ReportedState};
 
 /// A command that fails within this time has not started.
 const START_TIME: Duration = Duration::from_secs(10);
-/// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
-const LONG_RUN: Duration = Duration::from_secs(60);
 /// Most ends that wait for their write. An end by a signal may follow the failures.
 const ENDS_MAX: usize = CRASH_LOOP_FAILURES + 1;
 
@@ -60,7 +58,8 @@ pub(super) struct OwnEnd {
 impl OwnEnd {
     /// Whether this end counts towards flapping.
     pub(super) fn is_failure(&self) -> bool {
-        let was_long = self.run.is_some_and(|run| run.was_active && self.at.since(run.began_at) >= LONG_RUN);
+        let was_long =
+            self.run.is_some_and(|run| run.was_active && self.at.since(run.began_at).as_secs() >= LONG_RUN_S);
         self.reason.is_failure() && !(self.reason == Reason::SUCCESS && was_long)
     }
 }

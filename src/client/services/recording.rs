@@ -279,6 +279,17 @@ mod tests {
     }
 
     #[test]
+    fn each_period_has_its_own_first_skipped_call() {
+        let mut record = Record::new(Kind::Once);
+        for (second, period, first_skip_at) in [(10, "1", 10), (20, "1", 10), (30, "2", 30)] {
+            let mut status = OwnStatus::new(at(second), Kind::Once, true);
+            status.call(at(second), period, Duration::from_secs(60), None);
+            assert!(write(&mut record, &status, second));
+            assert_eq!(record.job.as_ref().and_then(|job| job.call.first_skip_at), Some(first_skip_at));
+        }
+    }
+
+    #[test]
     fn neither_a_skipped_call_nor_an_older_run_replaces_a_result() {
         let mut record = Record::new(Kind::Once);
         for (second, period, revision, reason) in

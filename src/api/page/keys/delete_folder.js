@@ -73,7 +73,7 @@ async function describeFolder(prefix, count) {
     );
   }
   if (names.some(isStatusKey)) {
-    warnings.push("Some keys have the status of a service or a rollout. Undo does not bring those back.");
+    warnings.push("Some keys store the status of a service or a rollout. Undo does not bring those back.");
   }
   if (await mayBeUsedByTool(names)) {
     warnings.push(

@@ -182,14 +182,15 @@ impl Situation<'_> {
             .any(|unit| failures_of(unit).into_iter().filter(is_recent).count() >= CRASH_LOOP_FAILURES)
     }
 
-    /// Whether a host that has failed at about the same time as `standby` has run for two minutes.
+    /// Whether a host that has failed at about the same time as `standby` has worked two minutes later.
     fn may_be_forgiven(&self, standby: &Unit) -> bool {
-        let has_recovered = |facts: ProcessFacts| {
-            facts.run.is_some_and(|run| {
-                run.outcome == Outcome::Running && run.began_at + 2 * MINUTE_US < self.env.now + SLACK_US
-            })
-        };
         let own_failures = failures_of(standby);
+        let Some(failed_at) = own_failures.first() else { return false };
+        let has_recovered = |facts: ProcessFacts| {
+            facts
+                .run
+                .is_some_and(|run| failed_at + 2 * MINUTE_US < run.ended_at.min(self.env.now) + 2 * SLACK_US)
+        };
         let recovered = self.units.iter().filter(|unit| unit.past().any(has_recovered));
         let mut failures = recovered.flat_map(|unit| failures_of(unit));
         failures.any(|at| own_failures.iter().any(|own| own.abs_diff(at) < MINUTE_US + 2 * SLACK_US))
