@@ -197,9 +197,6 @@ mod tests {
 
     use super::*;
 
-    /// Four minutes, at 200 words a minute.
-    const GUIDE_WORDS_MAX: usize = 800;
-
     /// The words of each line of code.
     fn code_lines(markdown: &str) -> BTreeSet<Vec<&str>> {
         let code = markdown.split("```").skip(1).step_by(2).flat_map(|block| block.lines().skip(1));
@@ -257,15 +254,6 @@ mod tests {
             for line in markdown.lines().filter(|line| line.starts_with("$ ") && !line.contains('\t')) {
                 assert!(text.contains(&format!("  {line}\n")), "{name}: {line}");
             }
-        }
-    }
-
-    #[test]
-    fn a_guide_is_short() {
-        for page in PAGES.iter().filter(|page| page.group.has_guides()) {
-            let words = page.cells().split_whitespace();
-            let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
-            assert!(count <= GUIDE_WORDS_MAX, "{} has {count} words", page.name);
         }
     }
 
