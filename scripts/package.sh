@@ -6,8 +6,6 @@ shopt -s inherit_errexit
 unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
-# shellcheck source=tests/excerpts.bash
-source "$ROOT/tests/excerpts.bash"
 
 usage() {
     cat <<'TEXT'
@@ -152,18 +150,6 @@ TEXT
     printf '%s\n' "$2"
 }
 
-# The help page is the only source of these files.
-write_service_examples() {
-    excerpt address-unit >"$1/floating-address.service"
-    excerpt worker-unit >"$1/worker.service"
-    excerpt container-unit >"$1/container.service"
-    excerpt packaged-unit >"$1/packaged.service"
-    excerpt report-crontab >"$1/report.cron"
-    excerpt files-unit >"$1/nginx-files.service"
-    excerpt firewall-unit >"$1/firewall-files.service"
-    excerpt blog-unit >"$1/blog.service"
-}
-
 make_package() {
     local root=$1 native=$program documents=$1/usr/share/doc/keva page
     install -D -m 0755 "$program" "$root/usr/bin/keva"
@@ -171,7 +157,7 @@ make_package() {
     install -D -m 0644 LICENSE "$documents/copyright"
     install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json,floating-address-script.service}
     install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/{floating-address,reload-nginx}
-    write_service_examples "$documents/examples"
+    install -m 0644 -t "$documents/examples" scripts/package/examples/*
     install -m 0644 README.md "$documents"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
         "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d"

@@ -59,14 +59,6 @@ haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
 haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/haproxy
 nginx-in-front       src/help/api.md           nginx    upstream keva
 haproxy-in-front     src/help/api.md           text     backend keva
-address-unit         src/help/floating-address.md ini   /floating-address.service
-worker-unit          src/help/services.md      ini      /worker.service
-container-unit       src/help/services.md      ini      /container.service
-packaged-unit        src/help/services.md      ini      /packaged.service
-report-crontab       src/help/services.md      text     # /etc/cron.d/report
-files-unit           src/help/services.md      ini      /nginx-files.service
-firewall-unit        src/help/services.md      ini      /firewall-files.service
-blog-unit            src/help/services.md      ini      /blog.service
 service-tokens       src/help/services.md      sh       keva access add address
 address-probe        src/help/floating-address.md sh    arping -D
 address-install      src/help/floating-address.md sh    enable --now floating-address
