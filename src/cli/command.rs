@@ -33,6 +33,7 @@ use crate::cli::lock::once::Once;
 use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::Services;
+use crate::cli::services::command::Service;
 use crate::client::Client;
 
 /// The commands that talk to a cluster, or create one.
@@ -109,6 +110,8 @@ pub(crate) enum LaterCommand {
     Rollout(WithOptions<AwaitRollout>),
     /// Show what runs where, why it last moved, and whether it would survive the loss of its host
     Services(WithOptions<Services>),
+    /// Install a service on this host, move it to another, or uninstall it
+    Service(Service),
 }
 
 impl LaterCommand {
@@ -116,6 +119,7 @@ impl LaterCommand {
         match self {
             LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
             LaterCommand::Services(arguments) => arguments.run(Services::run),
+            LaterCommand::Service(arguments) => arguments.run(),
         }
     }
 }

@@ -8,7 +8,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "history", "undo", "renew", "txn"]),
     (
         "Applications and jobs",
-        &["env", "pull", "push", "rollout", "import", "lock", "once", "hold", "services"],
+        &["env", "pull", "push", "rollout", "import", "lock", "once", "hold", "service", "services"],
     ),
     ("Run a cluster", &["status", "access", "backup", "restore", "secret", "init", "remove", "upgrade"]),
     ("Check and repair", &["check-config", "check", "recover", "bench"]),

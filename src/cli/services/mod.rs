@@ -1,5 +1,6 @@
 //! `keva services`. The module `reporting` is the option `--service` of the wrappers.
 
+pub(super) mod command;
 mod program;
 pub(super) mod reporting;
 
