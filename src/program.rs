@@ -4,8 +4,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-#[cfg(feature = "tls")]
 use crate::cli::ClusterFiles;
+#[cfg(feature = "tls")]
+use crate::cli::lock::group;
 use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
@@ -53,6 +54,9 @@ pub fn run_program() -> ExitCode {
 fn run() -> Result<(), Failure> {
     os::memory::fit_allocator_to_address_space();
     logging::set_panic_hook();
+    if group::command::is_requested() {
+        return group::command::run(&crate::cli::Signals::take_over()?);
+    }
     let arguments = match Invocation::read(std::env::args_os())? {
         Invocation::Released(arguments) => arguments,
         Invocation::Later(command) => return command.run(&crate::cli::Signals::take_over()?),

@@ -13,6 +13,7 @@
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
 //! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
 //! | `process` | child processes, signals, threads and time |
+//! | `systemd` | runs `systemctl`, and reads the properties of units |
 //! | `terminal` | input, output, warnings and tables |
 //!
 //! `arguments` parses the command line, and `command` passes it to one of these commands.
@@ -43,6 +44,7 @@ mod options;
 pub(crate) mod process;
 mod services;
 mod slips;
+mod systemd;
 pub(crate) mod terminal;
 mod wait_notice;
 

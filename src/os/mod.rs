@@ -9,6 +9,7 @@
 //! | `files` | allocation in advance, files without a name, control of the page cache | none of these |
 //! | `kill_switch` | the kernel kills a command when `keva` dies | a shell does |
 //! | `memory` | control groups, and glibc's allocator | the host's memory, and `ulimit` |
+//! | `mounts` | the mounts of all namespaces, and their users | refuses |
 //! | `network` | floating addresses | refuses |
 //! | `processes` | adopts orphans, and reads `/proc` | runs `ps`, and remembers what it has seen |
 //! | `resident` | locks the memory of this process | does nothing |
@@ -33,5 +34,6 @@ use self::linux as back_end;
 use self::posix as back_end;
 
 pub(crate) use self::back_end::{
-    NODE_WARNING, clock, files, kill_switch, memory, network, processes, resident, signals, sockets, usage,
+    NODE_WARNING, clock, files, kill_switch, memory, mounts, network, processes, resident, signals, sockets,
+    usage,
 };

@@ -50,3 +50,10 @@ pub(crate) struct ProcessUse {
     /// The limit on open files and sockets.
     pub(crate) descriptors_max: u64,
 }
+
+/// A process with the name of its program, for a message.
+#[derive(Debug)]
+pub(crate) struct NamedProcess {
+    pub(crate) pid: Pid,
+    pub(crate) name: String,
+}

@@ -17,6 +17,8 @@ use crate::os::launch::Stream;
 
 /// How often a thread looks whether a run has exited. SIGCHLD wakes only the main thread.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// How far [`Check::delay_start`] puts off the first run.
+const START_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct CheckOptions {
@@ -58,6 +60,7 @@ impl CheckOptions {
         Some(Check {
             script: self.script.clone()?,
             timeout: self.timeout.unwrap_or(default_time),
+            start_time,
             consequence,
             run: None,
             series: RunSeries::default(),
@@ -107,6 +110,8 @@ impl BackgroundCheck {
 pub(super) struct Check {
     script: String,
     timeout: Duration,
+    /// How long failures before the first success do not count.
+    start_time: Duration,
     consequence: &'static str,
     run: Option<Run>,
     series: RunSeries,
@@ -118,6 +123,11 @@ impl Check {
     pub(super) fn postpone(&mut self) {
         self.run = None;
         self.health.postpone(BootTime::now());
+    }
+
+    /// Puts off the first run, and with it the time of `--check-start`, because the service is not up yet.
+    pub(super) fn delay_start(&mut self) {
+        self.health.delay_start(BootTime::now() + START_DELAY, self.start_time);
     }
 
     /// When [`Check::advance`] has something to do, unless the run exits before.

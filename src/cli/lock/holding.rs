@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cli::lock::address::keeper::{AddressKeeper, OBSTACLE_INTERVAL};
 use crate::cli::lock::check::{BackgroundCheck, Check};
 use crate::cli::lock::ending::{Ending, announce_end};
+use crate::cli::lock::group::Group;
 use crate::cli::lock::mixed_slots;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::lock::stop_command::StopCommand;
@@ -29,6 +30,8 @@ pub(super) struct Duties<'a> {
     pub(super) addresses: Option<&'a AddressKeeper>,
     /// Empty without a command.
     pub(super) command: &'a [OsString],
+    /// The units that the command starts. The host is active, and is checked, only after their start.
+    pub(super) group: Option<&'a Group>,
     pub(super) grace: Option<Duration>,
     pub(super) stop_command: Option<StopCommand<'a>>,
     /// It runs beside the command.
@@ -143,7 +146,8 @@ impl<'a> Holding<'a> {
 
     fn report(&self, facts: &TenureFacts) {
         let has_passed_check = self.duties.check.as_ref().is_none_or(|check| check.health.is_passing());
-        let is_ready = has_passed_check && !self.job.is_starting();
+        let is_starting = self.job.is_starting() || self.duties.group.is_some_and(Group::is_starting);
+        let is_ready = has_passed_check && !is_starting;
         let command_end = match self.job.start_failure() {
             Some(_) => Some(Reason::NotStarted),
             None => self.job.exit().map(|exit| exit.reason()),
@@ -194,6 +198,9 @@ impl<'a> Holding<'a> {
         let Some(command) = self.job.shutdown() else { return };
         if let Some(check) = &mut self.duties.check {
             if command.undisturbed_until(SURVIVAL_TIME).has_passed() {
+                if self.duties.group.is_some_and(Group::is_starting) {
+                    check.delay_start();
+                }
                 check.advance();
             } else {
                 check.postpone();

@@ -4,6 +4,7 @@ mod address;
 mod check;
 mod deletion;
 mod ending;
+pub(crate) mod group;
 pub(crate) mod hold;
 mod holders;
 mod holding;
@@ -25,6 +26,7 @@ use crate::cli::lock::address::floating::FloatingHost;
 use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::address::options::AddressOptions;
 use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
+use crate::cli::lock::group::{Group, unit_or_mount_point};
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::holding::{Duties, Holding};
 use crate::cli::lock::stop_command::StopCommand;
@@ -69,7 +71,11 @@ A host without a carrier gives way. The command is optional: without one, keva r
 a host waits in the queue only while its --check succeeds. Checks get at least a second by default. See \
 keva help floating-address.
 
-A container or a systemd unit is not a child process. Give --stop a command that stops it, and that also succeeds \
+With --unit, systemd units take the place of the command. keva starts them in order, stops them in reverse order, \
+and keeps the lock until all have stopped. It kills the processes that keep a listed mount busy. Each unit needs a \
+guard, which keva service install adds. See keva help groups.
+
+A container is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
 
 A signal that asks keva to stop reaches the command and its child processes once, and keva holds the lock until \
@@ -132,6 +138,11 @@ pub struct Lock {
     #[arg(long, value_name = "COMMAND", value_parser = shell_script, requires = "command")]
     stop: Option<String>,
 
+    /// Run this systemd unit, or mount this path, instead of a command; repeat it in the order of their start
+    #[arg(id = "unit", long, value_name = "UNIT", value_parser = unit_or_mount_point, requires = "service")]
+    #[arg(conflicts_with_all = ["command", "stop", "slots"])]
+    pub(in crate::cli) units: Vec<String>,
+
     #[command(flatten)]
     floating: Box<AddressOptions>,
 
@@ -139,14 +150,27 @@ pub struct Lock {
     service: ServiceOption,
 
     /// The command to run, with its arguments
-    #[arg(last = true, required_unless_present = "address", value_name = "COMMAND")]
+    #[arg(last = true, required_unless_present_any = ["address", "unit"], value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
 impl Lock {
     /// Runs a command, or has addresses, while holding a lock.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        self.service.run(Kind::Lock, &self.command, client, signals, |client| self.serve(client, signals))
+        let mut lock = self.clone();
+        if let Some(group) = self.group() {
+            lock.command = group.runner_command();
+            lock.stop = Some(group.stop_script());
+        }
+        lock.service.run(Kind::Lock, &lock.command, client, signals, |client| lock.serve(client, signals))
+    }
+
+    /// The units of `--unit`, if there are any.
+    fn group(&self) -> Option<Group> {
+        if self.units.is_empty() {
+            return None;
+        }
+        Some(Group::new(self.service.name()?, &self.units))
     }
 
     fn serve(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
@@ -195,6 +219,8 @@ impl Lock {
         addresses: Option<&AddressKeeper>,
         signals: &Signals,
     ) -> Result<(), Failure> {
+        let group = self.group();
+        let _reservation = group.as_ref().map(|group| group.prepare(signals)).transpose()?;
         let mut stop_command = self.stop.as_ref().map(|script| StopCommand::new(script, self.ttl()));
         match &mut stop_command {
             Some(stop_command) => stop_command.run_first(signals)?,
@@ -213,6 +239,7 @@ impl Lock {
         let mut duties = Duties {
             addresses,
             command: &self.command,
+            group: group.as_ref(),
             grace: self.grace,
             stop_command,
             check: self.health.start(self.check_time(), self.check_start, "stopping the command"),

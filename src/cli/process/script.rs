@@ -56,8 +56,17 @@ impl Run {
         timeout: Duration,
         prepare: impl FnOnce(&mut Launch) -> &mut Launch,
     ) -> Result<Run, RunFailure> {
+        Run::start_program(&["sh", "-c", script], timeout, prepare)
+    }
+
+    /// Starts a program with its arguments, without a shell.
+    pub(crate) fn start_program(
+        words: &[&str],
+        timeout: Duration,
+        prepare: impl FnOnce(&mut Launch) -> &mut Launch,
+    ) -> Result<Run, RunFailure> {
         let started_at = BootTime::now();
-        let mut launch = Launch::new(&["sh", "-c", script]);
+        let mut launch = Launch::new(words);
         launch.has_own_group = true;
         prepare(launch.stdin(Stream::Null));
         // It is only a last resort, and some sandboxes do not offer it.

@@ -46,6 +46,10 @@ pub(super) fn service_name(text: &str) -> Result<String, &'static str> {
 }
 
 impl ServiceOption {
+    pub(in crate::cli) fn name(&self) -> Option<&str> {
+        self.service.as_deref()
+    }
+
     /// For a command that is a service only with the option `other`.
     pub(in crate::cli) fn only_with(other: &'static str) -> ArgGroup {
         ArgGroup::new("reporting").arg("service").requires(other)

@@ -90,6 +90,12 @@ impl Health {
         CheckVerdict::Sick
     }
 
+    /// Moves the first check to `due_at`, and lets the time for the start begin then.
+    pub(crate) fn delay_start(&mut self, due_at: BootTime, start_time: Duration) {
+        self.due_at = due_at;
+        self.stage = HealthStage::Starting { until: due_at + start_time };
+    }
+
     /// Forgets the tolerated failures. The next check is due after the interval, and at least after a second.
     pub fn postpone(&mut self, now: BootTime) {
         self.due_at = now + self.interval.max(RETRY_PAUSE_MAX);

@@ -5,6 +5,7 @@ pub(crate) mod files;
 pub(crate) mod kill_switch;
 pub(crate) mod memory;
 mod memory_limit;
+pub(crate) mod mounts;
 pub(crate) mod network;
 pub(crate) mod processes;
 pub(crate) mod resident;

@@ -16,6 +16,11 @@ pub(crate) const FINDS_DAEMONS: bool = true;
 /// The part of `/proc/PID/status` that names the parent.
 const STATUS_HEAD_BYTES: usize = 512;
 
+/// A path with which a child can run the program of this process, even after an upgrade has replaced its file.
+pub(crate) fn running_image() -> String {
+    format!("/proc/{}/exe", getpid())
+}
+
 /// From now on, orphans become children of this process instead of children of process 1.
 pub(crate) fn adopt_orphans() {
     // It cannot fail on Linux.

@@ -4,6 +4,7 @@ pub(crate) mod clock;
 pub(crate) mod files;
 pub(crate) mod kill_switch;
 pub(crate) mod memory;
+pub(crate) mod mounts;
 pub(crate) mod network;
 mod process_list;
 pub(crate) mod processes;

@@ -145,6 +145,11 @@ pub(crate) fn kill_known(unrelated: &[Pid]) {
     }
 }
 
+/// The path of this process's program. POSIX has no name for a file that an upgrade has replaced.
+pub(crate) fn running_image() -> String {
+    std::env::current_exe().unwrap_or_default().to_string_lossy().into_owned()
+}
+
 /// POSIX cannot: see [`follow`].
 pub(crate) fn adopt_orphans() {}
 

@@ -1,0 +1,37 @@
+//! The hidden command `keva unit-group run|stop SERVICE UNIT...`, which is a group's runner or its stop command.
+//!
+//! It has a parser of its own, so that no help page, completion or suggestion offers it. Installed units have the
+//! form with `stop` in their `ExecStopPost=`, so that form must not change.
+
+use std::env;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::directory::GroupDirectory;
+use crate::cli::lock::group::{runner, stop};
+use crate::cli::process::signals::Signals;
+use crate::services::is_name;
+
+pub(super) const COMMAND_NAME: &str = "unit-group";
+
+/// Whether this process was started with the hidden command.
+pub(crate) fn is_requested() -> bool {
+    env::args_os().nth(1).is_some_and(|word| word == COMMAND_NAME)
+}
+
+/// Runs the hidden command with the arguments of this process.
+pub(crate) fn run(signals: &Signals) -> Result<(), Failure> {
+    let misuse = Failure::usage("only keva lock --unit runs this command; see keva help groups");
+    let words: Vec<String> = env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()).collect();
+    let [action, service, units @ ..] = &words[..] else { return Err(misuse) };
+    if !is_name(service) || units.is_empty() {
+        return Err(misuse);
+    }
+
+    let directory = GroupDirectory::of(service);
+    let is_under_lock = env::var_os("KEVA_LOCK_KEY").is_some();
+    match action.as_str() {
+        "run" if is_under_lock => runner::run(&directory, units, signals),
+        "stop" => stop::clean_up(&directory, units, signals),
+        _ => Err(misuse),
+    }
+}

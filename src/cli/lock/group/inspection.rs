@@ -1,0 +1,117 @@
+//! Collects what the rules for groups need to know, and describes the guards.
+
+use std::path::PathBuf;
+use std::{env, fs};
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::directory::{DIRECTORY_PREFIX, GroupDirectory, Marker};
+use crate::cli::lock::group::rules::{GroupFacts, GuardFile, Member};
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::unit::{Unit, kind_of};
+use crate::cli::terminal::output::warn;
+
+/// What the installation of a group must do, and tell the user.
+#[derive(Default, Debug)]
+pub(in crate::cli) struct Inspection {
+    /// The full names of the units, in order. They stay valid when `systemctl disable` deletes an alias.
+    pub(in crate::cli) units: Vec<String>,
+    /// The path and the text of each guard.
+    pub(in crate::cli) guards: Vec<(PathBuf, String)>,
+    pub(in crate::cli) warnings: Vec<String>,
+    /// The directories whose users are killed if they block a stop.
+    pub(in crate::cli) mount_points: Vec<String>,
+    /// The units that run now. `keva lock` stops them at its start.
+    pub(in crate::cli) running: Vec<String>,
+    /// The units that start at boot.
+    pub(in crate::cli) enabled: Vec<String>,
+}
+
+/// The file of the guard that a service gives to a unit.
+pub(in crate::cli) fn guard_path(service: &str, unit: &str) -> PathBuf {
+    PathBuf::from(format!("/etc/systemd/system/{unit}.d/keva-{service}.conf"))
+}
+
+fn guard_text(service: &str, unit: &Unit) -> String {
+    let mut text = format!(
+        "# Written by keva service install. This unit starts only where the service {service} is active.\n\
+         [Unit]\nConditionPathExists={}\n",
+        GroupDirectory::of(service).path_of(Marker::Held).display()
+    );
+    if unit.is_service() {
+        text += "\n[Service]\nRestart=no\n";
+    }
+    text
+}
+
+/// The service to whose lock a line of a drop-in ties its unit.
+fn guarding_service(line: &str) -> Option<&str> {
+    line.trim().strip_prefix("ConditionPathExists=")?.strip_prefix(DIRECTORY_PREFIX)?.strip_suffix("/held")
+}
+
+/// The check before an installation. It fails with the first refusal.
+pub(super) fn inspect(
+    service: &str,
+    units: &[String],
+    systemctl: Systemctl<'_>,
+) -> Result<Inspection, Failure> {
+    let facts = read_facts(service, units, systemctl)?;
+    facts.check_installable().map_err(Failure::usage)?;
+
+    let mut inspection = Inspection { warnings: facts.warnings(), ..Inspection::default() };
+    for Member { unit, .. } in &facts.members {
+        let name = unit.name();
+        inspection.units.push(name.to_owned());
+        inspection.guards.push((guard_path(service, name), guard_text(service, unit)));
+        inspection.mount_points.extend(unit.mount_point().map(String::from));
+        if !unit.is_down() {
+            inspection.running.push(name.to_owned());
+        }
+        if unit.text("UnitFileState") == "enabled" {
+            inspection.enabled.push(name.to_owned());
+        }
+    }
+    Ok(inspection)
+}
+
+/// The check at each start of `keva lock`. Most refusals are only warnings here: an upgrade of a package can cause
+/// one on all hosts, and must not keep the service down.
+pub(super) fn check_installed(
+    service: &str,
+    units: &[String],
+    systemctl: Systemctl<'_>,
+) -> Result<(), Failure> {
+    let facts = read_facts(service, units, systemctl)?;
+    facts.check_runnable().map_err(Failure::usage)?;
+    if let Err(refusal) = facts.check_installable() {
+        warn(&refusal.to_string());
+    }
+    Ok(())
+}
+
+fn read_facts(service: &str, units: &[String], systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
+    let mut members = Vec::new();
+    for name in units {
+        let unit = systemctl.show(name)?;
+        let mut required_mounts = Vec::new();
+        for required in [unit.list("Requires"), unit.list("BindsTo")].concat() {
+            if kind_of(&required) == "mount" {
+                required_mounts.push(systemctl.show(&required)?);
+            }
+        }
+        members.push(Member { guards: read_guards(&unit), unit, required_mounts });
+    }
+    let own_paths = [env::current_dir(), env::current_exe()].into_iter().flatten().collect();
+    Ok(GroupFacts { service: service.to_owned(), members, own_paths })
+}
+
+/// Finds the guards among the drop-ins that systemd has loaded. `systemctl show` cannot print conditions.
+fn read_guards(unit: &Unit) -> Vec<GuardFile> {
+    let mut guards = Vec::new();
+    for path in unit.list("DropInPaths") {
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        for service in text.lines().filter_map(guarding_service) {
+            guards.push(GuardFile { path: path.clone(), service: service.to_owned() });
+        }
+    }
+    guards
+}

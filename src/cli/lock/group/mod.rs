@@ -1,0 +1,121 @@
+//! `keva lock --unit`: a group of systemd units that behaves like one program.
+//!
+//! The option expands into a command and a stop command, so the lock needs no rules of its own for groups.
+//!
+//! | part | what it does |
+//! |---|---|
+//! | a guard | It is a drop-in of a unit, and lets systemd start the unit only while the file `held` exists |
+//! | the runner | It is the lock's command. It creates `held`, and starts, watches and stops the units |
+//! | the stop command | It repeats the stop after the runner has exited, and so proves that the lock may be released |
+
+pub(crate) mod command;
+mod directory;
+pub(in crate::cli) mod inspection;
+mod rules;
+mod runner;
+mod stop;
+mod unmount;
+
+use std::ffi::OsString;
+use std::fs::File;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::command::COMMAND_NAME;
+use crate::cli::lock::group::directory::{GroupDirectory, Marker};
+use crate::cli::lock::group::inspection::Inspection;
+use crate::cli::process::signals::Signals;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::os::processes::running_image;
+
+/// The units of a service, in the order in which they start.
+pub(in crate::cli) struct Group {
+    service: String,
+    units: Vec<String>,
+}
+
+impl Group {
+    pub(in crate::cli) fn new(service: &str, units: &[String]) -> Group {
+        Group { service: service.to_owned(), units: units.to_vec() }
+    }
+
+    /// Checks that the units can form a group, and tells what their installation needs. It changes nothing.
+    pub(in crate::cli) fn inspect(&self, systemctl: Systemctl<'_>) -> Result<Inspection, Failure> {
+        inspection::inspect(&self.service, &self.units, systemctl)
+    }
+
+    /// The arguments with which the program `keva` is the stop command.
+    pub(in crate::cli) fn stop_arguments(&self) -> Vec<String> {
+        self.arguments("stop")
+    }
+
+    fn arguments(&self, action: &str) -> Vec<String> {
+        let mut arguments = [COMMAND_NAME, action, &self.service].map(String::from).to_vec();
+        arguments.extend_from_slice(&self.units);
+        arguments
+    }
+
+    /// The command line of the runner.
+    pub(super) fn runner_command(&self) -> Vec<OsString> {
+        let mut command = vec![OsString::from(running_image())];
+        command.extend(self.arguments("run").into_iter().map(OsString::from));
+        command
+    }
+
+    /// The stop command as a line for the shell.
+    pub(super) fn stop_script(&self) -> String {
+        let mut script = String::from("exec");
+        for word in [running_image()].into_iter().chain(self.stop_arguments()) {
+            script += &format!(" '{}'", word.replace('\'', r"'\''"));
+        }
+        script
+    }
+
+    /// Makes this host a standby: checks the guards, and stops the units that run. No other `keva lock` can use the
+    /// group while the returned file is open.
+    pub(super) fn prepare(&self, signals: &Signals) -> Result<File, Failure> {
+        inspection::check_installed(&self.service, &self.units, Systemctl::new(signals))?;
+        let directory = GroupDirectory::of(&self.service);
+        let reservation = directory.reserve()?;
+        // The first run of the stop command would give a service that still runs only a third of the TTL.
+        stop::clean_up(&directory, &self.units, signals)?;
+        Ok(reservation)
+    }
+
+    /// Whether the runner has yet to finish the start of the last unit.
+    pub(super) fn is_starting(&self) -> bool {
+        !GroupDirectory::of(&self.service).has(Marker::Started)
+    }
+}
+
+/// Parses the value of `--unit`. `systemctl` would expand a pattern, and would escape other invalid names.
+pub(super) fn unit_or_mount_point(text: &str) -> Result<String, &'static str> {
+    if text.contains(['*', '?', '[']) {
+        return Err("it must not be a pattern; repeat --unit for each unit");
+    }
+    if text.starts_with('/') {
+        return Ok(text.to_owned());
+    }
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || r":-_.\@".contains(character);
+    if text.is_empty() || !text.chars().all(is_allowed) {
+        return Err("it must be the name of one unit, or the absolute path of a mount point");
+    }
+    if text.ends_with('@') || text.contains("@.") {
+        return Err("it is a template; name an instance, such as postgresql@15-main");
+    }
+    Ok(text.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_value_names_exactly_one_unit() {
+        for text in ["app", "postgresql@15-main.service", r"srv-a\x2db.mount", "/srv/my data"] {
+            assert_eq!(unit_or_mount_point(text).as_deref(), Ok(text));
+        }
+        for text in ["", "app*", "/srv/*", "a,b", "a b", "srv/data", "getty@", "getty@.service"] {
+            assert!(unit_or_mount_point(text).is_err(), "{text}");
+        }
+    }
+}

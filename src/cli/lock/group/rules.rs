@@ -1,0 +1,419 @@
+//! Decides which units can form a group. It does no I/O.
+
+use std::path::PathBuf;
+
+use crate::cli::systemd::unit::{Unit, kind_of};
+
+/// The kinds of units whose state shows whether their work has stopped.
+const KINDS: [&str; 5] = ["service", "mount", "socket", "timer", "path"];
+/// The units that a standby needs too, without their instance and suffix.
+const ESSENTIAL_UNITS: [&str; 15] = [
+    "-",
+    "keva",
+    "ssh",
+    "sshd",
+    "dropbear",
+    "dbus",
+    "dbus-broker",
+    "network",
+    "networking",
+    "ifup",
+    "dhcpcd",
+    "wpa_supplicant",
+    "NetworkManager",
+    "systemd-networkd",
+    "systemd-resolved",
+];
+/// The directories of the units that packages bring.
+const PACKAGE_DIRECTORIES: [&str; 2] = ["/lib/", "/usr/lib/"];
+/// The end of the path of the guard that users of `packaged.service` write by hand.
+const HANDWRITTEN_GUARD: &str = "/keva.conf";
+
+/// Why units cannot form a group, and the remedy.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(super) enum GroupRefusal {
+    #[error(
+        "{0} cannot be in a group; list the services, mounts, sockets, timers or paths that it stands for"
+    )]
+    Kind(String),
+    #[error("a standby needs {0} too; remove it from the list")]
+    Essential(String),
+    #[error("systemd knows no unit {0}; check the name, and install its package on this host")]
+    Missing(String),
+    #[error(
+        "systemd has no settings for {0}; add the mount point to /etc/fstab with the option noauto, and run \
+         systemctl daemon-reload (the path must not contain a symbolic link)"
+    )]
+    MissingMount(String),
+    #[error("{0} is masked or invalid; see systemctl status '{0}'")]
+    NotLoaded(String),
+    #[error("{0} is listed twice; list it once")]
+    Repeated(String),
+    #[error("{unit} starts after {later}; list {later} first")]
+    Order { unit: String, later: String },
+    #[error("{0} ends right after its start; give it RemainAfterExit=yes, or run it with keva once")]
+    Oneshot(String),
+    #[error(
+        "{0} has no guard, so it could start without the lock; set the group up with keva service install: see \
+         keva help groups"
+    )]
+    Unguarded(String),
+    #[error(
+        "{unit} belongs to the service {service}; uninstall that service, delete '{path}', and run \
+         systemctl daemon-reload"
+    )]
+    ForeignGuard { unit: String, service: String, path: String },
+    #[error(
+        "{unit} is guarded for the copied unit {service}.service; run systemctl disable --now {service}, delete \
+         that unit's file and '{path}', and run systemctl daemon-reload: see keva help groups"
+    )]
+    HandwrittenGuard { unit: String, service: String, path: String },
+    #[error("{0} is mounted at boot; give it the option noauto in /etc/fstab, or disable its unit")]
+    MountedAtBoot(String),
+    #[error(
+        "{unit} needs {mount_point}, which would stay mounted after a move; put --unit {mount_point} before it"
+    )]
+    UnlistedMount { unit: String, mount_point: String },
+    #[error(
+        "{0} is mounted on demand; remove x-systemd.automount from /etc/fstab, and stop its automount unit"
+    )]
+    Automount(String),
+    #[error("{0} would count as unmounted while it is still in use; remove LazyUnmount= from its unit")]
+    LazyUnmount(String),
+    #[error(
+        "a standby could run fsck on {0} while another host uses it; set its last field in /etc/fstab to 0"
+    )]
+    Fsck(String),
+    #[error("{trigger} can start {unit}; put --unit {trigger} before it")]
+    UnlistedTrigger { unit: String, trigger: String },
+    #[error("keva itself would keep {0} busy; its working directory and its program must be elsewhere")]
+    InsideMount(String),
+}
+
+/// A drop-in that ties a unit to the lock of a service.
+pub(super) struct GuardFile {
+    pub(super) path: String,
+    pub(super) service: String,
+}
+
+/// A listed unit.
+pub(super) struct Member {
+    pub(super) unit: Unit,
+    pub(super) guards: Vec<GuardFile>,
+    /// The mounts that systemd starts for this unit.
+    pub(super) required_mounts: Vec<Unit>,
+}
+
+/// What is known about a group on this host.
+pub(super) struct GroupFacts {
+    pub(super) service: String,
+    pub(super) members: Vec<Member>,
+    /// The working directory and the program of this process.
+    pub(super) own_paths: Vec<PathBuf>,
+}
+
+impl GroupFacts {
+    /// Applies the rules without which `keva lock` must not touch the units.
+    pub(super) fn check_runnable(&self) -> Result<(), GroupRefusal> {
+        for member in &self.members {
+            self.check_member(member)?;
+            if member.guards.is_empty() {
+                return Err(GroupRefusal::Unguarded(member.unit.name().to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies all rules, except that the guards need not exist yet.
+    pub(super) fn check_installable(&self) -> Result<(), GroupRefusal> {
+        for (position, member) in self.members.iter().enumerate() {
+            self.check_member(member)?;
+            check_order(&member.unit, &self.members[position + 1..])?;
+            check_mount(&member.unit)?;
+            self.check_dependencies(member)?;
+        }
+        Ok(())
+    }
+
+    fn check_member(&self, member: &Member) -> Result<(), GroupRefusal> {
+        check_unit(&member.unit)?;
+        for guard in &member.guards {
+            let unit = member.unit.name().to_owned();
+            let service = guard.service.clone();
+            let path = guard.path.clone();
+            if path.ends_with(HANDWRITTEN_GUARD) {
+                return Err(GroupRefusal::HandwrittenGuard { unit, service, path });
+            }
+            if service != self.service {
+                return Err(GroupRefusal::ForeignGuard { unit, service, path });
+            }
+        }
+        if let Some(mount_point) = member.unit.mount_point()
+            && self.own_paths.iter().any(|path| path.starts_with(mount_point))
+        {
+            return Err(GroupRefusal::InsideMount(mount_point.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Refuses related units that are not listed. A guard holds back only its own unit.
+    fn check_dependencies(&self, member: &Member) -> Result<(), GroupRefusal> {
+        let unit = member.unit.name().to_owned();
+        for mount in &member.required_mounts {
+            if !self.lists(mount.name()) && !belongs_to_host(mount) {
+                return Err(GroupRefusal::UnlistedMount {
+                    unit,
+                    mount_point: mount.text("Where").to_owned(),
+                });
+            }
+        }
+        for trigger in member.unit.list("TriggeredBy") {
+            if matches!(kind_of(&trigger), "socket" | "path") && !self.lists(&trigger) {
+                return Err(GroupRefusal::UnlistedTrigger { unit, trigger });
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes what is allowed, but often a mistake.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for Member { unit, .. } in &self.members {
+            self.add_warnings(unit, &mut warnings);
+        }
+        if let Some(mount_point) = self.members.last().and_then(|member| member.unit.mount_point())
+            && self.members.iter().any(|member| member.unit.is_service())
+        {
+            warnings.push(format!("{mount_point} is mounted last; list it before the services that use it"));
+        }
+        warnings
+    }
+
+    fn add_warnings(&self, unit: &Unit, warnings: &mut Vec<String>) {
+        let name = unit.name();
+        for trigger in unit.list("TriggeredBy") {
+            if kind_of(&trigger) == "timer" && !self.lists(&trigger) {
+                warnings.push(format!(
+                    "{trigger} cannot start {name} on a standby; disable the timer, or list it"
+                ));
+            }
+        }
+        for triggered in unit.list("Triggers") {
+            if !self.lists(&triggered) {
+                warnings.push(format!(
+                    "{name} starts {triggered}, which a move does not stop unless it is listed"
+                ));
+            }
+        }
+        if unit.text("RemainAfterExit") == "yes" {
+            let part = unit.list("ConsistsOf").into_iter().find(|part| !self.lists(part));
+            warnings.push(match part {
+                Some(part) => format!("{name} only stands for other units, which get no guard; list {part} instead"),
+                None => format!(
+                    "{name} stays active after a crash, and counts as stopped even if its ExecStop= fails; add a \
+                     --check, or list the unit that runs the server"
+                ),
+            });
+        }
+        if !unit.stops_all_processes() {
+            warnings.push(format!("processes of {name} can outlive its stop; give it KillMode=mixed"));
+        }
+    }
+
+    fn lists(&self, name: &str) -> bool {
+        self.members.iter().any(|member| member.unit.name() == name)
+    }
+}
+
+fn check_unit(unit: &Unit) -> Result<(), GroupRefusal> {
+    let name = unit.name().to_owned();
+    let stem = unit.name().split(['@', '.']).next().unwrap_or_default();
+    if !KINDS.contains(&kind_of(&name)) {
+        return Err(GroupRefusal::Kind(name));
+    }
+    if ESSENTIAL_UNITS.contains(&stem) || (unit.is_service() && stem.starts_with("keva-")) {
+        return Err(GroupRefusal::Essential(name));
+    }
+    // A mount that was made by hand has a unit only until it is unmounted.
+    if unit.mount_point().is_some() && unit.text("FragmentPath").is_empty() {
+        return Err(GroupRefusal::MissingMount(name));
+    }
+    if unit.text("Type") == "oneshot" && unit.text("RemainAfterExit") != "yes" {
+        return Err(GroupRefusal::Oneshot(name));
+    }
+    match unit.text("LoadState") {
+        "loaded" => Ok(()),
+        "not-found" => Err(GroupRefusal::Missing(name)),
+        _ => Err(GroupRefusal::NotLoaded(name)),
+    }
+}
+
+fn check_order(unit: &Unit, later_members: &[Member]) -> Result<(), GroupRefusal> {
+    for member in later_members {
+        let later = member.unit.name().to_owned();
+        if later == unit.name() {
+            return Err(GroupRefusal::Repeated(later));
+        }
+        if unit.list("After").contains(&later) {
+            return Err(GroupRefusal::Order { unit: unit.name().to_owned(), later });
+        }
+    }
+    Ok(())
+}
+
+fn check_mount(unit: &Unit) -> Result<(), GroupRefusal> {
+    let Some(mount_point) = unit.mount_point().map(String::from) else { return Ok(()) };
+    if has_automount(unit) {
+        return Err(GroupRefusal::Automount(mount_point));
+    }
+    if starts_at_boot(unit) {
+        return Err(GroupRefusal::MountedAtBoot(mount_point));
+    }
+    if unit.text("LazyUnmount") == "yes" {
+        return Err(GroupRefusal::LazyUnmount(mount_point));
+    }
+    if [unit.list("Requires"), unit.list("Wants")]
+        .concat()
+        .iter()
+        .any(|name| name.starts_with("systemd-fsck@"))
+    {
+        return Err(GroupRefusal::Fsck(mount_point));
+    }
+    Ok(())
+}
+
+/// Whether a mount is meant to be on every host. Packages bring only mounts without a disk, such as the NFS server's.
+fn belongs_to_host(mount: &Unit) -> bool {
+    let file = mount.text("FragmentPath");
+    let is_packaged = PACKAGE_DIRECTORIES.iter().any(|directory| file.starts_with(directory));
+    mount.mount_point() == Some("/") || is_packaged || starts_at_boot(mount) || has_automount(mount)
+}
+
+fn starts_at_boot(mount: &Unit) -> bool {
+    [mount.list("RequiredBy"), mount.list("WantedBy")].concat().iter().any(|name| kind_of(name) == "target")
+}
+
+fn has_automount(mount: &Unit) -> bool {
+    mount.list("TriggeredBy").iter().any(|name| kind_of(name) == "automount")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MOUNT: &str = "Id=data.mount Where=/data";
+    const APP: &str = "Id=app.service";
+
+    /// A loaded unit with these properties, which have spaces between them.
+    fn unit(properties: &str) -> Unit {
+        let text = format!("ActiveState=inactive LoadState=loaded FragmentPath=/etc/unit {properties}");
+        Unit::parse(&text.replace(' ', "\n")).expect("it has a state")
+    }
+
+    fn group(units: &[&str]) -> GroupFacts {
+        let member =
+            |properties: &&str| Member { unit: unit(properties), guards: vec![], required_mounts: vec![] };
+        GroupFacts { service: "web".into(), members: units.iter().map(member).collect(), own_paths: vec![] }
+    }
+
+    #[test]
+    fn a_unit_that_cannot_move_is_refused() {
+        for (name, properties, refusal) in [
+            ("app.target", "", GroupRefusal::Kind as fn(String) -> GroupRefusal),
+            ("ssh.socket", "", GroupRefusal::Essential),
+            ("ifup@eth0.service", "", GroupRefusal::Essential),
+            ("keva-web.service", "", GroupRefusal::Essential),
+            ("-.mount", "", GroupRefusal::Essential),
+            ("app.service", "LoadState=not-found", GroupRefusal::Missing),
+            ("app.service", "LoadState=masked", GroupRefusal::NotLoaded),
+            ("app.service", "Type=oneshot", GroupRefusal::Oneshot),
+            ("data.mount", "FragmentPath=", GroupRefusal::MissingMount),
+        ] {
+            let facts = group(&[&format!("Id={name} {properties}")]);
+            assert_eq!(facts.check_installable(), Err(refusal(name.into())));
+            assert_eq!(facts.check_runnable(), Err(refusal(name.into())));
+        }
+        assert_eq!(
+            group(&["Id=sshguard.service", "Id=postgresql@15-main.service"]).check_installable(),
+            Ok(())
+        );
+    }
+
+    #[test]
+    fn a_mount_that_a_standby_could_touch_is_refused() {
+        for (property, refusal) in [
+            ("RequiredBy=local-fs.target", GroupRefusal::MountedAtBoot as fn(String) -> GroupRefusal),
+            ("WantedBy=remote-fs.target", GroupRefusal::MountedAtBoot),
+            ("TriggeredBy=data.automount", GroupRefusal::Automount),
+            ("LazyUnmount=yes", GroupRefusal::LazyUnmount),
+            ("Requires=systemd-fsck@dev-sdb.service", GroupRefusal::Fsck),
+        ] {
+            assert_eq!(
+                group(&[&format!("{MOUNT} {property}")]).check_installable(),
+                Err(refusal("/data".into()))
+            );
+        }
+
+        let mut facts = group(&[&format!("{MOUNT} RequiredBy=app.service")]);
+        facts.own_paths.push("/database".into());
+        assert_eq!(facts.check_installable(), Ok(()));
+        facts.own_paths.push("/data/base".into());
+        assert_eq!(facts.check_installable(), Err(GroupRefusal::InsideMount("/data".into())));
+    }
+
+    #[test]
+    fn a_required_mount_is_listed_or_belongs_to_the_host() {
+        let check = |units: &[&str], property: &str| {
+            let mut facts = group(units);
+            let app = facts.members.last_mut().expect("the group has units");
+            app.required_mounts.push(unit(&format!("{MOUNT} {property}")));
+            facts.check_installable()
+        };
+        assert!(matches!(check(&[APP], ""), Err(GroupRefusal::UnlistedMount { .. })));
+        assert_eq!(check(&[MOUNT, APP], ""), Ok(()));
+        for property in
+            ["RequiredBy=local-fs.target", "Where=/", "FragmentPath=/lib/a", "TriggeredBy=a.automount"]
+        {
+            assert_eq!(check(&[APP], property), Ok(()), "{property}");
+        }
+    }
+
+    #[test]
+    fn a_socket_is_listed_once_and_before_its_service() {
+        let app = "Id=app.service TriggeredBy=app.socket After=app.socket";
+        let socket = "Id=app.socket";
+        assert_eq!(group(&[socket, app]).check_installable(), Ok(()));
+        assert!(matches!(group(&[app]).check_installable(), Err(GroupRefusal::UnlistedTrigger { .. })));
+        assert!(matches!(group(&[app, socket]).check_installable(), Err(GroupRefusal::Order { .. })));
+        assert!(matches!(group(&[socket, socket, app]).check_installable(), Err(GroupRefusal::Repeated(_))));
+    }
+
+    #[test]
+    fn a_unit_runs_only_with_the_guard_of_its_own_service() {
+        let check = |path: &str, service: &str| {
+            let mut facts = group(&[APP]);
+            facts.members[0].guards.push(GuardFile { path: path.into(), service: service.into() });
+            facts.check_runnable()
+        };
+        assert_eq!(check("/a/keva-web.conf", "web"), Ok(()));
+        assert!(matches!(check("/a/keva-web2.conf", "web2"), Err(GroupRefusal::ForeignGuard { .. })));
+        assert!(matches!(check("/a/keva.conf", "web"), Err(GroupRefusal::HandwrittenGuard { .. })));
+        assert!(matches!(group(&[APP]).check_runnable(), Err(GroupRefusal::Unguarded(_))));
+    }
+
+    #[test]
+    fn likely_mistakes_get_one_warning_each() {
+        assert!(group(&[MOUNT, APP]).warnings().is_empty());
+        for (units, advice) in [
+            (&[APP, MOUNT][..], "list it before"),
+            (&["Id=a.service TriggeredBy=a.timer"], "disable the timer"),
+            (&["Id=a.socket Triggers=a.service"], "unless it is listed"),
+            (&["Id=a.service RemainAfterExit=yes ConsistsOf=a@1.service"], "list a@1.service instead"),
+            (&["Id=a.service RemainAfterExit=yes"], "add a --check"),
+            (&["Id=a.service KillMode=process"], "KillMode=mixed"),
+        ] {
+            let warnings = group(units).warnings();
+            assert!(matches!(&warnings[..], [warning] if warning.contains(advice)), "{warnings:?}");
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The runner: the process that lives as long as the units of a group run.
+
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::directory::{GroupDirectory, Marker};
+use crate::cli::lock::group::stop::{poll_pause, stop_units};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::job::Job;
+use crate::cli::process::signals::Signals;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::unit::Unit;
+use crate::cli::terminal::output::warn;
+
+/// How often running units are checked. Each check starts a process, which costs about 10 ms of CPU time.
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a start is requested. systemd drops its connections when it is upgraded.
+const START_REQUESTS_MAX: u32 = 3;
+/// The pause between those requests.
+const START_RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Starts the units, and stops them all at a signal or when one has ended. Only a signal leads to success.
+pub(super) fn run(directory: &GroupDirectory, units: &[String], signals: &Signals) -> Result<(), Failure> {
+    let _runner_lock = directory.lock_as_runner()?;
+    signals.defer().keep_until_exit();
+    directory.set(Marker::Unfinished)?;
+    directory.set(Marker::Held)?;
+
+    let runner = Runner { units, systemctl: Systemctl::new(signals), signals };
+    let result = runner.serve(directory);
+    if let Err(failure) = &result {
+        warn(&failure.reason);
+    }
+    directory.clear(Marker::Held)?;
+    stop_units(units, signals)?;
+    directory.clear(Marker::Unfinished)?;
+    result.map_err(|_| Failure::failed("stopped the whole group, so that another host can take over"))
+}
+
+/// Starts and watches the units. Each of its waits ends at a signal.
+struct Runner<'a> {
+    units: &'a [String],
+    systemctl: Systemctl<'a>,
+    signals: &'a Signals,
+}
+
+impl Runner<'_> {
+    fn serve(&self, directory: &GroupDirectory) -> Result<(), Failure> {
+        for name in self.units {
+            self.request_start(name)?;
+            self.await_start(name)?;
+            if self.signals.is_pending() {
+                return Ok(());
+            }
+        }
+        // The first unit may have ended while the last one started.
+        self.check_units()?;
+        directory.set(Marker::Started)?;
+        loop {
+            self.pause(WATCH_INTERVAL);
+            if self.signals.is_pending() {
+                return Ok(());
+            }
+            self.check_units()?;
+        }
+    }
+
+    fn request_start(&self, name: &str) -> Result<(), Failure> {
+        // Earlier failures count against systemd's limit of starts. This fails for a unit that is not loaded.
+        let _ = self.systemctl.run(&["reset-failed", "--", name]);
+        let mut requests = 0;
+        while !self.signals.is_pending() {
+            requests += 1;
+            match self.systemctl.run(&["start", "--no-block", "--", name]) {
+                Ok(_) => break,
+                Err(failure) if requests == START_REQUESTS_MAX => return Err(failure),
+                Err(_) => self.pause(START_RETRY_PAUSE),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the unit is up. Its own `TimeoutStartSec=` limits that.
+    fn await_start(&self, name: &str) -> Result<(), Failure> {
+        let began_at = BootTime::now();
+        while !self.signals.is_pending() {
+            match self.systemctl.show(name) {
+                Ok(unit) if unit.is_up() => break,
+                Ok(unit) if unit.is_down() => return Err(unit_failure(&unit, "did not start")),
+                _ => self.pause(poll_pause(began_at)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a unit has ended. Without an answer from systemd, the units most likely still run.
+    fn check_units(&self) -> Result<(), Failure> {
+        if self.are_all_active() {
+            return Ok(());
+        }
+        for name in self.units {
+            if !self.signals.is_pending()
+                && let Ok(unit) = self.systemctl.show(name)
+                && unit.is_down()
+            {
+                return Err(unit_failure(&unit, "has ended"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks only for the state of each unit, which costs much less than all its properties.
+    fn are_all_active(&self) -> bool {
+        let mut arguments = vec!["is-active", "--"];
+        arguments.extend(self.units.iter().map(String::as_str));
+        self.systemctl.run(&arguments).is_ok_and(|states| states.lines().all(|state| state == "active"))
+    }
+
+    fn pause(&self, time: Duration) {
+        let until = BootTime::now() + time;
+        while !until.has_passed() && !self.signals.is_pending() {
+            Job::new(self.signals).wait(until);
+        }
+    }
+}
+
+fn unit_failure(unit: &Unit, event: &str) -> Failure {
+    let name = unit.name();
+    Failure::failed(format!("{name} {event}; for the reason, run journalctl -u '{name}'"))
+}

@@ -1,0 +1,186 @@
+//! Stops the units of a group in reverse order, and verifies each stop before the next.
+
+use std::thread;
+use std::time::Duration;
+
+use rustix::process::Signal;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::directory::{GroupDirectory, Marker};
+use crate::cli::lock::group::unmount::{check_unmounted, signal_users};
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::signals::Signals;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::unit::Unit;
+use crate::cli::terminal::output::warn;
+
+/// How often the stop of one unit is tried. After that, `keva lock` repeats the whole stop command.
+const ATTEMPTS_MAX: u32 = 8;
+/// The pause between two attempts.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
+/// After this many failed unmounts, the users of the mount get SIGKILL. They get SIGTERM after the first.
+const UNMOUNTS_BEFORE_KILL: u32 = 4;
+/// The shortest pause between two questions about a unit that is starting or stopping.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
+/// The longest such pause.
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The pause before the next question about a start or a stop. It grows with the time that has passed.
+pub(super) fn poll_pause(began_at: BootTime) -> Duration {
+    (began_at.elapsed() / 4).clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)
+}
+
+/// The stop command. It does nothing while the runner lives: `keva lock` counts only a run that begins later.
+pub(super) fn clean_up(
+    directory: &GroupDirectory,
+    units: &[String],
+    signals: &Signals,
+) -> Result<(), Failure> {
+    let Some(_exclusion) = directory.exclude_runner()? else { return Ok(()) };
+    directory.clear(Marker::Held)?;
+    directory.clear(Marker::Started)?;
+    if directory.has(Marker::Unfinished) {
+        // The runner was killed or has given up, so the lock may be about to expire.
+        kill_services(units, Systemctl::new(signals));
+    }
+    stop_units(units, signals)?;
+    directory.clear(Marker::Unfinished)
+}
+
+fn kill_services(units: &[String], systemctl: Systemctl<'_>) {
+    for name in units.iter().rev() {
+        if let Ok(unit) = systemctl.show(name)
+            && needs_kill(&unit)
+        {
+            warn(&format!("killing {}, because the group was not stopped in order", unit.name()));
+            // It may have just ended. The stop that follows finds out.
+            let _ = systemctl.run(&["kill", "--signal=KILL", "--", name]);
+        }
+    }
+}
+
+/// Whether SIGKILL speeds up the stop of a unit. For a mount or a oneshot service, it would hit the very command that
+/// stops it.
+fn needs_kill(unit: &Unit) -> bool {
+    unit.is_service() && unit.text("Type") != "oneshot" && !has_stopped(unit)
+}
+
+/// Whether nothing is left of a unit. systemd gives up on processes that survive SIGKILL, as on a hanging disk.
+fn has_stopped(unit: &Unit) -> bool {
+    let has_processes = unit.text("TasksCurrent").parse::<u32>().is_ok_and(|tasks| tasks > 0);
+    if has_processes && unit.is_service() && unit.stops_all_processes() {
+        return false;
+    }
+    unit.is_down()
+}
+
+/// Stops all units. It ends at the first one that does not stop, because that one may still need the earlier ones.
+pub(super) fn stop_units(units: &[String], signals: &Signals) -> Result<(), Failure> {
+    let systemctl = Systemctl::new(signals);
+    for (position, name) in units.iter().enumerate().rev() {
+        UnitStop { name, earlier_units: &units[..position], systemctl, failed_unmounts: 0 }.run()?;
+    }
+    Ok(())
+}
+
+/// The stop of one unit.
+struct UnitStop<'a> {
+    name: &'a str,
+    /// The units that start before this one, and so still run.
+    earlier_units: &'a [String],
+    systemctl: Systemctl<'a>,
+    failed_unmounts: u32,
+}
+
+impl UnitStop<'_> {
+    fn run(mut self) -> Result<(), Failure> {
+        for _ in 1..ATTEMPTS_MAX {
+            if self.attempt().is_ok() {
+                return Ok(());
+            }
+            thread::sleep(ATTEMPT_PAUSE);
+        }
+        self.attempt()
+    }
+
+    fn attempt(&mut self) -> Result<(), Failure> {
+        let was_down = self.systemctl.show(self.name)?.is_down();
+        let request = self.request();
+        let unit = self.await_end()?;
+        if has_stopped(&unit) {
+            if !was_down {
+                warn_of_unclean_stop(&unit);
+            }
+            return check_unmounted(&unit, self.earlier_units, self.systemctl);
+        }
+
+        request?;
+        if let Some(mount_point) = unit.mount_point()
+            && !unit.has_job()
+        {
+            self.on_failed_unmount(mount_point);
+        }
+        Err(Failure::failed(format!("{0} has not stopped; see systemctl status '{0}'", unit.name())))
+    }
+
+    /// Asks systemd twice. The first request also stops the units that depend on this one. The second one lifts the
+    /// order of jobs: otherwise this stop would wait for the stop of Keva's own unit, which waits for this one.
+    fn request(&self) -> Result<String, Failure> {
+        let with_dependents = self.systemctl.run(&["stop", "--no-block", "--", self.name]);
+        self.systemctl.run(&["stop", "--no-block", "--job-mode=ignore-dependencies", "--", self.name])?;
+        with_dependents
+    }
+
+    /// Waits while the unit is stopping. Its own `TimeoutStopSec=` limits that.
+    fn await_end(&self) -> Result<Unit, Failure> {
+        let began_at = BootTime::now();
+        loop {
+            let unit = self.systemctl.show(self.name)?;
+            if unit.text("ActiveState") != "deactivating" {
+                return Ok(unit);
+            }
+            thread::sleep(poll_pause(began_at));
+        }
+    }
+
+    fn on_failed_unmount(&mut self, mount_point: &str) {
+        self.failed_unmounts += 1;
+        if self.failed_unmounts == 1 {
+            signal_users(mount_point, Signal::TERM);
+        } else if self.failed_unmounts >= UNMOUNTS_BEFORE_KILL {
+            signal_users(mount_point, Signal::KILL);
+        }
+    }
+}
+
+/// Warns if a service has failed while it stopped. systemd counts it as stopped even if its `ExecStop=` has failed.
+fn warn_of_unclean_stop(unit: &Unit) {
+    if unit.is_service() && unit.text("ActiveState") == "failed" {
+        warn(&format!(
+            "{} has failed while it stopped, and counts as stopped; check that it has left nothing running",
+            unit.name()
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_services_with_processes_of_their_own_are_killed() {
+        for (properties, is_stopped, is_killed) in [
+            ("Id=a.service ActiveState=deactivating", false, true),
+            ("Id=a.service ActiveState=deactivating Type=oneshot", false, false),
+            ("Id=a.mount ActiveState=deactivating", false, false),
+            ("Id=a.service ActiveState=failed TasksCurrent=1", false, true),
+            ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", true, false),
+            ("Id=a.service ActiveState=failed TasksCurrent=0", true, false),
+            // Older versions of systemd print this number for "unknown".
+            ("Id=a.service ActiveState=inactive TasksCurrent=18446744073709551615", true, false),
+        ] {
+            let unit = Unit::parse(&properties.replace(' ', "\n")).expect("it has a state");
+            assert_eq!((has_stopped(&unit), needs_kill(&unit)), (is_stopped, is_killed), "{properties}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Frees a busy mount, and verifies that this host has let go of its disk.
+
+use std::path::{Path, PathBuf};
+
+use rustix::process::{Signal, getpid, kill_process};
+
+use crate::cli::failure::Failure;
+use crate::cli::process::signals::signal_text;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::unit::Unit;
+use crate::cli::terminal::output::warn;
+use crate::os::mounts::{is_mounted, mounts_of_disk, users_of};
+use crate::os::records::NamedProcess;
+
+/// Sends a signal to the processes that keep a mount busy, and logs each of them.
+pub(super) fn signal_users(mount_point: &str, signal: Signal) {
+    for user in users_of(Path::new(mount_point)) {
+        let finding = format!("process {} ({}) keeps {mount_point} busy", user.pid, user.name);
+        if is_spared(&user) {
+            warn(&format!(
+                "{finding}, and keva does not kill it; move its files or its working directory elsewhere"
+            ));
+        } else if kill_process(user.pid, signal).is_ok() {
+            warn(&format!("{finding}; sent it {}", signal_text(signal)));
+        }
+    }
+}
+
+/// Whether a process is systemd or Keva. The end of either would harm more than this one service.
+fn is_spared(process: &NamedProcess) -> bool {
+    process.pid.is_init() || process.pid == getpid() || process.name == "keva"
+}
+
+/// Fails if the kernel still has the file system of a mount unit that systemd has stopped. A container keeps its own
+/// copy of a mount, even though `umount` succeeds on the host.
+pub(super) fn check_unmounted(
+    unit: &Unit,
+    earlier_units: &[String],
+    systemctl: Systemctl<'_>,
+) -> Result<(), Failure> {
+    let Some(mount_point) = unit.mount_point() else { return Ok(()) };
+    let unreadable =
+        |error| Failure::failed(format!("cannot list the mounts: {error}; check that procfs is mounted"));
+    if is_mounted(Path::new(mount_point)).map_err(unreadable)? {
+        return Err(Failure::failed(format!("{mount_point} is still mounted; unmount it")));
+    }
+
+    // Subvolumes of one disk may be listed one after the other. The check of the first one covers them all.
+    let mut earlier_mount_points = Vec::new();
+    for name in earlier_units {
+        earlier_mount_points.extend(systemctl.show(name)?.mount_point().map(PathBuf::from));
+    }
+    let disk = unit.text("What");
+    for (path, holder) in mounts_of_disk(Path::new(disk)) {
+        if !earlier_mount_points.contains(&path) {
+            return Err(Failure::failed(format!(
+                "{disk} is still mounted at {} for process {} ({}); unmount it there, or stop that container",
+                path.display(),
+                holder.pid,
+                holder.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::Pid;
+
+    use super::*;
+
+    #[test]
+    fn systemd_and_keva_are_never_killed() {
+        let other = Pid::from_raw(i32::MAX).expect("it is positive");
+        for (pid, name, expected) in [
+            (Pid::INIT, "systemd", true),
+            (getpid(), "exe", true),
+            (other, "keva", true),
+            (other, "bash", false),
+        ] {
+            assert_eq!(is_spared(&NamedProcess { pid, name: name.to_owned() }), expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The properties of a unit, in the format that `systemctl show` prints for programs.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+/// The settings and the state of a unit at one moment. See org.freedesktop.systemd1(5) for the names.
+#[derive(Clone, Debug)]
+pub(in crate::cli) struct Unit {
+    properties: BTreeMap<String, String>,
+}
+
+impl Unit {
+    /// Reads lines of the form `Name=value`. `None` if they have no state: in a chroot, `systemctl` succeeds
+    /// without asking systemd.
+    pub(in crate::cli) fn parse(output: &str) -> Option<Unit> {
+        let mut properties = BTreeMap::new();
+        for (name, value) in output.lines().filter_map(|line| line.split_once('=')) {
+            properties.insert(name.to_owned(), value.to_owned());
+        }
+        if properties.contains_key("ActiveState") { Some(Unit { properties }) } else { None }
+    }
+
+    /// The value of a property. It is empty if the unit has no such property.
+    pub(in crate::cli) fn text(&self, property: &str) -> &str {
+        self.properties.get(property).map_or("", String::as_str)
+    }
+
+    /// The words of a property that is a list. `systemctl` quotes a word that has a space or a backslash.
+    pub(in crate::cli) fn list(&self, property: &str) -> Vec<String> {
+        let mut words = Vec::new();
+        let mut word = String::new();
+        let mut is_quoted = false;
+        let mut characters = self.text(property).chars();
+        while let Some(character) = characters.next() {
+            match character {
+                '"' => is_quoted = !is_quoted,
+                '\\' if is_quoted => word.extend(characters.next()),
+                ' ' if !is_quoted => words.push(mem::take(&mut word)),
+                _ => word.push(character),
+            }
+        }
+        if !word.is_empty() {
+            words.push(word);
+        }
+        words
+    }
+
+    /// The unit's full name, which is never an alias.
+    pub(in crate::cli) fn name(&self) -> &str {
+        self.text("Id")
+    }
+
+    pub(in crate::cli) fn is_service(&self) -> bool {
+        kind_of(self.name()) == "service"
+    }
+
+    /// The directory of a mount unit. `None` for other kinds.
+    pub(in crate::cli) fn mount_point(&self) -> Option<&str> {
+        if kind_of(self.name()) == "mount" { Some(self.text("Where")) } else { None }
+    }
+
+    /// Whether a start, a stop or a reload is queued or under way.
+    pub(in crate::cli) fn has_job(&self) -> bool {
+        !matches!(self.text("Job"), "" | "0")
+    }
+
+    /// Whether the unit has finished its start.
+    pub(in crate::cli) fn is_up(&self) -> bool {
+        self.text("ActiveState") == "active" && !self.has_job()
+    }
+
+    /// Whether the unit is inactive or has failed, and will stay so. In the middle of a restart, it has a job.
+    pub(in crate::cli) fn is_down(&self) -> bool {
+        matches!(self.text("ActiveState"), "inactive" | "failed") && !self.has_job()
+    }
+
+    /// Whether a stop of the unit ends all its processes.
+    pub(in crate::cli) fn stops_all_processes(&self) -> bool {
+        !matches!(self.text("KillMode"), "process" | "none")
+    }
+}
+
+/// The suffix of a unit's full name, such as `service` or `mount`.
+pub(in crate::cli) fn kind_of(name: &str) -> &str {
+    name.rsplit_once('.').map_or("", |(_, kind)| kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restart_or_a_reload_is_neither_up_nor_down() {
+        for (state, job, is_up, is_down) in [
+            ("active", "", true, false),
+            ("active", "7", false, false),
+            ("reloading", "", false, false),
+            ("activating", "7", false, false),
+            ("deactivating", "", false, false),
+            ("inactive", "7", false, false),
+            ("inactive", "", false, true),
+            ("failed", "0", false, true),
+        ] {
+            let unit = Unit::parse(&format!("ActiveState={state}\nJob={job}")).expect("it has a state");
+            assert_eq!((unit.is_up(), unit.is_down()), (is_up, is_down), "{unit:?}");
+        }
+        assert!(Unit::parse("").is_none());
+    }
+
+    #[test]
+    fn a_list_may_have_quoted_words() {
+        let list = r#"-.mount "a\\x2db.mount" c\x2dd.mount "/e f""#;
+        let unit = Unit::parse(&format!("ActiveState=active\nAfter={list}")).expect("it has a state");
+        assert_eq!(unit.list("After"), ["-.mount", r"a\x2db.mount", r"c\x2dd.mount", "/e f"]);
+        assert!(unit.list("Before").is_empty());
+    }
+}
