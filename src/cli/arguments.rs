@@ -16,6 +16,7 @@ use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::slips::names::warn_of_empty_prefix;
+use crate::cli::terminal::parser_error::one_line;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 
@@ -445,23 +446,6 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
     }
 
     format!("{}; see {help}", one_line(error))
-}
-
-/// The parser's message and its tips, joined. The parser offers them only as finished text.
-fn one_line(error: &clap::Error) -> String {
-    let text = error.render().to_string();
-    let mut parts = Vec::new();
-    for line in text.lines().map(str::trim) {
-        if line.starts_with("Usage:") {
-            break;
-        }
-        if line.is_empty() || line.starts_with("For more information") {
-            continue;
-        }
-        let without_label = line.strip_prefix("error: ").or(line.strip_prefix("tip: "));
-        parts.push(without_label.unwrap_or(line));
-    }
-    parts.join("; ").replace(":; ", ": ")
 }
 
 /// Advice for an argument in the wrong position, or from another tool.

@@ -119,7 +119,7 @@ impl LaterCommand {
         match self {
             LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
             LaterCommand::Services(arguments) => arguments.run(Services::run),
-            LaterCommand::Service(arguments) => arguments.run(),
+            LaterCommand::Service(arguments) => arguments.run(signals),
         }
     }
 }

@@ -71,6 +71,16 @@ impl Failure {
         Failure { code: EXIT_NO, reason: reason.to_string() }
     }
 
+    /// The client lacks a right.
+    pub(super) fn denied(reason: impl ToString) -> Failure {
+        Failure { code: EXIT_DENIED, reason: reason.to_string() }
+    }
+
+    /// Whether the cluster has refused the client, or has not served it.
+    pub(super) fn is_denied_or_unserved(&self) -> bool {
+        matches!(self.code, EXIT_DENIED | EXIT_NOT_APPLIED)
+    }
+
     /// The wait for a lock has run out.
     pub(super) fn busy(reason: impl ToString) -> Failure {
         Failure { code: EXIT_BUSY, reason: reason.to_string() }

@@ -15,6 +15,9 @@ use crate::client::system::System;
 use crate::client::{Client, ClientSetup};
 use crate::secrets::AccessFile;
 
+/// The default of `--timeout`.
+pub(crate) const TIMEOUT_DEFAULT: &str = "15s";
+
 /// The options that all client commands share.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ClientOptions {
@@ -28,7 +31,7 @@ pub(crate) struct ClientOptions {
     pub(crate) access_file: Option<PathBuf>,
 
     /// How long to keep trying
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = duration)]
+    #[arg(long, value_name = "TIME", default_value = TIMEOUT_DEFAULT, value_parser = duration)]
     pub(crate) timeout: Duration,
 
     /// Exit with 115 for a missing key or a false condition, 116 for a missing right, 117 if nothing was
@@ -47,6 +50,11 @@ fn switch(text: &str) -> Result<bool, String> {
 }
 
 impl ClientOptions {
+    /// The options of an installed service, which sees none of this process's environment variables.
+    pub(crate) fn of_service(endpoint: Vec<String>, timeout: Duration) -> ClientOptions {
+        ClientOptions { endpoint, access_file: None, timeout, detailed_exit_codes: false }
+    }
+
     /// Runs a whole command, and gives its failure the kind of exit code that the user has chosen.
     pub(crate) fn run(&self, command: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
         if self.detailed_exit_codes {

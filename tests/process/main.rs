@@ -37,6 +37,8 @@ mod import;
 mod init;
 #[cfg(feature = "tls")]
 mod input;
+#[cfg(all(feature = "tls", not(posix_back_end)))]
+mod install;
 mod isolation;
 mod jobs;
 mod lines;

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use crate::cli::admin::access_certificate::check_tls;
 use crate::cli::admin::access_login::{Credentials, Session};
 use crate::cli::admin::access_nodes::{dropped_node_warning, fetch_nodes};
+use crate::cli::admin::access_purpose::Purpose;
 use crate::cli::admin::access_rights::{NewRights, RightsChange, describe, prefixes};
 use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
@@ -29,6 +30,9 @@ add, list, change and remove need the secret (--secret-file or --config-file), o
 Examples:
   Create a token and its access file, web.access:
     keva access add web --read app/ --write app/visits/ --secret-file keva.secret
+
+  Create the token for keva service install mqtt:
+    keva access add mqtt --for lock --access-file root.access
 
   Give the token other rights; its client keeps its file:
     keva access change web --read app/ --read shop/ --access-file root.access
@@ -89,6 +93,10 @@ struct Add {
     #[command(flatten)]
     rights: RightsOptions,
 
+    /// Also give the rights that the service NAME needs with this command: lock, hold, once, pull or env
+    #[arg(long = "for", value_name = "COMMAND", hide_possible_values = true)]
+    purpose: Option<Purpose>,
+
     /// Create a new token even if the name or the file has one; the name's old token stops working
     #[arg(long)]
     replace: bool,
@@ -98,7 +106,7 @@ impl Access {
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let credentials = || Credentials::find(&self.cluster, &self.options);
         match &self.command {
-            AccessCommand::Add(add) => add.run(credentials()?, &self.options),
+            AccessCommand::Add(add) => add.with_service_rights()?.run(credentials()?, &self.options),
             AccessCommand::List { json } => {
                 let session = credentials()?.log_in(&self.options)?;
                 if *json { print_json(&session.json) } else { print(table(&session.tokens).as_bytes()) }
@@ -125,6 +133,15 @@ enum TokenChange {
 }
 
 impl Add {
+    /// The same command, with the rights that `--for` stands for.
+    fn with_service_rights(&self) -> Result<Add, Failure> {
+        let mut add = self.clone();
+        if let Some(purpose) = self.purpose {
+            purpose.grant(&self.name, &mut add.rights)?;
+        }
+        Ok(add)
+    }
+
     fn run(&self, mut credentials: Credentials, options: &ClientOptions) -> Result<(), Failure> {
         check_token_name(&self.name).map_err(Failure::usage)?;
         let path = self.path()?;

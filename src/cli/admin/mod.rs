@@ -4,6 +4,7 @@ pub(crate) mod access;
 mod access_certificate;
 mod access_login;
 mod access_nodes;
+mod access_purpose;
 mod access_rights;
 mod access_show;
 pub(crate) mod bench;

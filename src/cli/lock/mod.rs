@@ -192,6 +192,11 @@ impl Lock {
         self.ttl.unwrap_or(if self.command.is_empty() { ADDRESS_TTL_MIN } else { COMMAND_TTL })
     }
 
+    /// Fails if this host could not take the addresses now. It changes nothing.
+    pub(in crate::cli) fn check_addresses(&self, client: &Client) -> Result<(), Failure> {
+        self.floating.check(client, self.ttl())
+    }
+
     fn check_time(&self) -> Duration {
         let third = self.ttl() / 3;
         if self.floating.is_given() { third.max(ADDRESS_CHECK_TIME_MIN) } else { third }

@@ -12,6 +12,7 @@
 //! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
 
 pub(crate) mod boot_time;
+pub(crate) mod capture;
 mod children;
 pub(crate) mod effects;
 pub(crate) mod exit;

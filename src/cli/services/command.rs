@@ -3,6 +3,9 @@
 use clap::{Args, Subcommand};
 
 use crate::cli::failure::Failure;
+use crate::cli::process::signals::Signals;
+use crate::cli::services::install::Install;
+use crate::cli::services::install::uninstall::Uninstall;
 
 /// The arguments of `keva service`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -13,10 +16,18 @@ pub(crate) struct Service {
 }
 
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-enum ServiceCommand {}
+enum ServiceCommand {
+    /// Run a service on this host, now and at every boot, as a systemd unit
+    Install(Install),
+    /// Stop a service on this host, and remove its unit
+    Uninstall(Uninstall),
+}
 
 impl Service {
-    pub(crate) fn run(&self) -> Result<(), Failure> {
-        match self.command {}
+    pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
+        match &self.command {
+            ServiceCommand::Install(install) => install.run(signals),
+            ServiceCommand::Uninstall(uninstall) => uninstall.run(signals),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! `keva services`. The module `reporting` is the option `--service` of the wrappers.
 
 pub(super) mod command;
+mod install;
 mod program;
 pub(super) mod reporting;
 

@@ -15,7 +15,15 @@ pub(super) fn can_execute(command: &[OsString]) -> bool {
         return false;
     }
 
-    // The manual's unit starts its program through setpriv.
+    // The unit of `keva service install --user` starts its program through setpriv.
+    if let [_, separator, inner, ..] = arguments
+        && program == "setpriv"
+        && separator == "--"
+    {
+        return is_on_path(inner);
+    }
+
+    // The example unit also starts its program through setpriv.
     let operand = arguments.iter().find(|word| !word.as_encoded_bytes().starts_with(b"-")).map(Path::new);
     match operand {
         Some(inner) if Path::new(program).ends_with("setpriv") && inner.is_absolute() => is_executable(inner),

@@ -3,5 +3,6 @@
 pub(crate) mod input;
 pub(crate) mod log_file;
 pub(crate) mod output;
+pub(crate) mod parser_error;
 pub(crate) mod progress;
 pub(crate) mod table;

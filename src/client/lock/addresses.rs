@@ -121,6 +121,17 @@ impl FloatingAddresses {
         self.look_at
     }
 
+    /// Looks for an obstacle, and changes nothing.
+    pub(crate) fn check(&self, host: &dyn Host, network: &mut dyn Network) -> Result<(), Obstacle> {
+        let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
+        // A running process may have the addresses with a longer TTL.
+        let mut step = Step { host, network, report: &mut |_, _| {}, assigned, ttl: Duration::MAX };
+        for floating in &self.addresses {
+            step.find_interface(floating, self.interface_name.as_deref())?;
+        }
+        Ok(())
+    }
+
     /// One step. `deadlines` is `None` unless this host holds the lock, and wants the addresses.
     pub fn advance(
         &mut self,

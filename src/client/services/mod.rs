@@ -13,4 +13,5 @@ mod recording;
 mod reporter;
 
 pub use self::own_status::OwnStatus;
+pub(crate) use self::reporter::reported_name;
 pub use self::reporter::{REPORT_INTERVAL, Reporter, Round};

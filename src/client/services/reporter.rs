@@ -71,11 +71,17 @@ struct HostKeys {
     others: Vec<String>,
 }
 
+/// The name under which a host appears in its services.
+pub(crate) fn reported_name(host: &dyn Host) -> String {
+    let mut name = plain_name(&host.name());
+    name.truncate(NAME_LEN_MAX);
+    name
+}
+
 impl Reporter {
     #[must_use]
     pub fn new(host: &dyn Host, service: &str) -> Reporter {
-        let mut name = plain_name(&host.name());
-        name.truncate(NAME_LEN_MAX);
+        let name = reported_name(host);
         Reporter {
             folder: folder_of(service),
             process: unique_value(host, &name),

@@ -192,7 +192,7 @@ impl Env {
         follower.run()
     }
 
-    fn check_trial_options(&self) -> Result<Option<Rollout>, Failure> {
+    pub(in crate::cli) fn check_trial_options(&self) -> Result<Option<Rollout>, Failure> {
         if self.trial.are_given() && !self.restart {
             return Err(Failure::usage(
                 "--validate, --check and --rollout need --restart: keva must keep running to undo a change \

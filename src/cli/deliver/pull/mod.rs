@@ -101,6 +101,18 @@ impl Pull {
         self.service.run(Kind::Pull, &[], client, signals, |client| self.start(client, signals))
     }
 
+    /// Checks the options and the templates, and writes nothing.
+    pub(in crate::cli) fn check_setup(&self, client: &Client) -> Result<(), Failure> {
+        self.check_options(client)?;
+        Contents::new(&self.files, &client.host().name())?;
+        Ok(())
+    }
+
+    /// Whether each change is tried before it is kept.
+    pub(in crate::cli) fn has_trials(&self) -> bool {
+        self.trial.are_given()
+    }
+
     fn start(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;

@@ -13,6 +13,7 @@ use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses, Preference};
+use crate::os::network::open_network;
 
 /// Linux's limit.
 const INTERFACE_NAME_BYTES_MAX: usize = 15;
@@ -43,6 +44,17 @@ impl AddressOptions {
         !self.addresses.is_empty()
     }
 
+    /// Finds the mistakes that [`AddressOptions::start`] would find, but removes no address.
+    pub(in crate::cli::lock) fn check(&self, client: &Client, ttl: Duration) -> Result<(), Failure> {
+        if !self.is_given() {
+            return Ok(());
+        }
+        check_ttl(ttl)?;
+        let mut network = open_network().map_err(Failure::failed)?;
+        let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ttl);
+        addresses.check(client.host(), network.as_mut()).map_err(Failure::failed)
+    }
+
     /// `None` without addresses.
     pub(in crate::cli::lock) fn start(
         &self,
@@ -53,12 +65,7 @@ impl AddressOptions {
         if !self.is_given() {
             return Ok(None);
         }
-        if ttl < ADDRESS_TTL_MIN {
-            return Err(Failure::usage(format!(
-                "with --address, --ttl must be at least {}ms, so that the kernel has time to remove an address",
-                ADDRESS_TTL_MIN.as_millis()
-            )));
-        }
+        check_ttl(ttl)?;
 
         let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ttl);
         let keeper = AddressKeeper::start(addresses, ttl, signals)?;
@@ -80,6 +87,16 @@ impl AddressOptions {
         }
         Some(preference)
     }
+}
+
+fn check_ttl(ttl: Duration) -> Result<(), Failure> {
+    if ttl < ADDRESS_TTL_MIN {
+        return Err(Failure::usage(format!(
+            "with --address, --ttl must be at least {}ms, so that the kernel has time to remove an address",
+            ADDRESS_TTL_MIN.as_millis()
+        )));
+    }
+    Ok(())
 }
 
 fn floating_address(text: &str) -> Result<IpAddr, String> {

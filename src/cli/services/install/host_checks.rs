@@ -1,0 +1,136 @@
+//! Checks that a service fits this host's systemd and its units. Nothing is written.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::geteuid;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::capture::capture;
+use crate::cli::process::signals::Signals;
+use crate::cli::services::install::files::GeneratedUnit;
+use crate::cli::services::install::names::{UNIT_DIRECTORY, unit_path};
+use crate::cli::services::install::request::InstallRequest;
+use crate::cli::slips::delegated::warn_of_delegated_service;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::services::Kind;
+use crate::util::files::read_small;
+
+/// How long a program such as `id` may take to answer.
+pub(super) const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(super) fn require_root_and_systemd() -> Result<(), Failure> {
+    // See sd_booted(3).
+    if !Path::new("/run/systemd/system").is_dir() {
+        return Err(Failure::usage(
+            "systemd does not run on this host; give your init system the command from keva service install --print",
+        ));
+    }
+    if !geteuid().is_root() {
+        return Err(Failure::usage("only root can change the units of this host; run the command with sudo"));
+    }
+    Ok(())
+}
+
+pub(super) fn check_host(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
+    let systemctl = Systemctl::new(signals);
+    check_installed_units(request)?;
+    refuse_second_unit(request, systemctl)?;
+    for unit in &request.options.before {
+        if systemctl.show(unit)?.text("LoadState") == "not-found" {
+            return Err(Failure::usage(format!("there is no unit {unit}; install it, or correct --before")));
+        }
+    }
+    if let Some(time) = &request.options.at
+        && let Err(error) = capture(&["systemd-analyze", "calendar", time], TOOL_TIMEOUT, signals)
+    {
+        return Err(Failure::usage(format!(
+            "systemd-analyze does not accept --at ({error}); write a time such as 03:00; see man systemd.time"
+        )));
+    }
+    if request.wrapper.kind() == Kind::Lock && !request.wrapper.has("stop") {
+        warn_of_delegated_service(&request.wrapper.command());
+    }
+    Ok(())
+}
+
+/// Checks that the units of an earlier installation may be replaced.
+fn check_installed_units(request: &InstallRequest) -> Result<(), Failure> {
+    let name = &request.name;
+    let service = GeneratedUnit::read(&unit_path(&name.unit()))?;
+    let has_timer = GeneratedUnit::read(&unit_path(&name.timer()))?.is_some();
+    let is_installed = service.is_some() || has_timer;
+    if is_installed && has_timer != request.is_job() {
+        return Err(Failure::usage(format!(
+            "{name} is installed already, and --at cannot be added or removed; run keva service uninstall {name} first"
+        )));
+    }
+
+    if let Some(service) = &service
+        && let Some(user) = service.value("User=")
+        && request.options.user.is_none()
+        && user != request.options.user()
+    {
+        return Err(Failure::usage(format!(
+            "{name} runs as the user {user}; add --user {user} to keep that, or --user root to change it"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses a service that one of the administrator's own units runs now, or would run after a reboot.
+fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    let entries = fs::read_dir(UNIT_DIRECTORY)
+        .map_err(|error| Failure::failed(format!("cannot read {UNIT_DIRECTORY}: {error}")))?;
+    for entry in entries.flatten() {
+        let other = entry.file_name().to_string_lossy().into_owned();
+        if !other.ends_with(".service") || other.ends_with("@.service") || other == request.name.unit() {
+            continue;
+        }
+        // A link to a removed unit cannot be read.
+        let Ok(content) = read_small(&entry.path()) else { continue };
+        if !runs_service(&String::from_utf8_lossy(&content), request.name.as_str(), request.wrapper.key()) {
+            continue;
+        }
+        let unit = systemctl.show(&other)?;
+        if !unit.is_down() || unit.text("UnitFileState") == "enabled" {
+            return Err(Failure::usage(format!(
+                "{other} already runs the service {} on this host; first run: systemctl disable --now {other}",
+                request.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the text of a unit starts `keva` for this service. A unit without `--service` is recognized by its lock.
+fn runs_service(unit_text: &str, service: &str, key: &str) -> bool {
+    let settings = unit_text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+    let all_words = settings.flat_map(|line| line.split([' ', '\t', '=', '"', '\'', '\\']));
+    let from_keva = all_words.skip_while(|word| !Path::new(word).ends_with("keva"));
+    let words: Vec<&str> = from_keva.filter(|word| !word.is_empty()).collect();
+    match words.windows(2).find(|pair| pair[0] == "--service") {
+        Some(pair) => pair[1] == service,
+        None => words.windows(2).any(|pair| pair == ["lock", key]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_is_recognized_by_its_service_or_else_by_its_lock() {
+        for (text, is_same) in [
+            ("ExecStart=/usr/bin/keva lock other --service \\\n  web -- web", true),
+            ("ExecStart=keva pull web/ /srv --watch '--service=web'", true),
+            ("ExecStart=keva lock web/lock -- web", true),
+            ("ExecStart=keva lock web/lock --service web2 -- web", false),
+            ("#ExecStart=keva lock web/lock --service web -- web", false),
+            ("ExecStart=agent --service web", false),
+        ] {
+            assert_eq!(runs_service(text, "web", "web/lock"), is_same, "{text}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! `keva service install` and `uninstall`, which turn a wrapper's command line into a systemd unit, and remove it.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `options`, `wrapper`, `request` | the command line |
+//! | `names`, `unit_text`, `quoting` | the names and the text of the units |
+//! | `account`, `host_checks`, `cluster_checks` | the checks, which all run before the first write |
+//! | `plan`, `files` | the changes to the host, in an order that can be interrupted and repeated |
+//! | `startup` | the wait until the service works |
+//! | `uninstall`, `guards` | the removal, and what it leaves |
+
+mod account;
+mod cluster_checks;
+mod files;
+mod guards;
+mod host_checks;
+mod names;
+mod options;
+mod plan;
+mod quoting;
+mod request;
+mod startup;
+pub(super) mod uninstall;
+mod unit_text;
+mod wrapper;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::cli::failure::Failure;
+use crate::cli::options::ClientOptions;
+use crate::cli::process::signals::Signals;
+use crate::cli::services::install::account::Account;
+use crate::cli::services::install::cluster_checks::check_cluster;
+use crate::cli::services::install::files::PlannedFile;
+use crate::cli::services::install::host_checks::{check_host, require_root_and_systemd};
+use crate::cli::services::install::names::ServiceName;
+use crate::cli::services::install::options::InstallOptions;
+use crate::cli::services::install::plan::InstallPlan;
+use crate::cli::services::install::request::InstallRequest;
+use crate::cli::services::install::startup::start;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::terminal::output::{print, print_line};
+use crate::client::Client;
+use crate::secrets::AccessFile;
+use crate::util::files::read_small;
+
+const HELP: &str = "\
+Run the same command as root on each host. Begin where the service runs now, or it would run on two hosts. Create \
+its token first, with keva access add NAME --for lock (or hold, once, pull, env), and copy NAME.access here.
+
+Examples:
+  keva service install address --address 192.0.2.100 --check 'curl -sf localhost'
+  keva service install mqtt --address 192.0.2.100 --unit /var/lib/mosquitto --unit mosquitto
+  keva service install worker --user worker -- /usr/local/bin/worker
+  keva service install report --at 03:00 once report/runs --every 1d -- make-report
+  keva service install nginx pull nginx/ /etc/nginx/conf.d --watch --rollout -- reload-nginx
+  keva service install blog --user blog env blog/ --restart -- blog
+
+keva checks the command, writes keva-NAME.service, starts it, and waits until this host is active or ready. A second \
+run restarts the service only if a file has changed. KEVA_ACCESS_FILE and KEVA_ENDPOINT are ignored.
+
+With --unit, keva stops and disables those units, and lets them start only on the active host. If a process blocks \
+a move by using a listed mount, keva kills it.
+
+More help: keva help services, keva lock --help";
+
+/// The arguments of `keva service install`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = HELP)]
+pub(super) struct Install {
+    /// The service's name, the same on all hosts
+    #[arg(value_parser = ServiceName::parse)]
+    name: ServiceName,
+
+    #[command(flatten)]
+    options: InstallOptions,
+
+    /// Options for keva lock NAME/lock; or one of lock, hold, once, pull and env with its arguments
+    #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
+    arguments: Vec<OsString>,
+
+    /// The command to run, with its arguments
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+impl Install {
+    pub(super) fn run(&self, signals: &Signals) -> Result<(), Failure> {
+        // After the first of `arguments`, the parser also puts `--` and the command there.
+        let mut words = self.arguments.clone();
+        if !self.command.is_empty() {
+            words.push("--".into());
+            words.extend_from_slice(&self.command);
+        }
+
+        let request = InstallRequest::parse(&self.name, &self.options, &words)?;
+        if request.options.print {
+            let plan =
+                InstallPlan::new(&request, access_source(&request).is_some(), Systemctl::new(signals))?;
+            return print(plan.listing().as_bytes());
+        }
+        install(&request, signals).map_err(Failure::with_plain_code)
+    }
+}
+
+fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
+    require_root_and_systemd()?;
+    let systemctl = Systemctl::new(signals);
+    // The checks must see a unit or a line of fstab that the user has just added.
+    systemctl.run(&["daemon-reload"])?;
+    check_host(request, signals)?;
+    let account = Account::find(request.options.user(), signals)?;
+    account.check_programs(request)?;
+
+    let source = access_source(request);
+    let mut plan = InstallPlan::new(request, source.is_some(), systemctl)?;
+    let mut client = checked_client(request, source.as_deref())?;
+    if let Some(source) = &source {
+        let content = read_small(source)
+            .map_err(|error| Failure::failed(format!("cannot read {}: {error}", source.display())))?;
+        plan.add_first(PlannedFile::private(request.name.access_path(), content, account.user_id));
+    }
+
+    let verb = if plan.is_current() { "unchanged" } else { "installed" };
+    plan.apply(systemctl)?;
+    match start(request, &mut client, signals) {
+        Ok(state) => print_line(format!("{verb} {}; {state}", request.enabled_unit())),
+        Err(failure) => Err(Failure::failed(format!("{failure}. {}", plan.way_back()))),
+    }
+}
+
+/// The access file that the service gets. `KEVA_ACCESS_FILE` does not count, because it is usually root's.
+fn access_source(request: &InstallRequest) -> Option<PathBuf> {
+    if let Some(given) = &request.options.access_file {
+        return Some(given.clone());
+    }
+    let local = PathBuf::from(format!("{}.access", request.name));
+    [local, request.name.access_path()].into_iter().find(|path| path.exists())
+}
+
+/// A client that connects as the service will. Fails if the service could not work with it.
+fn checked_client(request: &InstallRequest, access_source: Option<&Path>) -> Result<Client, Failure> {
+    // The file is read again for the copy, and a pipe would then be empty.
+    if access_source.is_some_and(|path| path.exists() && !path.is_file()) {
+        return Err(Failure::usage("the access file is not a regular file; save it in one first"));
+    }
+    let access = access_source.map(AccessFile::read).transpose().map_err(Failure::usage)?;
+    let options = ClientOptions::of_service(request.options.endpoint.clone(), request.wrapper.timeout());
+    let mut client = options.client_with(access)?;
+    request.wrapper.check(&client)?;
+
+    let name = &request.name;
+    let Err(failure) = check_cluster(request, &mut client) else { return Ok(client) };
+    match access_source {
+        Some(path) => Err(Failure::failed(format!("with {}: {failure}", path.display()))),
+        None if failure.is_denied_or_unserved() => Err(Failure::failed(format!(
+            "there is no {name}.access in this directory; create it with keva access add {name} --for {}, or give \
+             --access-file or --endpoint. Without it: {failure}",
+            request.wrapper.name()
+        ))),
+        None => Err(failure),
+    }
+}

@@ -1,0 +1,139 @@
+//! What an installation changes on the host.
+//!
+//! It can be interrupted at any step. The old service stops before the first file is replaced, so if a later run finds
+//! all files current, no process has the old ones. Every run repeats the steps that follow the files.
+
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::group::Group;
+use crate::cli::lock::group::inspection::Inspection;
+use crate::cli::services::install::files::PlannedFile;
+use crate::cli::services::install::guards::warn_of_leftover_guards;
+use crate::cli::services::install::names::unit_path;
+use crate::cli::services::install::request::InstallRequest;
+use crate::cli::services::install::unit_text::{service_text, timer_text};
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::shell_word;
+
+/// How long to wait for a service to stop.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// See the module documentation.
+pub(super) struct InstallPlan<'a> {
+    request: &'a InstallRequest,
+    /// The units from `--unit`. It is empty for other services.
+    group: Inspection,
+    /// In the order of their replacement. The service's unit is the last, because it needs the others.
+    files: Vec<PlannedFile>,
+}
+
+impl<'a> InstallPlan<'a> {
+    pub(super) fn new(
+        request: &'a InstallRequest,
+        has_access_file: bool,
+        systemctl: Systemctl<'_>,
+    ) -> Result<InstallPlan<'a>, Failure> {
+        let name = &request.name;
+        let mut group = Inspection::default();
+        if request.is_group() {
+            let units: Vec<String> = request.wrapper.texts("unit").map(String::from).collect();
+            group = Group::new(name.as_str(), &units).inspect(systemctl)?;
+        }
+
+        let mut files = Vec::new();
+        for (path, text) in &group.guards {
+            files.push(PlannedFile::public(path.clone(), text.clone()));
+        }
+        if let Some(time) = &request.options.at {
+            files.push(PlannedFile::public(unit_path(&name.timer()), timer_text(request, time)));
+        }
+        let text = service_text(request, &group.units, has_access_file);
+        files.push(PlannedFile::public(unit_path(&name.unit()), text));
+        Ok(InstallPlan { request, group, files })
+    }
+
+    /// Adds a file that is replaced before the others.
+    pub(super) fn add_first(&mut self, file: PlannedFile) {
+        self.files.insert(0, file);
+    }
+
+    /// The text of each file after a comment with its path, as `systemctl cat` prints them.
+    pub(super) fn listing(&self) -> String {
+        let mut parts = Vec::new();
+        for file in &self.files {
+            parts.push(format!("# {}\n{}", file.path.display(), String::from_utf8_lossy(&file.content)));
+        }
+        parts.join("\n")
+    }
+
+    /// Whether the host has all the files already.
+    pub(super) fn is_current(&self) -> bool {
+        self.files.iter().all(PlannedFile::is_current)
+    }
+
+    /// Does everything except the start.
+    pub(super) fn apply(&self, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+        let unit = self.request.enabled_unit();
+        if !self.is_current() {
+            // A full disk must not leave the service stopped.
+            self.files.iter().try_for_each(PlannedFile::prepare)?;
+            self.announce_group();
+            stop(&unit, systemctl)?;
+            self.files.iter().try_for_each(PlannedFile::commit)?;
+        }
+
+        for member in &self.group.enabled {
+            systemctl.run(&["disable", "--no-reload", "--", member])?;
+        }
+        // This also reloads the units.
+        systemctl.run(&["enable", &unit])?;
+        Ok(())
+    }
+
+    fn announce_group(&self) {
+        let Inspection { units, warnings, mount_points, running, .. } = &self.group;
+        for warning in warnings {
+            warn(warning);
+        }
+        warn_of_leftover_guards(&self.request.name, units);
+        for mount_point in mount_points {
+            warn(&format!(
+                "if processes use {mount_point} when the service stops or moves, keva will kill them"
+            ));
+        }
+        if !running.is_empty() {
+            warn(&format!("stopping {} until this host has the lock", running.join(", ")));
+        }
+    }
+
+    /// The advice after a failed start.
+    pub(super) fn way_back(&self) -> String {
+        let name = &self.request.name;
+        let mut advice = format!(
+            "The unit is installed, and keeps trying; see journalctl -u keva-{name}. Correct the cause and install \
+             again, or go back with: keva service uninstall {name}"
+        );
+        if !self.group.enabled.is_empty() {
+            let units: Vec<String> = self.group.enabled.iter().map(|unit| shell_word(unit)).collect();
+            advice += &format!(
+                "; then free the units as that says, and run: systemctl enable --now {}",
+                units.join(" ")
+            );
+        }
+        advice
+    }
+}
+
+/// Stops one of Keva's units, if it runs.
+pub(super) fn stop(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    if systemctl.show(unit)?.is_down() {
+        return Ok(());
+    }
+    warn(&format!("stopping {unit}"));
+    match systemctl.run_within(&["stop", unit], STOP_TIMEOUT) {
+        Ok(_) => Ok(()),
+        Err(failure) => Err(Failure::failed(format!("{failure}; see journalctl -u {unit}, and try again"))),
+    }
+}

@@ -1,0 +1,137 @@
+//! Starts an installed service, and waits until the cluster shows that it works on this host.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::capture::capture;
+use crate::cli::process::signals::Signals;
+use crate::cli::services::install::host_checks::TOOL_TIMEOUT;
+use crate::cli::services::install::request::InstallRequest;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::terminal::output::warn;
+use crate::client::Client;
+use crate::client::services::reported_name;
+use crate::services::HostState;
+use crate::util::text::for_terminal;
+
+/// How long the host may take to become active or ready.
+const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// The additional time for each `--unit`. It is systemd's default limit for a start.
+const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long a program must stay active. One with a wrong option is active for a moment too.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// After this time, the user is told what the command waits for.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How many lines of the journal are shown after a failure.
+const LOG_LINES_MAX: usize = 10;
+
+/// What the cluster says of this host.
+enum Progress {
+    Active,
+    Ready,
+    /// It is neither, for this reason.
+    Pending(String),
+}
+
+/// Starts the unit unless it runs. Returns the resulting state in words.
+pub(super) fn start(
+    request: &InstallRequest,
+    client: &mut Client,
+    signals: &Signals,
+) -> Result<String, Failure> {
+    let systemctl = Systemctl::new(signals);
+    let unit = request.enabled_unit();
+    let result = systemctl.run_within(&["start", &unit], START_TIMEOUT).and_then(|_| {
+        if request.is_job() { next_run(&unit, systemctl) } else { await_service(request, client, systemctl) }
+    });
+    if result.is_err() {
+        show_log(&unit, signals);
+    }
+    result
+}
+
+fn next_run(timer: &str, systemctl: Systemctl<'_>) -> Result<String, Failure> {
+    let timer = systemctl.show(timer)?;
+    match timer.text("SubState") {
+        "waiting" => Ok(format!("the next start is on {}", timer.text("NextElapseUSecRealtime"))),
+        "running" => Ok(String::from("the job is running")),
+        _ => Err(Failure::failed("the timer will never start the job; check that --at is not in the past")),
+    }
+}
+
+fn await_service(
+    request: &InstallRequest,
+    client: &mut Client,
+    systemctl: Systemctl<'_>,
+) -> Result<String, Failure> {
+    let unit = request.name.unit();
+    let host = reported_name(client.host());
+    let at_start = systemctl.show(&unit)?;
+    let started_at = BootTime::now();
+    let time_for_members: Duration = request.wrapper.texts("unit").map(|_| MEMBER_START_TIMEOUT).sum();
+    let has_program = request.wrapper.has("command") || request.is_group();
+    let mut active_since = None;
+    let mut last_notice = String::new();
+    loop {
+        let progress = read_progress(request.name.as_str(), &host, client);
+        let current = systemctl.show(&unit)?;
+        if !current.is_up() || current.text("InvocationID") != at_start.text("InvocationID") {
+            return Err(Failure::failed(format!("{unit} has exited after its start")));
+        }
+
+        match progress {
+            Progress::Ready => return Ok(format!("{host} is ready")),
+            Progress::Active => {
+                if !has_program || active_since.get_or_insert(BootTime::now()).elapsed() >= SETTLE_TIME {
+                    return Ok(format!("{host} is active"));
+                }
+            }
+            Progress::Pending(reason) => {
+                if started_at.elapsed() >= START_TIMEOUT + time_for_members {
+                    return Err(Failure::failed(reason));
+                }
+                if started_at.elapsed() >= NOTICE_AFTER && reason != last_notice {
+                    warn(&format!("waiting: {reason}"));
+                    last_notice = reason;
+                }
+            }
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn read_progress(service: &str, host: &str, client: &mut Client) -> Progress {
+    let verdicts = match client.call().services(&[service.to_owned()]) {
+        Ok((overview, _)) => overview.services,
+        Err(error) => return Progress::Pending(error.reason),
+    };
+    let hosts = verdicts.iter().flat_map(|verdict| &verdict.hosts);
+    let mut has_report = false;
+    for own in hosts.filter(|other| other.name == host) {
+        match own.state {
+            HostState::Active => return Progress::Active,
+            HostState::Ready => return Progress::Ready,
+            _ => has_report |= own.since.is_some(),
+        }
+    }
+
+    let mut problems = verdicts.iter().flat_map(|verdict| &verdict.problems);
+    match problems.find(|problem| problem.host.as_deref() == Some(host)) {
+        Some(problem) if has_report => Progress::Pending(for_terminal(&problem.text)),
+        _ => Progress::Pending(format!(
+            "{host} has not reported yet; after repeated failures, that takes a minute"
+        )),
+    }
+}
+
+/// Shows the end of the unit's log, which usually has the cause of a failure. A host may have no journal.
+fn show_log(unit: &str, signals: &Signals) {
+    let lines = format!("--lines={LOG_LINES_MAX}");
+    let command = ["journalctl", "--quiet", "--output=cat", &lines, "--unit", unit];
+    for line in capture(&command, TOOL_TIMEOUT, signals).unwrap_or_default().lines() {
+        warn(&format!("log: {}", for_terminal(line)));
+    }
+}

@@ -1,0 +1,89 @@
+//! `keva service uninstall`. It can be repeated after an interruption at any step.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::duration;
+use crate::cli::failure::Failure;
+use crate::cli::options::{ClientOptions, TIMEOUT_DEFAULT};
+use crate::cli::process::signals::Signals;
+use crate::cli::services::install::files::{self, ENDPOINT_SETTING, GeneratedUnit};
+use crate::cli::services::install::guards::warn_of_leftover_guards;
+use crate::cli::services::install::host_checks::require_root_and_systemd;
+use crate::cli::services::install::names::{ServiceName, unit_path};
+use crate::cli::services::install::plan::stop;
+use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::terminal::output::{print_line, warn};
+use crate::client::keys::Versions;
+use crate::client::services::reported_name;
+use crate::client::system::System;
+use crate::services::folder_of;
+
+/// The arguments of `keva service uninstall`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+keva stops the service, and removes its units, its access file, and this host from keva services. Other hosts keep \
+running it. The token, your drop-ins and the service's data stay.
+
+The units from --unit stay disabled and blocked on this host. keva prints how to free them.")]
+pub(in crate::cli::services) struct Uninstall {
+    /// The service's name
+    #[arg(value_parser = ServiceName::parse)]
+    name: ServiceName,
+
+    /// How long to try to reach the cluster; the service is uninstalled even without it
+    #[arg(long, value_name = "TIME", default_value = TIMEOUT_DEFAULT, value_parser = duration)]
+    timeout: Duration,
+}
+
+impl Uninstall {
+    pub(in crate::cli::services) fn run(&self, signals: &Signals) -> Result<(), Failure> {
+        require_root_and_systemd()?;
+        let systemctl = Systemctl::new(signals);
+        let name = &self.name;
+        let timer = GeneratedUnit::read(&unit_path(&name.timer()))?;
+        let service = GeneratedUnit::read(&unit_path(&name.unit()))?;
+        if timer.is_some() {
+            turn_off(&name.timer(), systemctl)?;
+        }
+        if let Some(service) = &service {
+            turn_off(&name.unit(), systemctl)?;
+            let key = folder_of(name.as_str()) + &reported_name(&System::default());
+            if let Err(failure) = self.delete_record(&key, service) {
+                warn(&format!("keva services still expects this host: {failure}; later, run: keva rm {key}"));
+            }
+        }
+
+        for path in [unit_path(&name.unit()), unit_path(&name.timer()), name.access_path()] {
+            files::remove(&path)?;
+        }
+        systemctl.run(&["daemon-reload"])?;
+        warn_of_leftover_guards(name, &[]);
+        if service.is_some() {
+            print_line(format!("uninstalled {}", name.unit()))
+        } else {
+            print_line(format!("unchanged: {} is not installed", name.unit()))
+        }
+    }
+
+    /// Deletes this host's record, with the service's own token and nodes.
+    fn delete_record(&self, key: &str, service: &GeneratedUnit) -> Result<(), Failure> {
+        let endpoints = service.value(ENDPOINT_SETTING).unwrap_or_default().split_terminator(',');
+        let mut options = ClientOptions::of_service(endpoints.map(String::from).collect(), self.timeout);
+        if self.name.access_path().exists() {
+            options.access_file = Some(self.name.access_path());
+        }
+        Ok(options.client()?.call().delete(key, None, Versions::Keep)?)
+    }
+}
+
+fn turn_off(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    systemctl.run(&["disable", unit])?;
+    stop(unit, systemctl)?;
+    // systemd would list a failed unit even after its removal.
+    if systemctl.show(unit)?.text("ActiveState") == "failed" {
+        systemctl.run(&["reset-failed", unit])?;
+    }
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! The text of the generated units.
+//!
+//! An upgrade of Keva does not rewrite them, so they have only settings, and all logic stays in the program.
+
+use std::ffi::OsString;
+
+use crate::cli::lock::group::Group;
+use crate::cli::services::install::files::{ENDPOINT_SETTING, HEADER};
+use crate::cli::services::install::quoting::unit_command;
+use crate::cli::services::install::request::InstallRequest;
+use crate::services::Kind;
+
+/// Starts the user's program without `CAP_KILL`. Keva itself withholds the capabilities for addresses.
+const WITHOUT_CAP_KILL: [&str; 3] = ["setpriv", "--inh-caps=-kill", "--"];
+
+/// The text of `keva-NAME.service`. `members` are the full names of the units from `--unit`.
+pub(super) fn service_text(request: &InstallRequest, members: &[String], has_access_file: bool) -> String {
+    let name = &request.name;
+    let mut text = format!("{HEADER}\n# For your own settings, run: systemctl edit {}\n", name.unit());
+    text += &format!("[Unit]\nDescription=Keva service {name}\n");
+    text += &ordering(request, members);
+    // The wrapper must start again however long an outage lasts.
+    text += "StartLimitIntervalSec=0\n";
+
+    // Even for root, only User= sets the home directory, in which the client remembers the nodes.
+    text += &format!("\n[Service]\nUser={}\n", request.options.user());
+    text += &format!("ExecStart={}\n", unit_command(&start_command(request, members, has_access_file)));
+    if !request.options.endpoint.is_empty() {
+        text += &format!("{ENDPOINT_SETTING}{}\n", request.options.endpoint.join(","));
+    }
+    match request.wrapper.kind() {
+        Kind::Lock => text += &lock_settings(request, members),
+        Kind::Once => text += "Type=oneshot\n",
+        Kind::Env => text += &format!("StateDirectory=keva-{name}\n"),
+        Kind::Pull | Kind::Hold => {}
+    }
+    if request.wrapper.notifies_systemd() {
+        text += "Type=notify\n";
+    }
+
+    // Only the wrapper gets SIGTERM, and passes it on once.
+    text += "KillMode=mixed\n";
+    if !request.is_job() {
+        // 143 is the exit code of a program that SIGTERM has ended.
+        text += "SuccessExitStatus=143\nRestart=always\nRestartSec=1\n";
+        text += "\n[Install]\nWantedBy=multi-user.target\n";
+    }
+    text
+}
+
+/// The text of `keva-NAME.timer`. It is not persistent: another host has run the job while this one was off.
+pub(super) fn timer_text(request: &InstallRequest, time: &str) -> String {
+    let mut text = format!("{HEADER}\n[Unit]\nDescription=Keva job {}\n", request.name);
+    text += &format!("\n[Timer]\nOnCalendar={time}\nAccuracySec=1s\n");
+    text + "\n[Install]\nWantedBy=timers.target\n"
+}
+
+/// When the unit starts at boot. At shutdown, the order is reversed.
+fn ordering(request: &InstallRequest, members: &[String]) -> String {
+    let mut text = String::new();
+    let mut earlier = Vec::new();
+    if request.wrapper.kind() == Kind::Pull {
+        // After a power cut, untested firewall rules may block the network until the pull restores the good ones.
+        earlier.push("nftables.service");
+    } else {
+        // The lock is released before the node stops. With Requires=, each restart of the node would stop the service.
+        text += "Wants=network-online.target\n";
+        earlier.extend(["network-online.target", "keva.service"]);
+    }
+    if request.wrapper.has("stop") || request.is_group() {
+        earlier.push("dbus.service");
+    }
+    if request.wrapper.has("stop") {
+        earlier.push("docker.service");
+    }
+    earlier.extend(members.iter().map(String::as_str));
+
+    let later = &request.options.before;
+    earlier.retain(|unit| later.iter().all(|other| other != unit));
+    if !earlier.is_empty() {
+        text += &format!("After={}\n", earlier.join(" "));
+    }
+    if !later.is_empty() {
+        text += &format!("Before={}\n", later.join(" "));
+    }
+    text
+}
+
+fn start_command(request: &InstallRequest, members: &[String], has_access_file: bool) -> Vec<OsString> {
+    let mut words = vec![OsString::from(&request.keva)];
+    words.extend(request.wrapper.words());
+    for member in members {
+        words.extend(["--unit".into(), member.into()]);
+    }
+    if has_access_file {
+        words.extend(["--access-file".into(), request.name.access_path().into()]);
+    }
+    if !request.options.endpoint.is_empty() {
+        words.extend(["--endpoint".into(), request.options.endpoint.join(",").into()]);
+    }
+    if request.wrapper.has("command") {
+        words.push("--".into());
+    }
+    if needs_cap_kill(request) {
+        words.extend(WITHOUT_CAP_KILL.map(OsString::from));
+    }
+    words.extend(request.wrapper.command());
+    words
+}
+
+/// Whether the wrapper needs `CAP_KILL` to stop the processes that its program starts with sudo.
+fn needs_cap_kill(request: &InstallRequest) -> bool {
+    request.wrapper.kind() == Kind::Lock && request.wrapper.has("command") && !request.options.runs_as_root()
+}
+
+fn lock_settings(request: &InstallRequest, members: &[String]) -> String {
+    // The wrapper stays in memory, so that a hanging disk does not delay the stop of its program.
+    let mut text = String::from("LimitMEMLOCK=64M\n");
+    if needs_cap_kill(request) {
+        text += "AmbientCapabilities=CAP_KILL\n";
+    }
+    if request.wrapper.has("address") && !request.options.runs_as_root() {
+        text += "AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW\n";
+    }
+
+    // ExecStopPost= stops the service even if the wrapper was killed.
+    for script in request.wrapper.texts("stop") {
+        text += &format!("ExecStopPost={}\n", unit_command(&["/bin/sh", "-c", script]));
+    }
+    if request.is_group() {
+        let mut words = vec![request.keva.display().to_string()];
+        words.extend(Group::new(request.name.as_str(), members).stop_arguments());
+        text += &format!("ExecStopPost={}\n", unit_command(&words));
+        text += &format!("RuntimeDirectory=keva-{}\n", request.name);
+    }
+    if request.wrapper.has("stop") || request.is_group() {
+        // The wrapper keeps the lock for as long as the stop fails.
+        text += "TimeoutStopSec=infinity\n";
+    }
+    text
+}

@@ -1,0 +1,228 @@
+//! `keva service install` and `uninstall`, with a real systemd in namespaces.
+
+mod host;
+mod mistakes;
+
+use std::cell::Cell;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::{Config, TestRunner};
+use support::cluster::wait_until;
+
+use self::host::BootedHost;
+
+const ADD_NETWORK: &str = "ip link add eth0 up type veth peer cable; ip link set cable up
+    ip address add 192.0.2.11/24 dev eth0";
+
+#[test]
+fn each_kind_is_verified_started_and_removed() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(ADD_NETWORK);
+    host.run("keva put web/title Hello");
+    let before = host.files();
+    for (purpose, words, proof) in [
+        ("pull", "pull web/ /srv/a --watch", "grep Hello /srv/a/title"),
+        (
+            "pull",
+            "--before app pull web/ /srv/b --watch --rollout",
+            "systemctl show keva-web | grep Type=notify",
+        ),
+        (
+            "env",
+            "--user worker env web/ --restart --cache /var/lib/keva-web/cache -- sleep infinity",
+            "test -s /var/lib/keva-web/cache",
+        ),
+        ("hold", "hold web/host up -- sleep infinity", "keva get web/host"),
+        ("lock", "--address 192.0.2.100", "ip address | grep 192.0.2.100"),
+        (
+            "lock",
+            "--address 192.0.2.100 --ttl 1m --user worker -- sh -c 'cat /proc/self/status >/tmp/own; sleep infinity'",
+            "grep '^Uid:.99' /tmp/own && grep -x 'CapPrm:.0*' /tmp/own",
+        ),
+        (
+            "lock",
+            "--stop 'echo $SERVICE_RESULT >/stopped' -- sleep infinity",
+            "systemctl stop keva-web; grep success /stopped",
+        ),
+        ("once", "--at '*:*:*' once web/runs --every 1d -- touch /ran", "test -e /ran"),
+    ] {
+        host.run(&format!("keva access add web --for {purpose}; keva service install web {words}"));
+        assert_eq!(host.run("systemd-analyze verify /etc/systemd/system/keva-web.* 2>&1"), "", "{words}");
+        assert_eq!(host.run("stat -c %a /etc/keva-web.access"), "600\n");
+        host.run("ls /etc/systemd/system/*.wants/keva-web.*");
+        wait_until(proof, || host.outcome(proof).0 == 0);
+
+        assert_eq!(host.run("keva service uninstall web"), "uninstalled keva-web.service\n");
+        assert_eq!(host.files(), before, "{words}");
+        assert_eq!(host.outcome("keva get _services/web/host1").0, 1, "{words}");
+        assert_eq!(host.run("systemctl list-units --no-legend 'keva-*'"), "", "{words}");
+    }
+    assert_eq!(host.run("keva service uninstall web 2>&1"), "unchanged: keva-web.service is not installed\n");
+}
+
+#[test]
+fn only_a_change_restarts_the_service() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva service install web pull web/ /srv --watch --allow-empty");
+    let first = host.wrapper_id();
+    let install = "keva service install web pull --allow-empty --watch web/ /srv";
+    for step in ["true", "rm web.access", "systemctl --quiet disable keva-web"] {
+        assert_eq!(
+            host.run(&format!("{step}; {install} 2>&1")),
+            "unchanged keva-web.service; host1 is active\n"
+        );
+        assert_eq!(host.wrapper_id(), first, "{step}");
+        host.run("systemctl is-enabled keva-web");
+    }
+
+    host.run("keva access add new --write web/ --write _services/web/");
+    for option in ["--access-file new.access", "--stale"] {
+        let old = host.wrapper_id();
+        assert_eq!(host.run(&format!("{install} {option}")), "installed keva-web.service; host1 is active\n");
+        assert_ne!(host.wrapper_id(), old, "{option}");
+        host.run("cmp new.access /etc/keva-web.access");
+    }
+
+    host.run("keva access remove new");
+    assert!(
+        host.run("keva service uninstall web 2>&1").contains("later, run: keva rm _services/web/host1\n")
+    );
+}
+
+#[test]
+fn a_group_is_announced_and_its_guards_stay() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("systemctl enable --now app");
+    let output = host.run("keva service install web --unit /my-data --unit alias 2>&1");
+    for part in ["if processes use /my-data", "stopping app.service", "host1 is active"] {
+        assert!(output.contains(part), "{output}");
+    }
+    assert_eq!(host.run("systemd-analyze verify /etc/systemd/system/keva-web.service 2>&1"), "");
+    host.run("mountpoint /my-data; systemctl is-active app; ! systemctl is-enabled app");
+    let output = host.run("keva service install web --unit /my-data --unit app 2>&1");
+    assert_eq!(output, "unchanged keva-web.service; host1 is active\n");
+
+    let (_, _, advice) = host.outcome("keva service uninstall web");
+    host.run("systemctl start app /my-data; ! mountpoint /my-data && ! systemctl is-active app");
+    host.run(advice.split_once("run as root: ").expect("it says how to free the units").1);
+    host.run("systemctl start app /my-data; mountpoint /my-data; systemctl is-active app");
+}
+
+#[test]
+fn a_failed_start_names_the_way_back() {
+    let Some(host) = BootedHost::start() else { return };
+    let (code, output, errors) = host.outcome("keva service install web --check false -- false");
+    assert_eq!((code, output.as_str()), (1, ""), "{errors}");
+    assert!(errors.contains("has exited") && errors.contains("keva service uninstall web"), "{errors}");
+}
+
+/// Kills `command` before each program that it starts, and before each change of a file's name. Calls `prepare` before
+/// each of these runs, and `check` after the command was repeated.
+fn interrupt_each_step(host: &BootedHost, prepare: &str, command: &str, check: impl Fn(&str)) {
+    let mut kills = 0;
+    for call in ["/^(clone|fork)$", "/^rename", "/^unlink"] {
+        for number in 1.. {
+            host.run(prepare);
+            let injection = format!("inject={call}:signal=KILL:when={number}");
+            let (code, _, errors) =
+                host.outcome(&format!("strace -o /dev/null -e '{injection}' {command}; exit"));
+            if code == 0 {
+                break;
+            }
+            assert_eq!(code, 137, "{errors}");
+            kills += 1;
+            host.run(command);
+            check(&injection);
+        }
+    }
+    assert!(kills >= 10, "{kills}");
+}
+
+#[test]
+fn an_interrupted_change_can_be_repeated() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web --unit app --ttl 77s";
+    // On a standby, the command does not wait for the service to settle.
+    host.run(&format!("keva put web/lock other; {install}"));
+    let complete = host.files();
+    let prepare = "rm -r /etc/systemd/system/app.service.d; systemctl enable app
+        keva service install web --user worker -- true";
+    interrupt_each_step(&host, prepare, &format!("{install} --user root"), |step| {
+        assert_eq!(host.files(), complete, "{step}");
+        host.run(&format!("grep 77s /proc/{}/cmdline", host.wrapper_id()));
+    });
+}
+
+#[test]
+fn an_interrupted_first_installation_or_removal_can_be_repeated() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web --at 2199-01-01 once web/runs --every 1d -- true";
+    let uninstall = "keva service uninstall web";
+    let empty = host.files();
+    host.run(install);
+    let complete = host.files();
+    interrupt_each_step(&host, uninstall, install, |step| {
+        assert_eq!(host.files(), complete, "{step}");
+        host.run("systemctl is-active keva-web.timer");
+    });
+    interrupt_each_step(&host, &format!("{install}; systemctl start keva-web"), uninstall, |step| {
+        assert_eq!(host.files(), empty, "{step}");
+        assert_eq!(host.outcome("keva get _services/web/host1").0, 1, "{step}");
+    });
+}
+
+/// Text that means something to systemd, to a shell or to `keva`.
+const SPECIAL_WORDS: [&str; 22] = [
+    "",
+    " ",
+    ";",
+    "\\;",
+    "\\",
+    "\\x41",
+    "\"",
+    "'",
+    "\n",
+    "#",
+    "%",
+    "%n",
+    "$",
+    "$$",
+    "$HOME",
+    "${HOME}",
+    "--",
+    "--help",
+    "--print",
+    "--service",
+    "[\"/cron.sh\"]",
+    "é\u{ffff}",
+];
+
+#[test]
+fn any_argument_reaches_the_program_unchanged() {
+    let Some(host) = BootedHost::start() else { return };
+    let runs = Cell::new(0);
+    let check = |arguments: Vec<Vec<u8>>| {
+        let run = runs.replace(runs.get() + 1);
+        let mut command = host.shell(&format!(
+            r#"keva service install web --at 2199-01-01 once web/{run} --every 1d \
+                   -- sh -c 'printf "%s\0" "$@" >/{run}' sh "$@" >&2
+               systemctl start keva-web; cat /{run}"#
+        ));
+        let output = command.args(arguments.iter().map(|word| OsStr::from_bytes(word))).output()?;
+        let mut expected = arguments.join(&0);
+        expected.push(0);
+        prop_assert_eq!(output.stdout, expected, "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    };
+
+    let special = SPECIAL_WORDS.map(Vec::from).to_vec();
+    check(special.clone()).expect("each special word arrives");
+    let piece = prop_oneof![select(special), vec(1..=u8::MAX, 0..4)];
+    let argument = vec(piece, 0..5).prop_map(|pieces| pieces.concat());
+    let mut runner = TestRunner::new(Config { cases: 16, failure_persistence: None, ..Config::default() });
+    runner.run(&vec(argument, 1..200), check).expect("all arguments arrive");
+}

@@ -1,0 +1,129 @@
+//! Each mistake gets its own error, and changes neither the host nor a service that runs.
+
+use support::cluster::wait_until;
+
+use super::host::BootedHost;
+use crate::program::{keva, outcome};
+
+#[track_caller]
+fn assert_refused(host: &BootedHost, script: &str, reason: &str) {
+    let before = (host.files(), host.wrapper_id());
+    let (code, output, errors) = host.outcome(script);
+    assert!(
+        matches!(code, 1 | 2) && output.is_empty() && errors.contains(reason),
+        "{script}: {code} {errors}"
+    );
+    assert_eq!((host.files(), host.wrapper_id()), before, "{script}");
+}
+
+#[test]
+fn a_wrong_command_line_is_refused() {
+    for (words, reason) in [
+        ("web", "nothing to install"),
+        ("a/b -- true", "the name of a service"),
+        ("web.service -- true", "not that of a unit"),
+        ("web server", "put -- before the program"),
+        ("web --adress 192.0.2.100", "'--address'"),
+        ("web --service other -- true", "omit --service"),
+        ("web --wait 1m -- true", "omit --wait"),
+        ("web --user a --ttl 5s --user b -- true", "--user is given twice"),
+        ("web --user a\nUser=root -- true", "the name of one user"),
+        ("web --user worker --unit app", "omit --user"),
+        ("web --before app --unit app", "--before does not work with --unit"),
+        ("web -- ./server", "./server is a relative path"),
+        ("web pull web/ conf --watch", "conf is a relative path"),
+        ("web pull web/ /srv --watch --template a.j2", "a.j2 is a relative path"),
+        ("web env web/ --restart --cache cache -- true", "cache is a relative path"),
+        ("web pull web/ /srv", "--watch"),
+        ("web env web/ -- true", "--restart"),
+        ("web --at 03:00 once web/runs -- true", "--every"),
+        ("web once web/runs --every 1d -- true", "such as --at 03:00"),
+        ("web --at 03:00 -- true", "only for a job"),
+    ] {
+        let mut command = keva(&std::env::temp_dir());
+        let (code, output, errors) =
+            outcome(command.args(["service", "install", "--print"]).args(words.split(' ')));
+        assert!(code == 2 && output.is_empty() && errors.contains(reason), "{words}: {errors}");
+    }
+}
+
+#[test]
+fn a_service_that_cannot_work_is_refused() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(
+        "keva service install web pull web/ /srv --watch --allow-empty; install -m 700 /bin/true /private",
+    );
+    for (words, reason) in [
+        ("web --user missing -- true", "useradd"),
+        ("web -- missing", "would not find the program 'missing'"),
+        ("web --user worker -- /private", "worker cannot execute /private"),
+        ("web --before missing -- true", "no unit missing.service"),
+        ("web --unit missing", "missing.service"),
+        ("web --address 192.0.2.100", "no Ethernet interface has a subnet"),
+        ("web --address 192.0.2.100 --ttl 1s", "--ttl must be at least"),
+        ("web --access-file missing -- true", "cannot read the access file"),
+        ("web --access-file /dev/null -- true", "not a regular file"),
+        ("web lock other/lock -- true", "a token with --write other/lock;"),
+        ("web pull web/ /srv --watch --rollout", "a token with --write rollout/web/;"),
+        ("web pull other/ /srv --watch", "may not read other/"),
+        ("web pull web/ /srv --watch", "no key begins with web/"),
+        ("web pull web/ /srv --watch --template /missing.j2", "/missing.j2"),
+        ("web env web/ --restart --rollout -- true", "--rollout needs --cache"),
+        ("web --at 03:00 once web/runs --every 1d -- true", "uninstall web first"),
+        ("job --at 25:00 once job/runs --every 1d -- true", "does not accept --at"),
+        ("web2 --access-file web.access lock web/lock -- true", "a token with --write _services/web2/;"),
+    ] {
+        assert_refused(&host, &format!("keva service install {words}"), reason);
+    }
+
+    // Root's token in the variable would have all rights.
+    let tokenless = format!("keva service install new --endpoint {} -- true", host.cluster.client_address(0));
+    assert_refused(&host, &tokenless, "keva access add new --for lock");
+    assert_refused(&host, "setpriv --reuid 99 keva service install web -- true", "with sudo");
+    for name in ["root", "rollout", "_services"] {
+        assert_refused(&host, &format!("keva access add {name} --for lock"), "rights to all services");
+    }
+}
+
+#[test]
+fn a_program_that_another_user_can_replace_is_refused() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("install -D /usr/bin/keva '/opt/100% keva/keva'");
+    let install = "/opt/*/keva service install web pull web/ /srv --watch --allow-empty";
+    for change in ["chown worker /opt", "chown root:worker /opt; chmod 775 /opt", "chmod 757 /opt"] {
+        host.run(change);
+        assert_refused(&host, install, "another user can change /opt,");
+    }
+    host.run("chmod 755 /opt");
+    host.run(install);
+}
+
+#[test]
+fn other_units_and_other_hosts_are_respected() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web -- sleep infinity";
+    host.run("systemctl mask keva-web");
+    assert_refused(&host, install, "is masked");
+    host.run(
+        "systemctl unmask keva-web; cp /lib/systemd/system/app.service /etc/systemd/system/keva-web.service",
+    );
+    assert_refused(&host, install, "was not written by keva");
+    assert_refused(&host, "keva service uninstall web", "was not written by keva");
+
+    host.run(
+        "cd /etc/systemd/system; mv keva-web.service own.service
+         sed -i '/Alias/d; s:sleep:keva lock web/lock --service web -- &:' own.service; systemctl enable own",
+    );
+    assert_refused(&host, install, "systemctl disable --now own.service");
+    host.run("systemctl disable own");
+
+    host.run("unshare --uts sh -c 'hostname host10; keva lock web/other --service web -- sleep infinity' >log 2>&1 &");
+    wait_until("the other host is active", || {
+        host.outcome("keva services web | grep 'host10 *active'").0 == 0
+    });
+    assert_refused(&host, install, "host10 runs the service web with keva lock web/other;");
+    assert_refused(&host, "keva service install web hold web/a b -- true", "with keva lock;");
+    let output = host.run("keva service install web --user worker lock web/other -- true");
+    assert_eq!(output, "installed keva-web.service; host1 is ready\n");
+    assert_refused(&host, "keva service install web lock web/other -- true", "add --user worker");
+}
