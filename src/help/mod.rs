@@ -108,6 +108,7 @@ pages! {
     Examples {
         "services": "units for a service or a nightly job; drain or retire a host",
         "floating-address": "an IP address that moves to a healthy host, as with keepalived",
+        "groups": "a packaged service that moves with its disk and its address",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",

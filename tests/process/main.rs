@@ -30,6 +30,8 @@ mod folders;
 #[cfg(feature = "tls")]
 mod followed_links;
 mod generated_pages;
+#[cfg(not(posix_back_end))]
+mod groups;
 mod help;
 mod hidden_credentials;
 mod history;
