@@ -11,7 +11,7 @@ readonly EXCERPTS_ROOT
 readonly EXCERPTS="\
 demo                 README.md                 line     scripts/cluster.sh demo
 all-tests            README.md                 line     scripts/check.sh short
-floating-address     README.md                 sh       keva lock address/lock
+floating-address     README.md                 sh       keva service install address
 rollout-pull         README.md                 inline   keva pull nginx/
 stopped-typo         README.md                 text     keva rollout nginx/
 first-secret         README.md                 sh       keva secret
@@ -61,19 +61,19 @@ nginx-in-front       src/help/api.md           nginx    upstream keva
 haproxy-in-front     src/help/api.md           text     backend keva
 service-tokens       src/help/services.md      sh       keva access add address
 address-probe        src/help/floating-address.md sh    arping -D
-address-install      src/help/floating-address.md sh    enable --now floating-address
-worker-install       src/help/services.md      sh       enable --now worker
-container-install    src/help/services.md      sh       enable --now container
-packaged-install     src/help/services.md      sh       enable --now packaged
+address-install      src/help/floating-address.md sh    service install address --address
+worker-install       src/help/services.md      sh       service install worker
+container-install    src/help/services.md      sh       service install container
+packaged-install     src/help/services.md      sh       service install packaged
 packaged-by-hand     src/help/services.md      sh       sudo touch /run/keva-packaged/held
-report-install       src/help/services.md      sh       examples/report.cron
+report-install       src/help/services.md      sh       service install report
 files-publish        src/help/services.md      sh       keva push conf.d
-files-install        src/help/services.md      sh       enable --now nginx-files
+files-install        src/help/services.md      sh       service install nginx
 firewall-publish     src/help/services.md      sh       keva push nftables.d
 firewall-monitor     src/help/services.md      sh       ~probe/.ssh/authorized_keys
-firewall-install     src/help/services.md      sh       enable --now nftables firewall-files
+firewall-install     src/help/services.md      sh       service install firewall
 blog-publish         src/help/services.md      sh       keva put blog/title
-blog-install         src/help/services.md      sh       enable --now blog
+blog-install         src/help/services.md      sh       service install blog
 terraform-token      src/help/integrations.md  console  keva access add terraform
 terraform-backend    src/help/integrations.md  hcl      /v1/terraform/home
 prometheus-targets   src/help/integrations.md  console  keva access add prometheus

@@ -62,6 +62,15 @@ line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)
 [[ $(env -i sh -c "$line; $line") == written ]]
 echo 'systemd accepts the example units'
 
+run_excerpt address-install
+run_excerpt report-install
+[[ $(ip -brief address show dev lan) == *' 192.0.2.100/32'* ]]
+systemd-analyze verify /etc/systemd/system/keva-* 2>&1 | diff /dev/null -
+keva service uninstall address
+keva service uninstall report
+[[ $(ip -brief address show dev lan) != *' 192.0.2.100/32'* ]]
+echo 'an address and a job were installed and uninstalled'
+
 # After a crash of nginx, its file can name another process. SIGHUP would end this shell.
 echo $$ >nginx.pid
 [[ $($examples/reload-nginx nginx.pid) == *'nginx does not run'* ]]

@@ -106,9 +106,10 @@ pages! {
         "recovery": "continue after the loss of a majority",
     }
     Examples {
-        "services": "units for a service or a nightly job; drain or retire a host",
+        "services": "install a service, a container or a nightly job; retire a host",
         "floating-address": "an IP address that moves to a healthy host, as with keepalived",
         "groups": "a packaged service that moves with its disk and its address",
+        "switching": "for users of keepalived, Pacemaker and confd",
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",

@@ -90,6 +90,8 @@ has_moved_from() { [[ $(holder) == @(host1|host2|host3) && $(holder) != "$1" ]];
 float_address() {
     local line host
     line=$(excerpt floating-address)
+    # These hosts have no systemd, so they run the command of the unit.
+    line=$(type_on host1 "${line#sudo } --print" | sed -n 's:/etc/keva-::; s/^ExecStart=//p')
     for host in host1 host2 host3; do
         mkdir "$host/www"
         echo "$host" | tee "$host/www/name" >"$host/www/index.html"
