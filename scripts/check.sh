@@ -83,7 +83,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
                           set up as the help says (tests/doors)
            upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
-  gate:    gate-seeds     2,000 of the 14,000 seeds of "simulator"
+  gate:    gate-seeds     2,000 of the 16,000 seeds of "simulator"
            gate-mutants   the planted bugs in the files that you have changed: the checks must find each
   night:   upgrade-between  like "upgrade-ends", with all other releases
            simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)

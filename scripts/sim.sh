@@ -37,6 +37,7 @@ Options:
                      Failover   floating addresses, or a service with a stop command
                      Rollout    good and bad changes, tried by one host at a time
                      Services   reports of a worker and a job, and the verdict of the nodes
+                     Moves      a worker that an operator moves, on hosts that are drained or preferred
   --nodes N, --users N, --keys N, --operations N, --election-ms N
                    override what the seed decides; the election timeout is from 50 to 400
   -h, --help       print this

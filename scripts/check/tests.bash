@@ -111,17 +111,18 @@ check_posix() {
 }
 
 # Fewer seeds would miss some of the rare events that the simulator counts.
-check_simulator() { simulate 10000 1000 1000 2000 --marks; }
-check_gate-seeds() { simulate 1500 150 150 200; }
+check_simulator() { simulate 10000 1000 1000 2000 2000 --marks; }
+check_gate-seeds() { simulate 1400 150 150 150 150; }
 
-# simulate PLAIN FAILOVER ROLLOUT SERVICES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
+# simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
 # failure comes from a change.
 simulate() {
-    local run=(scripts/sim.sh --keep-going --start 1 --jobs "$(nproc)" "${@:5}") code=0
+    local run=(scripts/sim.sh --keep-going --start 1 --jobs "$(nproc)" "${@:6}") code=0
     "${run[@]}" --seeds "$1" || code=$?
     "${run[@]}" --seeds "$2" --with Failover --nodes 3 --election-ms 300 || code=$?
     "${run[@]}" --seeds "$3" --with Rollout --nodes 3 --election-ms 300 || code=$?
     "${run[@]}" --seeds "$4" --with Services --nodes 3 --users 1 --operations 20 || code=$?
+    "${run[@]}" --seeds "$5" --with Moves --nodes 3 --users 1 --operations 20 || code=$?
     return "$code"
 }
 

@@ -34,6 +34,7 @@ use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::Services;
 use crate::cli::services::command::Service;
+use crate::cli::services::placement::{Drain, Undrain};
 use crate::client::Client;
 
 /// The commands that talk to a cluster, or create one.
@@ -112,11 +113,17 @@ pub(crate) enum LaterCommand {
     Services(WithOptions<Services>),
     /// Install a service on this host, move it to another, or uninstall it
     Service(Service),
+    /// Move all services away from a host, and keep them away
+    Drain(WithOptions<Drain>),
+    /// Let a drained host take services again
+    Undrain(WithOptions<Undrain>),
 }
 
 impl LaterCommand {
     pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
         match self {
+            LaterCommand::Drain(arguments) => arguments.run(Drain::run),
+            LaterCommand::Undrain(arguments) => arguments.run(Undrain::run),
             LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
             LaterCommand::Services(arguments) => arguments.run(Services::run),
             LaterCommand::Service(arguments) => arguments.run(signals),
@@ -136,7 +143,7 @@ pub struct WithOptions<C: Args> {
 type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 
 impl<C: Args> WithOptions<C> {
-    fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
+    pub(super) fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
         self.access.run(|| run(&self.command, self.access.client()?))
     }
 

@@ -4,12 +4,10 @@ use textwrap::Options;
 
 /// All commands, the everyday ones first.
 #[doc(hidden)]
-pub const COMMAND_GROUPS: [(&str, &[&str]); 6] = [
+pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "history", "undo", "renew", "txn"]),
-    (
-        "Applications and jobs",
-        &["env", "pull", "push", "rollout", "import", "lock", "once", "hold", "service", "services"],
-    ),
+    ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),
+    ("Services", &["service", "services", "drain", "undrain"]),
     ("Run a cluster", &["status", "access", "backup", "restore", "secret", "init", "remove", "upgrade"]),
     ("Check and repair", &["check-config", "check", "recover", "bench"]),
     ("Credentials without a running cluster", &["token", "ca"]),

@@ -102,6 +102,7 @@ pages! {
         "access": "give each client a token with its own rights",
         "backup": "back up every night, and restore",
         "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
+        "moving": "move a service, drain a host, prefer a host",
         "rotation": "change the cluster's secret, even after a theft",
         "recovery": "continue after the loss of a majority",
     }

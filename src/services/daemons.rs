@@ -3,7 +3,8 @@
 use crate::services::facts::{Kind, Record, ReportedState};
 use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
-use crate::services::text::{describe, retirement_advice};
+use crate::services::ranks::{DAY_S, Rank};
+use crate::services::text::{describe, retirement_advice, rough_time};
 
 /// Failures of two hosts that are at most this far apart probably have the same cause.
 const SAME_CAUSE_S: u64 = 60;
@@ -14,6 +15,7 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
     let now = cluster.now();
     for (name, host) in &folder.hosts {
         let has_failed_start = host.record.has_failed_start && !is_forgiven(&host.record, folder, now);
+        judge_drain(verdict, name, host, now);
         judge_host(verdict, name, host, has_failed_start, now);
     }
 
@@ -76,6 +78,23 @@ fn last_failure(record: &Record) -> String {
     }
 }
 
+/// A drain needs the operator if the service cannot leave the host, or if the drain seems to be forgotten.
+fn judge_drain(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64) {
+    let Some(drained_at) = host.record.marks.drained_at else { return };
+    let age_s = now.saturating_sub(drained_at);
+    let text = if host.processes.iter().any(|process| process.position == LockPosition::Holds) {
+        format!("{name} is drained, but still has the lock; keva drain {name} says why")
+    } else if age_s > DAY_S {
+        format!(
+            "{name} has been drained for {}; if its maintenance is over: keva undrain {name}",
+            rough_time(age_s)
+        )
+    } else {
+        return;
+    };
+    verdict.add_problem(ServiceState::Degraded, Some(name), text);
+}
+
 fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_failed_start: bool, now: u64) {
     let HostFacts { record, processes } = host;
     if processes.is_empty() && record.is_flapping(now) && record.is_in_crash_loop(now) {
@@ -95,7 +114,11 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
     for process in processes {
         let (state, complaint) = judge_process(process, record, has_failed_start);
         let since = if state == HostState::Gone { None } else { Some(process.report.since) };
-        verdict.hosts.push(HostVerdict::new(name, state, since).with_past(record, now));
+        let rank =
+            Rank::of(&record.marks, process.report.lock_value(), process.report.candidacy.is_preferred);
+        verdict
+            .hosts
+            .push(HostVerdict { rank, ..HostVerdict::new(name, state, since).with_past(record, now) });
         if let Some(complaint) = complaint {
             let severity =
                 if state == HostState::Outdated { ServiceState::Failed } else { ServiceState::Degraded };

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.
-const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
+pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
 /// Flapping lasts at least this long after the last failure. That is less than a monitor waits.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
 /// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
@@ -72,6 +72,35 @@ pub struct Report {
     pub state: ReportedState,
     pub since: u64,
     pub lock: Option<LockUse>,
+    #[serde(flatten)]
+    pub candidacy: Candidacy,
+}
+
+/// What the report of `keva lock` says about ranks. Wrappers of 0.5.0 write none of these fields.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[serde(default)]
+pub struct Candidacy {
+    /// The process follows the rule of ranks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub yields: bool,
+    /// The process has `--prefer` with the name of its own host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_preferred: bool,
+    /// The process runs a command or units, and not only addresses.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_program: bool,
+}
+
+/// The fields of a record that the operator's commands write. Wrappers keep them as they are.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+pub struct Marks {
+    /// The lock value of the process to which the service was moved. Each wait has a new value, so an old mark has no
+    /// effect, and needs no cleanup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub chosen: Option<String>,
+    /// When the host was drained. `None` if it is not drained.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained_at: Option<u64>,
 }
 
 /// The lock that a process has, or waits for.
@@ -97,6 +126,8 @@ pub struct Record {
     /// The last [`CRASH_LOOP_FAILURES`], oldest first.
     pub failures: Vec<u64>,
     pub job: Option<JobRecord>,
+    #[serde(flatten)]
+    pub marks: Marks,
 }
 
 /// A run that has begun, and has no end yet.
@@ -168,6 +199,10 @@ impl Reason {
 }
 
 impl Report {
+    pub(crate) fn lock_value(&self) -> Option<&str> {
+        self.lock.as_ref().map(|lock| lock.value.as_str())
+    }
+
     #[must_use]
     pub fn is_ahead(&self, now: u64) -> bool {
         is_ahead(self.since, now)
@@ -186,6 +221,7 @@ impl Record {
             is_first_run: false,
             failures: Vec::new(),
             job: None,
+            marks: Marks::default(),
         }
     }
 
@@ -216,7 +252,11 @@ impl Record {
     }
 
     pub(super) fn recent_failures(&self, now: u64) -> usize {
-        self.failures.iter().filter(|at| now.saturating_sub(**at) < CRASH_LOOP_S).count()
+        self.failures_within(CRASH_LOOP_S, now)
+    }
+
+    pub(super) fn failures_within(&self, seconds: u64, now: u64) -> usize {
+        self.failures.iter().filter(|at| now.saturating_sub(**at) < seconds).count()
     }
 
     /// Whether this host fails so often that it reports only once a minute.

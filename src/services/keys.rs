@@ -40,7 +40,7 @@ pub fn split_key(key: &str) -> Option<(&str, &str)> {
 }
 
 /// The host in the name of a record or of a report.
-pub(super) fn host_of(name: &str) -> &str {
+pub(crate) fn host_of(name: &str) -> &str {
     name.split_once(':').map_or(name, |(host, _)| host)
 }
 

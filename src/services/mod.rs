@@ -18,6 +18,7 @@
 //! | `folder` | the facts of one service, as they were read |
 //! | `verdict` | the rules for all services |
 //! | `daemons`, `jobs` | the rules for those that run all the time, and for the others |
+//! | `ranks` | which host of a lock should be active |
 //! | `overview`, `text` | the answer, and its forms for people and for Prometheus |
 
 mod daemons;
@@ -26,17 +27,22 @@ mod folder;
 mod jobs;
 mod keys;
 mod overview;
+mod ranks;
 mod text;
 mod verdict;
 
 pub(crate) use self::facts::LONG_RUN_S;
 pub use self::facts::{
-    CRASH_LOOP_FAILURES, End, JobCall, JobRecord, Kind, LockUse, OpenRun, Ping, Reason, Record, Report,
-    ReportedState,
+    CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OpenRun, Ping, Reason,
+    Record, Report, ReportedState,
 };
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
+pub(crate) use self::keys::host_of;
 pub use self::keys::{
     FOLDER, Fact, JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, folder_of, is_name, split_key,
 };
 pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
+pub use self::ranks::Rank;
+pub(crate) use self::ranks::check_fitness;
+pub(crate) use self::text::describe;
 pub use self::verdict::judge;

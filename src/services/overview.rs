@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::services::facts::{Kind, Reason};
+use crate::services::ranks::Rank;
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Overview {
@@ -55,6 +56,8 @@ pub struct HostVerdict {
     /// For a job or a ping: the time after which it is late.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_seconds: Option<u64>,
+    #[serde(default, skip_serializing_if = "Rank::is_ordinary")]
+    pub rank: Rank,
 }
 
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]

@@ -9,6 +9,7 @@ use crate::http::time::time_text;
 use crate::services::facts::{Reason, Record, is_ahead};
 use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, Overview, ServiceState, ShownEnd};
+use crate::services::ranks::Rank;
 use crate::util::columns::aligned;
 
 const COLUMNS: [&str; 7] = ["SERVICE", "STATE", "SURVIVES", "KIND", "HOST", "NOW", "LAST END"];
@@ -43,7 +44,11 @@ impl Overview {
                 add_row(Default::default());
             }
             for host in &service.hosts {
-                add_row([host.name.clone(), word(host.state), host.summary.clone()]);
+                let mut now = word(host.state);
+                if !host.rank.is_ordinary() {
+                    now += &format!(" ({})", word(host.rank));
+                }
+                add_row([host.name.clone(), now, host.summary.clone()]);
             }
         }
         aligned(&rows)
@@ -113,10 +118,12 @@ impl HostVerdict {
             last_end: None,
             summary: String::new(),
             limit_seconds: None,
+            rank: Rank::Ordinary,
         }
     }
 
     pub(super) fn with_past(mut self, record: &Record, now: u64) -> HostVerdict {
+        self.rank = Rank::of(&record.marks, None, false);
         if let Some(end) = &record.last_end {
             if let Some(began_at) = end.began_at
                 && !is_ahead(began_at, now)
@@ -166,14 +173,14 @@ impl HostVerdict {
     }
 }
 
-pub(super) fn describe(reason: Reason) -> String {
+pub(crate) fn describe(reason: Reason) -> String {
     let text = match reason {
         Reason::Exited { code } => return format!("exit code {code}"),
         Reason::NotStarted => "cannot execute the program",
         Reason::Signal => "stopped by a signal",
         Reason::CheckFailed => "--check failed",
         Reason::NoAddress => "cannot use the network interface",
-        Reason::Claimed => "gave way to the preferred host",
+        Reason::Claimed => "gave way to another host",
         Reason::Lost => "lost the lock",
         Reason::Error => "keva failed (see its log)",
         Reason::Vanished => "killed, powered off or cut off",

@@ -6,6 +6,7 @@ use crate::services::facts::Kind;
 use crate::services::folder::{Cluster, Defect, Folder};
 use crate::services::keys::{FOLDER, KEYS_MAX, folder_of, is_name, split_key};
 use crate::services::overview::{HostState, Overview, ServiceState, Verdict};
+use crate::services::ranks::Rank;
 use crate::services::text::quoted;
 use crate::services::{daemons, jobs};
 
@@ -97,7 +98,8 @@ fn general_doubt(folder: &Folder<'_>, cluster: &dyn Cluster) -> Option<String> {
 fn count_able_hosts(verdict: &Verdict) -> usize {
     let mut names = BTreeSet::new();
     for host in &verdict.hosts {
-        if matches!(host.state, HostState::Active | HostState::Ready | HostState::Idle) {
+        let is_able = matches!(host.state, HostState::Active | HostState::Ready | HostState::Idle);
+        if is_able && host.rank != Rank::Drained {
             names.insert(&host.name);
         }
     }

@@ -15,3 +15,10 @@ pub(crate) fn is_holder_name(value: &str) -> bool {
     let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
     !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
 }
+
+/// Whether two names mean the same host. Case does not count, and one of them may lack the domain.
+pub(crate) fn is_same_host(first: &str, second: &str) -> bool {
+    let first = format!("{}.", first.to_lowercase());
+    let second = format!("{}.", second.to_lowercase());
+    first.starts_with(&second) || second.starts_with(&first)
+}

@@ -241,6 +241,28 @@ fn a_failed_start_is_forgiven_once_a_host_has_recovered_from_the_same_outage() {
 }
 
 #[test]
+fn a_drain_needs_attention_while_its_host_is_active_and_after_a_day() {
+    let mut node = Node::new();
+    let [a, b] = ["a", "b"].map(process);
+    node.put("lock", &a);
+    let _waiter = node.0.open(&put("lock?if_absent&wait=1m", &b));
+    node.write(&a, &lock_report("active", "lock", &a));
+    node.write(&b, &lock_report("waiting", "lock", &b));
+    for (host, field, value, state, part) in [
+        ("a", "chosen", json!(a), "ok", "active (chosen)"),
+        ("a", "drained_at", json!(NOW), "degraded", "a is drained, but still has the lock"),
+        ("b", "drained_at", json!(NOW - 24 * HOUR), "ok", "ready (drained)"),
+        ("b", "drained_at", json!(NOW - 25 * HOUR), "degraded", "keva undrain b"),
+    ] {
+        let mut marked = record("lock");
+        marked[field] = value;
+        node.write(host, &marked);
+        node.expect(state, part);
+        node.write(host, &record("lock"));
+    }
+}
+
+#[test]
 fn a_slow_clock_is_named_once_and_hides_no_daemon() {
     let mut node = Node::new();
     node.write("a", &json!({"kind": "hold", "has_failed_start": false, "failures": [NOW - 1, NOW]}));

@@ -1,6 +1,7 @@
 //! `keva lock --address` on real interfaces. Most locks here last for hours, so an address that moves was released.
 
 mod lan;
+mod moves;
 
 use rustix::process::Signal;
 

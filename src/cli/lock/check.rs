@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::builder::Resettable;
+use clap::{Arg, Args, value_parser};
 
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
@@ -46,6 +47,21 @@ pub(super) struct CheckOptions {
 impl CheckOptions {
     pub(super) fn is_given(&self) -> bool {
         self.script.is_some()
+    }
+
+    /// The same timing options for another script.
+    pub(super) fn with_script(&self, script: Option<String>) -> CheckOptions {
+        CheckOptions { script, ..self.clone() }
+    }
+
+    /// Changes a timing option so that it needs any argument of `group`, instead of `--check`.
+    pub(super) fn share_timing(argument: Arg, group: &'static str) -> Arg {
+        match argument.get_id().as_str() {
+            "check_interval" | "check_timeout" | "failures_max" => {
+                argument.requires(Resettable::Reset).requires(group)
+            }
+            _ => argument,
+        }
     }
 
     /// Its first run is due at once. `default_time` is for the interval and the timeout. Failures before the first
@@ -102,6 +118,11 @@ impl BackgroundCheck {
 
     pub(super) fn is_passing(&self) -> bool {
         *self.is_passing.shared.lock()
+    }
+
+    /// Ends the checks. Returns when the current run was killed.
+    pub(super) fn stop(self) {
+        self.is_passing.join();
     }
 }
 

@@ -36,13 +36,18 @@ pub(super) fn describe(end: &TenureEnd) -> &str {
         TenureEnd::Signal => "keva was asked to stop",
         TenureEnd::Sick => "the check has failed",
         TenureEnd::Obstacle(Obstacle::Temporary(reason) | Obstacle::Permanent(reason)) => reason,
-        TenureEnd::Claimed => "the preferred host waits for it",
+        TenureEnd::Claimed => "another host takes over",
         TenureEnd::Lost => "it is no longer safe",
     }
 }
 
 impl Ending<'_> {
-    /// For addresses without a command. It succeeds if the host may join the line again.
+    /// Whether the host has given way before it had started its command.
+    pub(super) fn has_passed_lock_on(&self) -> bool {
+        self.outcome.end == TenureEnd::Claimed && self.job.shutdown().is_none()
+    }
+
+    /// The result of a tenure in which no command has run. It is a success if the host may queue again.
     pub(super) fn result_without_command(&self) -> Result<(), Failure> {
         self.check_cleanup()?;
         match &self.outcome.end {

@@ -8,6 +8,7 @@ use crate::cli::lock::check::{BackgroundCheck, Check};
 use crate::cli::lock::ending::{Ending, announce_end};
 use crate::cli::lock::group::Group;
 use crate::cli::lock::mixed_slots;
+use crate::cli::lock::ranks::Lookout;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::lock::stop_command::StopCommand;
 use crate::cli::process::boot_time::BootTime;
@@ -18,9 +19,8 @@ use crate::cli::process::worker::IdleWorker;
 use crate::cli::services::reporting::{exit_by, report};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
-use crate::client::lock::{
-    LockKey, Preference, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
-};
+use crate::client::lock::{LockKey, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep};
+use crate::client::services::Ranking;
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
 use crate::services::Reason;
 
@@ -38,7 +38,7 @@ pub(super) struct Duties<'a> {
     pub(super) check: Option<Check>,
     /// Without a command, the check of the standby goes on.
     pub(super) standby_check: Option<&'a BackgroundCheck>,
-    pub(super) preference: Option<&'a Preference>,
+    pub(super) ranking: Option<&'a Ranking>,
     /// See [`TenureOptions::release_timeout`].
     pub(super) release_timeout: Option<Duration>,
 }
@@ -55,6 +55,7 @@ pub(super) struct Holding<'a> {
     duties: Duties<'a>,
     tenure: Tenure,
     renewer: Renewer,
+    lookout: Option<Lookout>,
     /// Requests beside the renewals use copies of it.
     client: Client,
     job: Job<'a>,
@@ -74,11 +75,14 @@ impl<'a> Holding<'a> {
         signals: &'a Signals,
     ) -> Holding<'a> {
         lock.stops_at_once = duties.command.is_empty();
+        let lookout = duties
+            .ranking
+            .and_then(|ranking| Lookout::start(ranking, &lock.value, client.another(), signals));
         let options = TenureOptions {
             ttl: lock.ttl,
             has_command: !duties.command.is_empty(),
             has_stop_command: duties.stop_command.is_some(),
-            may_yield: duties.preference.is_some(),
+            may_yield: lookout.is_some(),
             timeout: client.timeout(),
             release_timeout: duties.release_timeout,
         };
@@ -93,6 +97,7 @@ impl<'a> Holding<'a> {
                 ("KEVA_LOCK_REVISION", lock.revision.to_string()),
             ],
             duties,
+            lookout,
             tenure: Tenure::new(options),
             client: client.another(),
             renewer: Renewer::start(worker, client, lock),
@@ -103,8 +108,10 @@ impl<'a> Holding<'a> {
     }
 
     pub(super) fn run(mut self) -> Ending<'a> {
-        let mut line_reader = self.client.another();
         loop {
+            if let Some(must_give_way) = self.lookout.as_ref().and_then(Lookout::take_answer) {
+                self.tenure.on_claim_lookup(BootTime::now(), must_give_way);
+            }
             if let Some(has_succeeded) = self.duties.stop_command.as_mut().and_then(StopCommand::take_result)
             {
                 self.tenure.on_stop_ended(BootTime::now(), has_succeeded);
@@ -114,7 +121,7 @@ impl<'a> Holding<'a> {
             let step = self.tenure.next_step(BootTime::now(), &facts);
             self.report(&facts);
             match step {
-                TenureStep::LookForClaim => self.look_for_claim(&mut line_reader),
+                TenureStep::LookForClaim => self.lookout.as_ref().expect("the tenure may yield").ask(),
                 TenureStep::AddAddresses => self.add_addresses(),
                 TenureStep::StartCommand => self.start_command(),
                 TenureStep::Wait(until) => self.wait(until, &facts),
@@ -153,16 +160,6 @@ impl<'a> Holding<'a> {
             None => self.job.exit().map(|exit| exit.reason()),
         };
         report(|status, now| status.follow(now, &self.tenure, facts, is_ready, command_end));
-    }
-
-    fn look_for_claim(&mut self, client: &mut Client) {
-        let preference = self.duties.preference.expect("only a host with a preference may yield");
-        let must_leave = || self.tenure.find_end(BootTime::now(), &self.facts()).is_some();
-        let result =
-            preference.must_yield(&mut client.call().within(self.ttl / 2).unless(&must_leave), self.name);
-
-        // Without an answer, it is better to serve than to yield.
-        self.tenure.on_claim_lookup(BootTime::now(), result == Ok(true));
     }
 
     fn add_addresses(&self) {

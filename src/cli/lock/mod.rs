@@ -10,35 +10,35 @@ mod holders;
 mod holding;
 mod mixed_slots;
 pub(crate) mod once;
+mod ranks;
 mod renewer;
 mod resident;
+mod session;
 mod slow_disks;
+mod standby;
 mod stop_command;
 
 use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::{ArgGroup, Args, value_parser};
 
 use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
-use crate::cli::lock::address::floating::FloatingHost;
-use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::address::options::AddressOptions;
-use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
+use crate::cli::lock::check::CheckOptions;
 use crate::cli::lock::group::{Group, unit_or_mount_point};
-use crate::cli::lock::holders::Holders;
-use crate::cli::lock::holding::{Duties, Holding};
-use crate::cli::lock::stop_command::StopCommand;
+use crate::cli::lock::ranks::PreferOptions;
+use crate::cli::lock::session::Session;
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::script::shell_script;
-use crate::cli::process::signals::{Deferral, Signals};
-use crate::cli::process::worker::{IdleWorker, start_log_writer};
-use crate::cli::services::reporting::{self, ServiceOption};
-use crate::cli::slips::delegated::warn_of_delegated_service;
+use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::start_log_writer;
+use crate::cli::services::reporting::ServiceOption;
 use crate::cli::slips::names::warn_of_unfinished_key;
-use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
-use crate::client::lock::{ADDRESS_TTL_MIN, LockKey, Preference, Standby, WaitPhase};
+use crate::client::lock::ADDRESS_TTL_MIN;
+use crate::client::services::{OwnStatus, Ranking};
 use crate::limits::SLOTS_MAX;
 use crate::services::Kind;
 
@@ -46,8 +46,6 @@ use crate::services::Kind;
 const COMMAND_TTL: Duration = Duration::from_secs(30);
 /// The least default interval and timeout of a check beside addresses, whose TTL is short.
 const ADDRESS_CHECK_TIME_MIN: Duration = Duration::from_secs(1);
-/// The default of `--release-timeout` if keva itself cleans up, so that no script waits for its exit to do that.
-const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const HELP: &str = "\
 The lock is a key. keva waits in a queue until it can create the key, renews it while the command runs, and \
@@ -65,6 +63,9 @@ deleted, they get SIGTERM within a second.
 
 With --check, keva stops an unhealthy command, releases the lock, and exits with 125. For systemd units, see \
 keva help services.
+
+With --service, the holder also gives way for keva service move, keva drain and --prefer, and then exits with 125. \
+See keva help moving.
 
 With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
 A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \
@@ -93,12 +94,14 @@ the command runs on without the lock.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
   124  another client holds the lock, and --wait has run out
-  125  keva failed: invalid usage, no node answers, or the command was stopped for a lost lock or a check
+  125  keva failed: invalid usage, no node answers, or the command was stopped for a lost lock, a check or a move
   126  the command cannot be started (127: it was not found); nothing was done";
 
 /// The arguments of `keva lock`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = HELP)]
+#[command(group = ArgGroup::new("checks").args(["check", "ready"]).multiple(true))]
+#[command(mut_args = |argument| CheckOptions::share_timing(argument, "checks"))]
 pub struct Lock {
     /// The key to use as the lock
     key: String,
@@ -123,14 +126,18 @@ pub struct Lock {
     release_timeout: Option<Duration>,
 
     #[command(flatten)]
-    health: CheckOptions,
+    health: Box<CheckOptions>,
 
     /// How long the command may take to pass its first check
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration_or_zero, requires = "check")]
     check_start: Duration,
 
+    /// Wait for the lock only while this shell command succeeds; it has the timing options of --check
+    #[arg(long, value_name = "COMMAND", value_parser = shell_script, conflicts_with = "slots")]
+    ready: Option<String>,
+
     /// How long the command and its child processes may take to exit after SIGTERM, until they are killed
-    /// [default: 10s after a failed check, else as long as the lock lasts]
+    /// [default: 10s after a failed check, 90s for a move, else as long as the lock lasts]
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     grace: Option<Duration>,
 
@@ -145,6 +152,9 @@ pub struct Lock {
 
     #[command(flatten)]
     floating: Box<AddressOptions>,
+
+    #[command(flatten)]
+    prefer: Box<PreferOptions>,
 
     #[command(flatten)]
     service: ServiceOption,
@@ -162,7 +172,31 @@ impl Lock {
             lock.command = group.runner_command();
             lock.stop = Some(group.stop_script());
         }
-        lock.service.run(Kind::Lock, &lock.command, client, signals, |client| lock.serve(client, signals))
+        let ranking = lock.ranking(&client)?;
+        let mut status = OwnStatus::new(BootTime::now(), Kind::Lock, !lock.command.is_empty());
+        status.candidacy = ranking.as_ref().map(Ranking::candidacy).unwrap_or_default();
+        let serve = |client| lock.serve(client, ranking.as_ref(), signals);
+        lock.service.run_from(status, &lock.command, client, signals, serve)
+    }
+
+    /// The options that decide the ranks. `None` if this process never gives way.
+    fn ranking(&self, client: &Client) -> Result<Option<Ranking>, Failure> {
+        let service = self.service.name().map(String::from);
+        let has_program = !self.command.is_empty();
+        if self.prefer.is_given() && has_program && service.is_none() {
+            return Err(Failure::usage(
+                "with a command, --prefer needs --service NAME, which records whether the command works on that host",
+            ));
+        }
+        if self.slots.is_some() || service.is_none() && !self.prefer.is_given() {
+            return Ok(None);
+        }
+        Ok(Some(Ranking {
+            key: self.key.clone(),
+            service,
+            preference: self.prefer.preference(client),
+            has_program,
+        }))
     }
 
     /// The units of `--unit`, if there are any.
@@ -173,7 +207,7 @@ impl Lock {
         Some(Group::new(self.service.name()?, &self.units))
     }
 
-    fn serve(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+    fn serve(&self, client: Client, ranking: Option<&Ranking>, signals: &Signals) -> Result<(), Failure> {
         if self.slots.is_none() {
             warn_of_unfinished_key(&self.key);
         }
@@ -182,10 +216,8 @@ impl Lock {
         start_log_writer();
 
         let addresses = self.floating.start(&client, self.ttl(), signals)?;
-        match &addresses {
-            Some(addresses) if self.command.is_empty() => self.float(client, addresses, signals),
-            addresses => self.run_command(client, addresses.as_ref(), signals),
-        }
+        let session = Session { arguments: self, addresses: addresses.as_ref(), ranking, signals };
+        if self.command.is_empty() { session.serve_addresses(client) } else { session.run_command(client) }
     }
 
     fn ttl(&self) -> Duration {
@@ -200,98 +232,5 @@ impl Lock {
     fn check_time(&self) -> Duration {
         let third = self.ttl() / 3;
         if self.floating.is_given() { third.max(ADDRESS_CHECK_TIME_MIN) } else { third }
-    }
-
-    fn standby<'a>(&'a self, preference: Option<&'a Preference>) -> Standby<'a> {
-        Standby { key: &self.key, ttl: self.ttl(), wait: self.wait, preference }
-    }
-
-    /// Addresses without a command.
-    fn float(&self, client: Client, addresses: &AddressKeeper, signals: &Signals) -> Result<(), Failure> {
-        let preference = self.floating.preference(&client);
-        let _deferral = signals.defer();
-        let consequence =
-            "this host takes no address until it succeeds (it must work without the address, too)";
-        let check = self.health.start(self.check_time(), Duration::ZERO, consequence);
-        let check = check.map(|check| BackgroundCheck::start(check, signals)).transpose()?;
-        let host = FloatingHost { standby: self.standby(preference.as_ref()), addresses, check, signals };
-        host.serve(client, self.release_timeout.unwrap_or(CLEAN_RELEASE_TIMEOUT))
-    }
-
-    fn run_command(
-        &self,
-        mut client: Client,
-        addresses: Option<&AddressKeeper>,
-        signals: &Signals,
-    ) -> Result<(), Failure> {
-        let group = self.group();
-        let _reservation = group.as_ref().map(|group| group.prepare(signals)).transpose()?;
-        let mut stop_command = self.stop.as_ref().map(|script| StopCommand::new(script, self.ttl()));
-        match &mut stop_command {
-            Some(stop_command) => stop_command.run_first(signals)?,
-            None => warn_of_delegated_service(&self.command),
-        }
-
-        let worker = IdleWorker::start(signals.waker())?;
-        let (deferral, lock) = match addresses {
-            Some(addresses) => {
-                let host = FloatingHost { standby: self.standby(None), addresses, check: None, signals };
-                (signals.defer(), host.take(&mut client)?)
-            }
-            None => self.take(&mut client, signals)?,
-        };
-
-        let mut duties = Duties {
-            addresses,
-            command: &self.command,
-            group: group.as_ref(),
-            grace: self.grace,
-            stop_command,
-            check: self.health.start(self.check_time(), self.check_start, "stopping the command"),
-            release_timeout: self.release_timeout,
-            ..Duties::default()
-        };
-        if addresses.is_some() || self.stop.is_some() {
-            duties.release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
-        }
-        let ending = Holding::begin(&self.key, lock, client, worker, duties, signals).run();
-        if ending.job.shutdown().is_some() {
-            deferral.keep_until_exit();
-        }
-        ending.result_with_command()
-    }
-
-    /// The wait without addresses. Signals are deferred whenever this client may have the key.
-    fn take<'a>(
-        &self,
-        client: &mut Client,
-        signals: &'a Signals,
-    ) -> Result<(Deferral<'a>, LockKey), Failure> {
-        let mut lock = LockKey::new(client.host(), &self.key, self.ttl());
-        if let Some(slots) = self.slots {
-            lock.use_slots(slots)?;
-        }
-        reporting::report(|status, now| status.join(now, &lock));
-
-        let mut holders = Holders::new(client.another(), &lock);
-        let mut deferral = None;
-        let mut report = |phase| match phase {
-            WaitPhase::Writing => deferral = Some(signals.defer()),
-            WaitPhase::Idle => deferral = None,
-            WaitPhase::Withdrawing => signals.end_at_second(),
-            WaitPhase::GrantExpired => holders.explain_expired_grant(),
-            WaitPhase::Blocked(position) => {
-                holders.announce(position, self.health.is_given() || is_logging());
-            }
-        };
-
-        let is_held =
-            lock.take(&mut client.call().unless(&|| signals.is_pending()), self.wait, &mut report)?;
-        if !is_held {
-            // The wait may have found a better node.
-            return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
-        }
-        holders.announce_grant(&self.key, self.stop.is_some() && is_attended());
-        Ok((deferral.expect("a grant follows a write"), lock))
     }
 }

@@ -2,10 +2,12 @@
 
 use clap::{Args, Subcommand};
 
+use crate::cli::command::WithOptions;
 use crate::cli::failure::Failure;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::Install;
 use crate::cli::services::install::uninstall::Uninstall;
+use crate::cli::services::placement::Move;
 
 /// The arguments of `keva service`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -21,12 +23,15 @@ enum ServiceCommand {
     Install(Install),
     /// Stop a service on this host, and remove its unit
     Uninstall(Uninstall),
+    /// Move a service to another host
+    Move(WithOptions<Move>),
 }
 
 impl Service {
     pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
         match &self.command {
             ServiceCommand::Install(install) => install.run(signals),
+            ServiceCommand::Move(arguments) => arguments.run(Move::run),
             ServiceCommand::Uninstall(uninstall) => uninstall.run(signals),
         }
     }

@@ -2,6 +2,7 @@
 
 pub(super) mod command;
 mod install;
+pub(super) mod placement;
 mod program;
 pub(super) mod reporting;
 

@@ -64,6 +64,24 @@ impl ServiceOption {
         signals: &Signals,
         work: impl FnOnce(Client) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        self.run_from(
+            OwnStatus::new(BootTime::now(), kind, !command.is_empty()),
+            command,
+            client,
+            signals,
+            work,
+        )
+    }
+
+    /// Like [`ServiceOption::run`], with the status for the first report.
+    pub(in crate::cli) fn run_from(
+        &self,
+        status: OwnStatus,
+        command: &[OsString],
+        client: Client,
+        signals: &Signals,
+        work: impl FnOnce(Client) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
         let Some(service) = self.service.clone() else { return work(client) };
         let worker = match IdleWorker::start(signals.waker()) {
             Ok(worker) => worker,
@@ -77,7 +95,6 @@ impl ServiceOption {
         // Its writes must not turn "nothing was applied" into "unknown".
         own_client.writes = Arc::default();
         let command = command.to_vec();
-        let status = OwnStatus::new(BootTime::now(), kind, !command.is_empty());
         let reporting = Reporting {
             status,
             exit_by: BootTime::NEVER,

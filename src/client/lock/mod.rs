@@ -8,7 +8,7 @@
 //! | `margin` | whether its time to live outlasts an election on slow disks |
 //! | `held_key` | how the key of `keva hold` is written and kept |
 //! | `addresses`, `subnet` | when floating addresses come and go, and on which interface |
-//! | `standby`, `preference` | when a host waits in line for them, and when it gives way to the preferred one |
+//! | `standby`, `preference` | when a host waits in the queue, and when the preferred one claims the lock |
 //! | `stop` | when the stop command runs, and which run allows the release |
 
 mod addresses;
@@ -32,11 +32,12 @@ pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
 pub use self::margin::ElectionMargin;
-pub use self::preference::{CLAIM_LOOK_INTERVAL, Preference};
+pub use self::preference::Preference;
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
 pub use self::stop::{StopSchedule, StopStep};
 pub use self::tenure::{
-    Hindrance, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+    CLAIM_LOOK_INTERVAL, Hindrance, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions,
+    TenureOutcome, TenureStep,
 };
 pub use self::waiting::{Position, WaitPhase};
 pub use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};

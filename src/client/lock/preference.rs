@@ -1,25 +1,17 @@
-//! A preferred host gets its lock back. It waits in line with a *claim*, a value such as `host1+preferred:PID:RANDOM`,
-//! and the other hosts release the lock when they see that.
-//!
-//! A claim only causes releases, so it cannot give two holders. A host either claims or yields, so hosts that
-//! prefer different ones cannot pass the lock around.
+//! A preferred host gets its lock back. It waits in the queue with a *claim*, a value such as
+//! `host1+preferred:PID:RANDOM`. The claim gives it a higher rank, so the holder gives way: see `services/ranks.rs`.
 
 use std::time::Duration;
 
-use crate::client::call::Call;
-use crate::client::error::Error;
 use crate::client::host::Host;
 use crate::client::lock::lock_key::unique_value;
-use crate::util::holder_name::plain_name;
-
-/// How often a holder reads the line. That read cannot wait for a change.
-pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);
+use crate::util::holder_name::{is_same_host, plain_name};
 
 /// Which host is preferred, and whether it is this one.
 #[derive(Clone, Debug)]
 pub struct Preference {
-    /// How the value of a claim begins.
-    claimant: String,
+    /// The name of the preferred host, in lower case.
+    preferred: String,
     is_this_host: bool,
     delay: Duration,
 }
@@ -29,11 +21,9 @@ impl Preference {
     /// would take the lock from the others at each start.
     #[must_use]
     pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
-        let own_name = own_name.to_lowercase();
-        let preferred = preferred.to_lowercase();
         Preference {
-            claimant: format!("{}+preferred", plain_name(&preferred)),
-            is_this_host: is_name_of(&preferred, &own_name) || is_name_of(&own_name, &preferred),
+            preferred: plain_name(&preferred.to_lowercase()),
+            is_this_host: is_same_host(own_name, preferred),
             delay,
         }
     }
@@ -49,30 +39,29 @@ impl Preference {
     }
 
     pub(super) fn new_claim(&self, host: &dyn Host) -> String {
-        unique_value(host, &self.claimant)
+        unique_value(host, &self.claimant())
     }
 
-    /// Whether a holder must release the lock. It asks right after the grant, and then every [`CLAIM_LOOK_INTERVAL`].
-    pub fn must_yield(&self, call: &mut Call<'_>, key: &str) -> Result<bool, Error> {
-        if self.is_this_host {
-            return Ok(false);
-        }
-
-        call.policy.keeps_cluster = true;
-        let is_claim = |value: &String| value.split(':').next() == Some(&self.claimant);
-        Ok(call.waiting_values(key)?.iter().any(is_claim))
+    /// The first part of the value of a claim.
+    fn claimant(&self) -> String {
+        format!("{}+preferred", self.preferred)
     }
-}
 
-/// Whether `full_name` is `name`, with or without a domain.
-fn is_name_of(name: &str, full_name: &str) -> bool {
-    full_name.strip_prefix(name).is_some_and(|domain| domain.is_empty() || domain.starts_with('.'))
+    /// Whether a lock value is a claim of the preferred host.
+    pub(in crate::client) fn is_claim(&self, value: &str) -> bool {
+        value.split(':').next() == Some(&self.claimant())
+    }
+
+    /// Whether `host` is the preferred one.
+    pub(in crate::client) fn names(&self, host: &str) -> bool {
+        is_same_host(host, &self.preferred)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::fake_host::{A, FakeHost};
+    use crate::client::fake_host::FakeHost;
 
     #[test]
     fn a_host_has_its_name_with_and_without_its_domain() {
@@ -94,9 +83,7 @@ mod tests {
             let claimant = Preference::new(name, name, delay);
             assert_eq!(claimant.claim_delay(), Some(delay));
             let claim = claimant.new_claim(&host);
-            let line = format!(r#"{{"waiters": [{{"place": 1, "key": "k", "value": "{claim}"}}]}}"#);
-            host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{line}"));
-            assert_eq!(holder.must_yield(&mut host.client(&[A]).call(), "k"), Ok(must_yield), "{name}");
+            assert_eq!(holder.is_claim(&claim), must_yield, "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A host that waits for the lock of floating addresses. It is in line only while it could serve.
+//! The wait of a standby: a host with addresses, `--ready` or `--prefer`. It is in the queue only while it could serve.
 
 use std::cell::Cell;
 use std::sync::Arc;

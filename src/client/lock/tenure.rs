@@ -30,11 +30,16 @@ use std::time::Duration;
 use crate::client::host::BootTime;
 use crate::client::lock::addresses::Obstacle;
 use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
-use crate::client::lock::preference::CLAIM_LOOK_INTERVAL;
 use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
 
-/// The default of `--grace` for a command that must give way.
+/// How often a holder looks for a waiter of higher rank. A read of the queue cannot wait for a change.
+pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the first look may delay the addresses and the command.
+const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
+/// The default of `--grace` for a planned move. systemd gives a service as long to stop.
+const MOVE_GRACE: Duration = Duration::from_secs(90);
+/// The default of `--grace` after a failed check, or the loss of an interface.
 const SICK_GRACE: Duration = Duration::from_secs(10);
 /// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
 const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
@@ -45,7 +50,7 @@ pub struct TenureOptions {
     pub ttl: Duration,
     pub has_command: bool,
     pub has_stop_command: bool,
-    /// A preferred host may claim the lock.
+    /// The holder gives way to a waiter of higher rank.
     pub may_yield: bool,
     /// For the release after the command has exited by itself.
     pub timeout: Duration,
@@ -103,6 +108,7 @@ pub enum TenureEnd {
     Signal,
     Sick,
     Obstacle(Obstacle),
+    /// A host of higher rank waits for the lock.
     Claimed,
     Lost,
 }
@@ -122,7 +128,7 @@ pub enum Hindrance {
 /// What the caller must do now. It then asks again with new facts, except after `Finish`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TenureStep {
-    /// Look for a claim, and call [`Tenure::on_claim_lookup`]. Give up once [`Tenure::find_end`] finds an end.
+    /// Begin to look for a waiter of higher rank, and report the result with [`Tenure::on_claim_lookup`].
     LookForClaim,
     AddAddresses,
     StartCommand,
@@ -174,6 +180,8 @@ pub struct Tenure {
     stage: TenureStage,
     stop_schedule: StopSchedule,
     look_at: BootTime,
+    /// The latest time for step 1, while the first look has no answer.
+    start_at: BootTime,
     is_claimed: bool,
 }
 
@@ -185,6 +193,7 @@ impl Tenure {
             stage: TenureStage::Granted,
             stop_schedule: StopSchedule::new(options.ttl),
             look_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
+            start_at: BootTime::default(),
             is_claimed: false,
         }
     }
@@ -199,6 +208,7 @@ impl Tenure {
 
     pub fn on_claim_lookup(&mut self, now: BootTime, has_claim: bool) {
         self.look_at = now + CLAIM_LOOK_INTERVAL;
+        self.start_at = now;
         self.is_claimed = has_claim;
     }
 
@@ -235,8 +245,7 @@ impl Tenure {
     }
 
     /// Why the lock must be given up now.
-    #[must_use]
-    pub fn find_end(&self, now: BootTime, facts: &TenureFacts) -> Option<TenureEnd> {
+    fn find_end(&self, now: BootTime, facts: &TenureFacts) -> Option<TenureEnd> {
         let was_start_due = self.options.has_command && self.stage == TenureStage::Serving;
         match facts.command {
             None if was_start_due => Some(TenureEnd::NotStarted),
@@ -256,9 +265,14 @@ impl Tenure {
     /// Steps 1 and 2, and the wait for an end.
     fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
         if self.look_at <= now {
+            self.look_at = BootTime::NEVER;
+            self.start_at = now + FIRST_LOOK_TIME;
             return TenureStep::LookForClaim;
         }
         if self.stage == TenureStage::Granted {
+            if now < self.start_at {
+                return TenureStep::Wait(self.start_at.min(facts.deadlines.give_up_at));
+            }
             self.stage = TenureStage::Adding;
             return TenureStep::AddAddresses;
         }
@@ -287,7 +301,8 @@ impl Tenure {
         } else if !facts.is_safe(now) {
             TenureStep::StopCommand { kill_at: facts.deadlines.kill_at }
         } else if !command.is_ending() {
-            TenureStep::TerminateCommand { default_grace: SICK_GRACE }
+            let default_grace = if end == TenureEnd::Claimed { MOVE_GRACE } else { SICK_GRACE };
+            TenureStep::TerminateCommand { default_grace }
         } else {
             self.wait_beside_command(now, facts, facts.deadlines.give_up_at)
         }

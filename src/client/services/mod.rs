@@ -5,13 +5,21 @@
 //! | `own_status` | what the process knows of itself |
 //! | `recording` | how that changes the record of its host |
 //! | `reporter` | when record and report are written and renewed |
+//! | `roster` | the records and reports of all hosts, and the operator's marks in them |
+//! | `ranking` | whether a holder must give way |
+//! | `placement` | the operator's commands: move, drain and undrain |
 //! | `query` | `GET /v1/services` |
 
 mod own_status;
+mod placement;
 mod query;
+mod ranking;
 mod recording;
 mod reporter;
+mod roster;
 
 pub use self::own_status::OwnStatus;
+pub use self::placement::{Goal, Placement, Progress};
+pub use self::ranking::Ranking;
 pub(crate) use self::reporter::reported_name;
 pub use self::reporter::{REPORT_INTERVAL, Reporter, Round};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 use crate::client::lock::{LockKey, Tenure, TenureEnd, TenureFacts};
-use crate::services::{CRASH_LOOP_FAILURES, Kind, LONG_RUN_S, LockUse, Reason, ReportedState};
+use crate::services::{CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState};
 
 /// A command that fails within this time has not started.
-const START_TIME: Duration = Duration::from_secs(10);
+pub(super) const START_TIME: Duration = Duration::from_secs(10);
 /// Most ends that wait for their write. An end by a signal may follow the failures.
 const ENDS_MAX: usize = CRASH_LOOP_FAILURES + 1;
 
@@ -25,6 +25,7 @@ pub struct OwnStatus {
     pub(super) ends: VecDeque<OwnEnd>,
     /// A standby looks for its program, because it would queue without it too.
     pub lacks_program: bool,
+    pub candidacy: Candidacy,
     has_exited: bool,
 }
 
@@ -77,6 +78,7 @@ impl OwnStatus {
             run: None,
             ends: VecDeque::new(),
             lacks_program: false,
+            candidacy: Candidacy::default(),
             has_exited: false,
         }
     }
@@ -143,6 +145,10 @@ impl OwnStatus {
             return;
         }
         let run = self.run.take();
+        // Passing the lock on is no run, so it must not clear a failed start.
+        if reason == Reason::Claimed && !run.is_some_and(|run| run.was_active) {
+            return;
+        }
         let is_early = run.is_some_and(|run| !run.was_active || now.since(run.began_at) < START_TIME);
         let is_of_command =
             matches!(reason, Reason::Exited { .. } | Reason::NotStarted | Reason::CheckFailed);

@@ -5,9 +5,15 @@ use crate::client::error::{Error, ErrorKind};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::request::Request;
 use crate::limits::NODES_MAX;
-use crate::services::Overview;
+use crate::services::{Overview, Verdict};
 
 impl Call<'_> {
+    /// The verdict on one service. It has no hosts if the service has never reported.
+    pub(crate) fn verdict(&mut self, name: &str) -> Result<Verdict, Error> {
+        let (mut overview, _) = self.services(&[name.to_owned()])?;
+        overview.services.pop().ok_or_else(|| Error::new(ErrorKind::BadReply, "the node has sent no verdict"))
+    }
+
     /// The named services or all, and the JSON as the node has sent it. One node of this release is enough.
     pub fn services(&mut self, names: &[String]) -> Result<(Overview, Vec<u8>), Error> {
         let mut request = Request::get("/v1/services").parameter("format", "json");

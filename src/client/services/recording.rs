@@ -63,6 +63,7 @@ impl Recording<'_> {
             state: self.status.reported_state()?,
             since: self.clock.second_at(self.status.since),
             lock: self.status.lock.clone(),
+            candidacy: self.status.candidacy,
         })
     }
 
@@ -251,6 +252,7 @@ mod tests {
         for (state, seconds, reason, has_failed_start) in [
             (ReportedState::Active, 9, CRASH, true),
             (ReportedState::Waiting, 99, Reason::Error, true),
+            (ReportedState::Starting, 1, Reason::Claimed, true),
             (ReportedState::Waiting, 1, Reason::Signal, false),
             (ReportedState::Starting, 30, Reason::CheckFailed, true),
             (ReportedState::Active, 10, CRASH, false),

@@ -6,25 +6,20 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use crate::client::call::Call;
 use crate::client::error::{Error, if_condition_met};
 use crate::client::host::Host;
-use crate::client::listing::{Listing, PageJson};
 use crate::client::lock::unique_value;
 use crate::client::rollout::REPORT_TTL;
 use crate::client::services::own_status::OwnStatus;
 use crate::client::services::recording::{NodeClock, Recording};
+use crate::client::services::roster::{KeyJson, RECORD_TTL, list_facts, put_fact};
 use crate::client::transaction::{Condition, Operation, transaction};
-use crate::limits::TTL_MS_MAX;
-use crate::services::{Fact, KEYS_MAX, Kind, NAME_LEN_MAX, Record, folder_of};
+use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, Record, folder_of};
 use crate::util::holder_name::plain_name;
 
 /// The pause between two rounds while nothing changes, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Any time to live keeps a record out of the history.
-const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 /// Most reports of earlier processes that one write deletes. Any others expire.
 const LEFTOVERS_MAX: usize = 16;
 
@@ -53,19 +48,14 @@ pub enum Round {
     Finished,
 }
 
-#[derive(Deserialize)]
-struct KeyJson {
-    key: String,
-    revision: u64,
-    value: Option<String>,
-}
-
 /// The keys of this host.
 struct HostKeys {
     clock: NodeClock,
     record_key: Option<KeyJson>,
     /// `None` if it is missing or invalid.
     record: Option<Record>,
+    /// The operator's marks. They count even if the record is dated in the future.
+    marks: Marks,
     has_report: bool,
     /// The names of the other reports.
     others: Vec<String>,
@@ -129,16 +119,24 @@ impl Reporter {
     fn read(&self, call: &mut Call<'_>) -> Result<HostKeys, Error> {
         let record_key = self.key(&self.host);
         let report_prefix = format!("{record_key}:");
-        let listing = Listing { with_values: true, ..Listing::limited(&record_key, KEYS_MAX) };
-        let reply = call.execute(listing.request().header("Accept", "application/json"))?;
-        let clock = NodeClock { second: reply.date()?.as_secs(), read_at: call.now() };
+        let (listed_keys, second) = list_facts(call, &record_key)?;
+        let clock = NodeClock { second, read_at: call.now() };
 
-        let mut keys =
-            HostKeys { clock, record_key: None, record: None, has_report: false, others: Vec::new() };
-        for listed in reply.parse::<PageJson<KeyJson>>()?.keys {
-            match Fact::parse(&listed.key, listed.value.as_deref().unwrap_or_default().as_bytes()) {
-                Some(Fact::Record(record)) if listed.key == record_key && !record.is_ahead(clock.second) => {
-                    keys.record = Some(*record);
+        let mut keys = HostKeys {
+            clock,
+            record_key: None,
+            record: None,
+            marks: Marks::default(),
+            has_report: false,
+            others: Vec::new(),
+        };
+        for listed in listed_keys {
+            match listed.fact() {
+                Some(Fact::Record(record)) if listed.key == record_key => {
+                    keys.marks = record.marks.clone();
+                    if !record.is_ahead(clock.second) {
+                        keys.record = Some(*record);
+                    }
                 }
                 Some(Fact::Report(report)) if listed.key == self.key(&self.process) => {
                     keys.has_report = !report.is_ahead(clock.second);
@@ -173,6 +171,8 @@ impl Reporter {
     fn plan_write(&mut self, keys: &HostKeys, status: &OwnStatus) -> Result<Option<Vec<Operation>>, Error> {
         let stored = keys.record.clone().filter(|record| record.kind == status.kind);
         let mut record = stored.unwrap_or(Record::new(status.kind));
+        // No command could clear the marks of a service that cannot move.
+        record.marks = if status.candidacy.yields { keys.marks.clone() } else { Marks::default() };
         if let Some(end) = &record.last_end
             && end.process == self.process
         {
@@ -198,23 +198,12 @@ impl Reporter {
         }
 
         recording.add_to(&mut record, others);
-        operations.push(self.put(&self.host, &record, RECORD_TTL)?);
+        operations.push(put_fact(&self.key(&self.host), &record, RECORD_TTL)?);
         operations.push(match recording.report() {
-            Some(report) => self.put(&self.process, &report, REPORT_TTL)?,
+            Some(report) => put_fact(&self.key(&self.process), &report, REPORT_TTL)?,
             None => Operation::delete(&self.key(&self.process)),
         });
         Ok(Some(operations))
-    }
-
-    fn put(&self, name: &str, value: &impl Serialize, ttl: Duration) -> Result<Operation, Error> {
-        let json = serde_json::to_vec(value).expect("it has only text and numbers");
-        let key = self.key(name);
-        if Fact::parse(&key, &json).is_none() {
-            return Err(Error::invalid(
-                "the report is not valid; use a shorter key for the lock, or give this host a name",
-            ));
-        }
-        Ok(Operation::put(&key, &json, Some("application/json"), Some(ttl)))
     }
 }
 

@@ -65,7 +65,7 @@ impl Wrapper {
         match self.service {
             "nginx" if !conditions.answers => self.status.set(now, ReportedState::Sick(Reason::CheckFailed)),
             "nginx" if conditions.is_outdated => {
-                self.status.set(now, ReportedState::Outdated(Reason::RolloutStopped))
+                self.status.set(now, ReportedState::Outdated(Reason::RolloutStopped));
             }
             "nginx" => self.status.set(now, ReportedState::Active),
             "address" if !conditions.answers => {

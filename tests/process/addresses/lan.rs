@@ -94,8 +94,12 @@ impl Machine {
 
     /// A shell splits the arguments.
     pub(super) fn keva(&self, name: &str, arguments: &str) -> Logged {
+        self.start(name, &format!("keva {arguments}"))
+    }
+
+    pub(super) fn start(&self, name: &str, command: &str) -> Logged {
         let log = self.directory.join(format!("{name}.errors"));
-        let mut command = self.shell(&format!("exec keva {arguments}"));
+        let mut command = self.shell(&format!("exec {command}"));
         command.stderr(File::create(&log).expect("a file"));
         Logged { process: Running(command.spawn().expect("it starts")), log }
     }

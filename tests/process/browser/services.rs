@@ -73,6 +73,14 @@ fn a_service_is_followed_through_a_move_and_an_outage() {
     console.sees("beta ready");
     console.sees("never active");
     console.has_header("good", "1 service ok");
+    for (command, survives, standby) in
+        [("drain", "no", "beta ready drained"), ("undrain", "yes", "beta ready")]
+    {
+        let arguments = [command, "beta", "--endpoint", &url(&cluster, 0)];
+        assert_eq!(outcome(launch::command(launch::program()).args(arguments)).0, 0);
+        console.sees(&format!("worker lock ok {survives} alpha active"));
+        console.sees(standby);
+    }
 
     console.click("Locks");
     console.sees("Queues worker/lock Held by alpha process");

@@ -30,7 +30,11 @@ impl World {
         self.await_recovery(&core);
         if self.env.plan.has_services() {
             // The other phases would find no service running.
-            self.observe_services(&core);
+            if self.env.plan.classes.has(Class::Moves) {
+                self.observe_ranks(&core);
+            } else {
+                self.observe_services(&core);
+            }
             return self.check_history();
         }
         self.fill_a_disk(&core);

@@ -205,6 +205,8 @@ pub(crate) enum Class {
     Shortage,
     /// Load: real clients report a worker and a job, and the nodes judge them. Only `--with` selects it.
     Services,
+    /// Load: as `Services`, but an operator moves the worker and drains its hosts. Only `--with` selects it.
+    Moves,
 }
 
 /// What operators do.
@@ -219,7 +221,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Failover | Class::Rollout | Class::Services => 0,
+            Class::Failover | Class::Rollout | Class::Services | Class::Moves => 0,
             Class::LargeSnapshot | Class::FewOutcomes => 8,
             Class::SyncError
             | Class::MisdirectedWrite
@@ -281,6 +283,9 @@ impl Classes {
             // These need other jobs.
             let excluded = [Class::Failover, Class::ForeignServers, Class::LostReplies];
             classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
+        }
+        if classes.has(Class::Moves) {
+            classes = classes.with(Class::Services);
         }
         if classes.has(Class::Services) {
             // Verdicts need format level 3, and wall clocks that are about right.

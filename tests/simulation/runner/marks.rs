@@ -364,6 +364,14 @@ marks! {
     WorkerSurvived: "survives: the worker went on without its host and a voter",
     JobSurvived: "survives: the job went on without a host and a voter",
 
+    // Only with `Moves`.
+    LockPassedOn: "host passed the lock on before it had started the worker",
+    WorkerSettled: "worker settled beside the faults that were left",
+    DrainedHostServed: "drained host served as the last resort",
+    PreferredHostServed: "worker settled on the preferred host",
+    WorkerMoved: "worker stayed on the chosen host",
+    HostDrained: "worker stayed away from a drained host that had restarted",
+
     // Situations of the corpus. Some need particular faults, so `--marks` does not expect them.
     CampaignOvertaken: "candidate got entries of its term before it had asked for votes",
     DamagedNodeAskedItsLeader: "damaged node asked to join a leader that had its acknowledgements",
@@ -434,9 +442,12 @@ pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
     let first_of_failover = Mark::AddressAdded as usize;
     let first_of_rollout = Mark::GoodChangeTried as usize;
     let first_of_services = Mark::ReportFailed as usize;
+    let first_of_moves = Mark::LockPassedOn as usize;
     let first_of_corpus = Mark::CampaignOvertaken as usize;
-    if classes.has(Class::Services) {
-        &MARKS[first_of_services..first_of_corpus]
+    if classes.has(Class::Moves) {
+        &MARKS[first_of_moves..first_of_corpus]
+    } else if classes.has(Class::Services) {
+        &MARKS[first_of_services..first_of_moves]
     } else if classes.has(Class::Rollout) {
         &MARKS[first_of_rollout..first_of_services]
     } else if classes.has(Class::Failover) {

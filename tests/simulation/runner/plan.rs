@@ -412,7 +412,8 @@ impl Plan {
         }
         if self.has_services() {
             // The observer, and two units on each host.
-            self.real_clients = 1 + 2 * [1, 2, 2, 3, 3, 3][stream(self.seed, 40).usize(..6)];
+            let hosts = if self.classes.has(Class::Moves) { [2, 2, 3, 3, 3, 4] } else { [1, 2, 2, 3, 3, 3] };
+            self.real_clients = 1 + 2 * hosts[stream(self.seed, 40).usize(..6)];
             // A record must fit.
             self.value_bytes_max = self.value_bytes_max.max(1024);
             self.duration = SERVICES_RUN_US;

@@ -10,6 +10,7 @@ import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
  * @property {string | null} since
  * @property {{reason: string, code?: number} | null} last_end
  * @property {string} summary
+ * @property {string} [rank] "drained", "preferred" or "chosen". An ordinary host has none.
  * @property {number} [limit_seconds] The time after which a job or a ping is late. Older nodes do not send it.
  */
 /**

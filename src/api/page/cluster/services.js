@@ -70,6 +70,11 @@ function survivalOf({ survives, kind, hosts }) {
   return [stateBadge("no", kind ? "warn" : "")];
 }
 
+/** Says that a host is drained, preferred or chosen, with a link to the help. @param {HostVerdict} host */
+function rankLabel({ rank }) {
+  return rank && make("small", { class: "rank" }, " ", helpLink("moving", "which-host-is-active", rank));
+}
+
 /** @param {HostVerdict} host */
 function hasEndedBadly({ last_end }) {
   return last_end !== null && last_end.code !== 0 && !PLANNED_ENDS.includes(last_end.reason);
@@ -86,7 +91,7 @@ function hostRow(host, service, isMatch) {
     "tr",
     {},
     make("td", { class: isMatch ? "host match" : "host" }, label),
-    make("td", { class: "now" }, stateBadge(state, grade === "bad" ? failureGrade : grade)),
+    make("td", { class: "now" }, stateBadge(state, grade === "bad" ? failureGrade : grade), rankLabel(host)),
     make("td", { class: "since quiet" }, since && age(since)),
     make("td", { class: `last-end ${hasEndedBadly(host) ? failureGrade : "quiet"}` }, summary),
     make("td", { class: "limit quiet" }, limit_seconds !== undefined && exactDurationText(limit_seconds)),

@@ -5,14 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::address::members;
 use crate::cli::process::signals::Signals;
-use crate::cli::terminal::output::warn;
 use crate::client::Client;
-use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses, Preference};
+use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses};
 use crate::os::network::open_network;
 
 /// Linux's limit.
@@ -28,15 +26,6 @@ pub(in crate::cli::lock) struct AddressOptions {
     /// The interface for the addresses [default: the one whose subnet contains each]
     #[arg(long, value_name = "NAME", value_parser = interface_name, requires = "address")]
     interface: Option<String>,
-
-    /// Move the addresses back to the host with this name; give it on all hosts, and no command
-    #[arg(long, value_name = "HOST", value_parser = host_name, requires = "address")]
-    #[arg(conflicts_with = "command")]
-    prefer: Option<String>,
-
-    /// How long the preferred host must be well before the addresses move back
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, requires = "prefer")]
-    prefer_after: Duration,
 }
 
 impl AddressOptions {
@@ -71,21 +60,6 @@ impl AddressOptions {
         let keeper = AddressKeeper::start(addresses, ttl, signals)?;
         members::warn_later(client, self.addresses.clone());
         Ok(Some(keeper))
-    }
-
-    /// A preference allows no command, because a standby could not know whether that would work.
-    ///
-    /// Also logs the result, because a mistyped name shows nowhere else.
-    pub(in crate::cli::lock) fn preference(&self, client: &Client) -> Option<Preference> {
-        let preferred = self.prefer.as_deref()?;
-        let own_name = client.host().name();
-        let preference = Preference::new(&own_name, preferred, self.prefer_after);
-        if preference.is_this_host() {
-            warn(&format!("this host, {own_name}, is the preferred one"));
-        } else {
-            warn(&format!("this host, {own_name}, gives way to the host named {preferred}"));
-        }
-        Some(preference)
     }
 }
 
@@ -128,13 +102,6 @@ fn interface_name(text: &str) -> Result<String, String> {
     // The kernel would take the label `eth0:1` for `eth0`.
     if text.is_empty() || text.len() > INTERFACE_NAME_BYTES_MAX || text.contains([':', '/', ' ']) {
         return Err(String::from("write a name that ip link shows, such as eth0"));
-    }
-    Ok(text.to_owned())
-}
-
-fn host_name(text: &str) -> Result<String, String> {
-    if text.is_empty() || text.contains([',', ' ']) || text.parse::<IpAddr>().is_ok() {
-        return Err(String::from("write the name that the command hostname prints on one host"));
     }
     Ok(text.to_owned())
 }

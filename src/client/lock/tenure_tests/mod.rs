@@ -17,7 +17,9 @@ use crate::client::shutdown::{ExitCause, ExitSignal, Remains, STUCK_AFTER, Shutd
 
 const DEPTH: usize = 6;
 const TTL: Duration = Duration::from_secs(30);
-/// The default of `--grace` for a command that must give way.
+/// The default of `--grace` for a planned move.
+const MOVE_GRACE: Duration = Duration::from_secs(90);
+/// The default of `--grace` for a host that cannot serve.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// More steps than these without a wait are a busy loop.
 const STEPS_MAX: usize = 20;
@@ -104,6 +106,7 @@ struct Past {
     has_seen_claim: bool,
     /// The command had to give way before it had another reason to end.
     has_given_way: bool,
+    is_planned_move: bool,
     /// The reason for that was its check.
     has_failed_check: bool,
     /// The lock's `kill_at`, if the lock was lost while processes ran.
@@ -439,4 +442,14 @@ fn every_order_of_events_keeps_the_rules() {
         }
     }
     assert!(!search.counts.contains(&0), "an event never happens: {:?}", search.counts);
+}
+
+#[test]
+fn a_look_without_an_answer_delays_the_start_by_one_second() {
+    let at = |seconds| BootTime(Duration::from_secs(seconds));
+    let setup = Setup { has_command: true, has_stop_command: false, has_addresses: true, grace: None };
+    let World { mut tenure, facts, .. } = World::new(setup, at(0));
+    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookForClaim);
+    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(1)));
+    assert_eq!(tenure.next_step(at(1), &facts), TenureStep::AddAddresses);
 }

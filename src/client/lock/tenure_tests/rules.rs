@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Checked, DEFAULT_GRACE, Progress, World, require};
+use super::{Checked, DEFAULT_GRACE, MOVE_GRACE, Progress, World, require};
 use crate::client::host::BootTime;
 use crate::client::lock::{TenureOutcome, TenureStep};
 use crate::client::shutdown::{CHILD_GRACE, Remains, STUCK_AFTER};
@@ -13,6 +13,7 @@ impl World {
             self.past.lost_kill_at.get_or_insert(self.facts.deadlines.kill_at);
         } else if self.has_own_process() && self.past.sigterm_at.is_none() && self.must_give_way() {
             self.past.has_given_way = true;
+            self.past.is_planned_move = !self.facts.is_sick && self.facts.obstacle.is_none();
             self.past.has_failed_check = self.facts.is_sick && self.facts.obstacle.is_none();
         }
     }
@@ -31,6 +32,7 @@ impl World {
     fn grace_ends_at(&self) -> BootTime {
         match (self.past.sigterm_at, self.setup.grace) {
             (Some(at), Some(grace)) => at + grace,
+            (Some(at), None) if self.past.is_planned_move => at + MOVE_GRACE,
             (Some(at), None) if self.past.has_given_way => at + DEFAULT_GRACE,
             _ => BootTime::NEVER,
         }

@@ -89,10 +89,7 @@ impl Holding {
                     self.check_stuck_command(host, now);
                     return processes_due_at.min(micros(until.0));
                 }
-                TenureStep::LookForClaim => {
-                    self.errand = Some(Errand::LookForClaim);
-                    return micros(self.deadlines.give_up_at.0);
-                }
+                TenureStep::LookForClaim => self.errand = Some(Errand::LookForClaim),
                 TenureStep::AddAddresses => self.wants_addresses = true,
                 TenureStep::StartCommand => self.start_command(host, keeper),
                 TenureStep::TerminateCommand { default_grace } => {

@@ -10,6 +10,7 @@ use keva::client::lock::{
     Candidate, Deadlines, Health, Holder, LockKey, Obstacle, Preference, RELEASE_TIMEOUT, RenewerStage,
     Standby, StandbyEvent, StopSchedule, Tenure, TenureOptions, WaitEnd,
 };
+use keva::client::services::Ranking;
 
 use super::holding::{Errand, Holding};
 use super::keeper::Keeper;
@@ -160,10 +161,12 @@ impl LockProcess<'_> {
     }
 
     fn look_for_claim(&mut self) {
-        let preference = self.preference.as_ref().expect("only a host with a preference may yield");
+        let preference = self.preference.clone();
+        let ranking = Ranking { key: KEY.to_owned(), service: None, preference, has_program: false };
         self.host.report(Report::Failover(FailoverReport::ReadsLine));
         let mut call = self.line_reader.call().within(CLAIM_LOOK_TIMEOUT);
-        let must_yield = preference.must_yield(&mut call, KEY) == Ok(true);
+        // Without a service, the value of the holder has no effect on its rank.
+        let must_yield = matches!(ranking.look(&mut call, ""), Ok(Some(_)));
         if must_yield {
             self.host.report(Report::Failover(FailoverReport::Yields));
         }

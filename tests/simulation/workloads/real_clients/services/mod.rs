@@ -1,27 +1,39 @@
 //! The verdicts of `GET /v1/services`. With `Services`, each host has two units: a worker under `keva lock`, and a job
 //! under `keva once`. They break and are repaired, both during the faults of the nodes and afterwards.
 //!
+//! With `Moves`, an operator takes the place of the job. It moves the worker, and drains its hosts.
+//!
 //! | file | what it does |
 //! |---|---|
 //! | `unit` | starts, freezes and kills the processes of one service on one host |
 //! | `wrapper` | what the two threads of a process share, and the one that runs the product's `Reporter` |
 //! | `worker`, `job` | the main threads of `keva lock` and `keva once` |
+//! | `operator` | `keva service move`, `keva drain` and `keva undrain` |
+//! | `ranks` | the final phase with `Moves`: the worker must settle on the right host |
 //! | `truth` | derives the right verdicts from what the processes have really done |
 //! | `observer` | a final phase: asks the nodes, compares, and takes a host away together with a voter |
 
 mod job;
 mod observer;
+mod operator;
+mod ranks;
 mod truth;
 mod unit;
 mod worker;
 mod wrapper;
 
-use fastrand::Rng;
+use std::time::Duration;
 
+use fastrand::Rng;
+use keva::client::services::Goal;
+
+use self::operator::Order;
 use self::unit::{Condition, Unit};
+use self::wrapper::Wrapper;
 use crate::cluster::env::Env;
-use crate::runner::plan::{exponential, stream};
+use crate::runner::plan::{Class, exponential, stream};
 use crate::workloads::alarm::Alarm;
+use crate::workloads::real_clients::host::Shared;
 
 const SECOND_US: u64 = 1_000_000;
 /// The mean time between two changes of a service.
@@ -33,6 +45,18 @@ const HOST_FAULTS: [Condition; 4] =
 enum Service {
     Worker,
     Job,
+    Operator,
+}
+
+/// The options of the worker, which the seed decides for all hosts.
+#[derive(Clone, Copy, Debug, Default)]
+struct WorkerSetup {
+    /// The run has `Moves`.
+    has_ranks: bool,
+    /// The first host is preferred.
+    has_preference: bool,
+    /// The ranks treat the worker as a bare address. Such a worker never fails.
+    is_bare: bool,
 }
 
 impl Service {
@@ -43,13 +67,14 @@ impl Service {
             Service::Worker => "worker",
             // The names begin alike, so that a listing of one service could include the other.
             Service::Job => "worker-job",
+            Service::Operator => "operator",
         }
     }
 
     fn program_faults(self) -> [Condition; 3] {
         match self {
             Service::Worker => [Condition::Fails, Condition::Hangs, Condition::LacksProgram],
-            Service::Job => [Condition::Fails, Condition::Hangs, Condition::KillsUnit],
+            Service::Job | Service::Operator => [Condition::Fails, Condition::Hangs, Condition::KillsUnit],
         }
     }
 }
@@ -63,6 +88,7 @@ pub(super) struct Services {
     alarm: Alarm,
     /// Flapping hides the other verdicts for five minutes, so many runs have a worker that never fails.
     may_worker_fail: bool,
+    setup: WorkerSetup,
     pub(super) is_running: bool,
 }
 
@@ -70,16 +96,24 @@ impl Services {
     pub(super) fn new(env: &mut Env) -> Services {
         let mut rng = stream(env.plan.seed, 14_000);
         let observer = env.plan.first_real_client();
+        let mut setup = WorkerSetup::default();
+        let mut services = Service::ALL;
+        if env.plan.classes.has(Class::Moves) {
+            setup =
+                WorkerSetup { has_ranks: true, has_preference: rng.u32(..3) > 0, is_bare: rng.u32(..3) == 0 };
+            services = [Service::Worker, Service::Operator];
+        }
+
         let mut units = Vec::new();
         for host in 0..env.plan.real_clients / Service::ALL.len() {
-            for service in Service::ALL {
-                units.push(Unit::new(env, observer + 1 + units.len(), host, service, rng.fork()));
+            for service in services {
+                units.push(Unit::new(env, observer + 1 + units.len(), host, service, setup, rng.fork()));
             }
         }
 
         let mut alarm = Alarm::new(observer);
         alarm.set(env, 1);
-        Services { units, alarm, may_worker_fail: rng.bool(), is_running: true, rng }
+        Services { units, alarm, may_worker_fail: rng.bool() && !setup.is_bare, setup, is_running: true, rng }
     }
 
     pub(super) fn wake(&mut self, env: &mut Env, user: usize) {
@@ -109,10 +143,32 @@ impl Services {
 
     /// Returns the time until the next change.
     fn change_both(&mut self, env: &mut Env) -> u64 {
-        for service in Service::ALL {
-            self.change(env, service);
+        if !self.setup.has_ranks {
+            self.change(env, Service::Worker);
+            self.change(env, Service::Job);
+        } else if self.rng.bool() {
+            self.change(env, Service::Worker);
+        } else {
+            self.give_random_order(env);
         }
         1 + exponential(&mut self.rng, CHANGE_US)
+    }
+
+    fn give_random_order(&mut self, env: &mut Env) {
+        let goals = [Goal::Move, Goal::Move, Goal::Drain, Goal::Drain, Goal::Undrain];
+        let order = Order {
+            goal: self.rng.choice(goals).expect("there are some"),
+            target: self.rng.choice(&self.units).expect("there are some").tag(),
+            wait: Duration::from_secs(self.rng.u64(1..30)),
+        };
+        self.give_order(env, order);
+    }
+
+    /// Starts a command of the operator on a random host, and returns its process.
+    fn give_order(&mut self, env: &mut Env, order: Order) -> Shared<Wrapper> {
+        let operators: Vec<_> =
+            self.units.iter_mut().filter(|unit| unit.service == Service::Operator).collect();
+        self.rng.choice(operators).expect("there are some").start_order(env, order)
     }
 
     fn change(&mut self, env: &mut Env, service: Service) {
@@ -141,6 +197,7 @@ impl Services {
             match choice {
                 0 | 1 if may_fail => unit.set_condition(env, program_fault),
                 2 | 3 if may_fail => unit.crash_command(env),
+                4 | 6 if self.setup.has_ranks => unit.set_condition(env, Condition::OlderRelease),
                 0..=4 => unit.terminate(env),
                 5 => unit.kill(env),
                 _ => unit.set_condition(env, host_fault),

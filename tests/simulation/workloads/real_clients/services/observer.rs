@@ -47,11 +47,11 @@ impl World {
         self.await_recovery(core);
     }
 
-    fn services(&mut self) -> &mut Services {
+    pub(super) fn services(&mut self) -> &mut Services {
         self.real_clients.services.as_mut().expect("the run has services")
     }
 
-    fn for_each_unit(&mut self, mut act: impl FnMut(&mut Unit, &mut Env)) {
+    pub(super) fn for_each_unit(&mut self, mut act: impl FnMut(&mut Unit, &mut Env)) {
         for unit in &mut self.real_clients.services.as_mut().expect("the run has services").units {
             act(unit, &mut self.env);
         }
@@ -81,7 +81,7 @@ impl World {
             let situation = Situation { env: &self.env, units, calm_since, asked_at };
             let truth = match service {
                 Service::Worker => situation.of_worker(!has_reserve && voters > 1),
-                Service::Job => situation.of_job(),
+                _ => situation.of_job(),
             };
             let Some(truth) = truth else { continue };
             check_verdict(&mut self.env, service, verdict, &truth, has_reserve);
@@ -139,7 +139,7 @@ impl World {
             let now = self.env.now;
             let works = |run: Run| match service {
                 Service::Worker => run.outcome == Outcome::Running && run.began_at + PROOF_US < now,
-                Service::Job => run.outcome == Outcome::Succeeded,
+                _ => run.outcome == Outcome::Succeeded,
             };
             let past = self.services().units_of(service).into_iter().flat_map(Unit::past);
             if past.filter_map(|facts| facts.run).any(|run| run.began_at > lost_at && works(run)) {

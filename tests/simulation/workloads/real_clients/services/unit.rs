@@ -8,8 +8,9 @@ use fastrand::Rng;
 use keva::client::{Client, ClientSetup};
 
 use super::job::PERIOD_US;
+use super::operator::{Order, operate};
 use super::wrapper::{Outcome, ProcessFacts, Wrapper, keep_reporting};
-use super::{SECOND_US, Service, job, worker};
+use super::{SECOND_US, Service, WorkerSetup, job, worker};
 use crate::checks::record::FIRST_CLIENT_TAG;
 use crate::cluster::env::Env;
 use crate::runner::marks::Mark;
@@ -33,6 +34,8 @@ pub(super) enum Condition {
     CutOff,
     /// It lacks `--service`.
     Unreporting,
+    /// Its wrapper knows no ranks, and drops the marks from its record.
+    OlderRelease,
     /// The command soon exits with an error.
     Fails,
     /// A worker fails its check, and a job does not end.
@@ -47,6 +50,15 @@ impl Condition {
         !matches!(self, Condition::Dead | Condition::Frozen | Condition::CutOff)
     }
 
+    pub(super) fn can_serve(self) -> bool {
+        self == Condition::Well || self.has_other_wrapper()
+    }
+
+    /// Whether the unit must restart when this condition begins or ends.
+    fn has_other_wrapper(self) -> bool {
+        matches!(self, Condition::Unreporting | Condition::OlderRelease)
+    }
+
     pub(super) fn reports(self) -> bool {
         self.reaches_cluster() && self != Condition::Unreporting
     }
@@ -58,6 +70,7 @@ struct Process {
     wrapper: Shared<Wrapper>,
     main: Option<ClientProcess>,
     reporter: Option<ClientProcess>,
+    lookout: Option<ClientProcess>,
 }
 
 impl Process {
@@ -67,7 +80,7 @@ impl Process {
             Some(main) if !wrapper.status.has_exited() => main.ready_at(),
             _ => wrapper.exit_by,
         };
-        main_due_at.min(self.reporter.as_ref().map_or(u64::MAX, ClientProcess::ready_at))
+        self.reporter.iter().chain(&self.lookout).map(ClientProcess::ready_at).fold(main_due_at, u64::min)
     }
 }
 
@@ -80,6 +93,7 @@ pub(super) struct Unit {
     pub(super) condition: Condition,
     pub(super) condition_since: u64,
     pub(super) alarm: Alarm,
+    setup: WorkerSetup,
     rng: Rng,
     next_start_at: u64,
     processes: Vec<Process>,
@@ -90,7 +104,14 @@ pub(super) struct Unit {
 }
 
 impl Unit {
-    pub(super) fn new(env: &mut Env, user: usize, host: usize, service: Service, mut rng: Rng) -> Unit {
+    pub(super) fn new(
+        env: &mut Env,
+        user: usize,
+        host: usize,
+        service: Service,
+        setup: WorkerSetup,
+        mut rng: Rng,
+    ) -> Unit {
         let mut unit = Unit {
             user,
             host,
@@ -98,7 +119,8 @@ impl Unit {
             condition: Condition::Well,
             condition_since: 0,
             alarm: Alarm::new(user),
-            next_start_at: rng.u64(..RESTART_US),
+            setup,
+            next_start_at: if service == Service::Operator { u64::MAX } else { rng.u64(..RESTART_US) },
             processes: Vec::new(),
             wrappers: Vec::new(),
             links: Vec::new(),
@@ -120,6 +142,11 @@ impl Unit {
         self.wrappers.iter().map(|wrapper| wrapper.lock().facts)
     }
 
+    /// The lock value of its newest process.
+    pub(super) fn lock_value(&self) -> Option<String> {
+        self.wrappers.last()?.lock().lock_value.clone()
+    }
+
     pub(super) fn runs_command(&self) -> bool {
         self.condition != Condition::Frozen
             && self.past().any(|facts| facts.outcome() == Some(Outcome::Running))
@@ -131,7 +158,7 @@ impl Unit {
         }
         if condition == Condition::Dead {
             self.kill(env);
-        } else if [self.condition, condition].contains(&Condition::Unreporting) {
+        } else if self.condition.has_other_wrapper() || condition.has_other_wrapper() {
             self.terminate(env);
         }
         self.condition = condition;
@@ -146,6 +173,12 @@ impl Unit {
     /// It hits the command that runs now, or that a standby starts later.
     pub(super) fn crash_command(&mut self, env: &mut Env) {
         self.tell_processes(env, "will crash once", |wrapper| wrapper.must_crash = true);
+    }
+
+    /// Ends all faults, including a crash that is still to come.
+    pub(super) fn repair(&mut self, env: &mut Env) {
+        self.set_condition(env, Condition::Well);
+        self.tell_processes(env, "is repaired", |wrapper| wrapper.must_crash = false);
     }
 
     /// From now on, a program that exists works.
@@ -218,15 +251,23 @@ impl Unit {
     fn start(&mut self, env: &Env) {
         env.trace(|| format!("{} starts", self.name()));
         let service = self.service;
-        self.next_start_at = match service {
-            Service::Worker => u64::MAX,
-            Service::Job => (env.now + 1).next_multiple_of(PERIOD_US) + self.rng.u64(..SECOND_US),
-        };
-        let mut endpoints: Vec<_> =
-            (0..env.plan.nodes).map(|node| format!("{}:2", address_of(node))).collect();
-        self.rng.shuffle(&mut endpoints);
+        self.next_start_at = u64::MAX;
+        if service == Service::Job {
+            self.next_start_at = (env.now + 1).next_multiple_of(PERIOD_US) + self.rng.u64(..SECOND_US);
+        }
+        let endpoints = self.shuffled_endpoints(env);
 
         let wrapper = Shared::new(Wrapper::new(env.now, service, self.condition));
+        let ranking = worker::ranking(self.setup, self.tag(), self.condition);
+        let mut lookout = None;
+        if let Some(ranking) = ranking.clone() {
+            if ranking.service.is_some() {
+                wrapper.lock().status.candidacy = ranking.candidacy();
+            }
+            let shared = wrapper.clone();
+            let look = move |host: &SimHost, client| worker::answer_looks(host, client, &ranking, &shared);
+            lookout = Some(self.spawn(env, endpoints.clone(), look));
+        }
         self.wrappers.push(wrapper.clone());
         let mut reporter = None;
         if wrapper.lock().facts.has_reporter {
@@ -237,13 +278,41 @@ impl Unit {
 
         let shared = wrapper.clone();
         let main = self.spawn(env, endpoints, move |host, client| {
-            match service {
-                Service::Worker => worker::serve(host, client, &shared),
-                Service::Job => job::call(host, client, &shared),
+            if service == Service::Job {
+                job::call(host, client, &shared);
+            } else {
+                worker::serve(host, client, ranking.as_ref(), &shared);
             }
             shared.lock().begin_exit(host.true_time());
         });
-        self.processes.push(Process { wrapper, main: Some(main), reporter });
+        self.processes.push(Process { wrapper, main: Some(main), reporter, lookout });
+    }
+
+    /// Starts a command of the operator, and returns its process.
+    pub(super) fn start_order(&mut self, env: &mut Env, order: Order) -> Shared<Wrapper> {
+        env.trace(|| format!("{} starts {order:?}", self.name()));
+        let wrapper = Shared::new(Wrapper::new(env.now, self.service, self.condition));
+        let shared = wrapper.clone();
+        let endpoints = self.shuffled_endpoints(env);
+        let main = self.spawn(env, endpoints, move |host, client| {
+            operate(host, client, order, &shared);
+            shared.lock().begin_exit(host.true_time());
+        });
+        self.processes.push(Process {
+            wrapper: wrapper.clone(),
+            main: Some(main),
+            reporter: None,
+            lookout: None,
+        });
+        self.alarm.set(env, env.now);
+        wrapper
+    }
+
+    fn shuffled_endpoints(&mut self, env: &Env) -> Vec<String> {
+        let mut endpoints: Vec<_> =
+            (0..env.plan.nodes).map(|node| format!("{}:2", address_of(node))).collect();
+        self.rng.shuffle(&mut endpoints);
+        endpoints
     }
 
     fn spawn(
@@ -280,6 +349,12 @@ impl Unit {
             reporter.state.lock().signal_at = env.now;
         }
         self.advance_thread(env, &mut process.reporter);
+        if let Some(lookout) = &process.lookout
+            && process.wrapper.lock().is_look_due
+        {
+            lookout.state.lock().signal_at = env.now;
+        }
+        self.advance_thread(env, &mut process.lookout);
 
         let has_exited = process.wrapper.lock().status.has_exited();
         if has_exited && process.reporter.is_none() {
@@ -320,7 +395,7 @@ impl Unit {
     }
 
     fn end(&mut self, env: &Env, process: Process) {
-        process.main.into_iter().chain(process.reporter).for_each(ClientProcess::kill);
+        process.main.into_iter().chain(process.reporter).chain(process.lookout).for_each(ClientProcess::kill);
         let facts = &mut process.wrapper.lock().facts;
         facts.end_run(env.now, Outcome::Killed);
         facts.changed_at = env.now;

@@ -4,16 +4,21 @@
 
 use std::time::Duration;
 
-use keva::client::Client;
 use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{
-    Deadlines, Health, Holder, LockKey, RenewerStage, Tenure, TenureFacts, TenureOptions, TenureStep,
+    CLAIM_LOOK_INTERVAL, Candidate, Deadlines, Health, Holder, LockKey, Preference, RenewerStage, Standby,
+    StandbyEvent, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd,
 };
+use keva::client::services::Ranking;
 use keva::client::shutdown::{ExitCause, ExitSignal, Remains};
+use keva::client::{Client, Error};
 use keva::services::Reason;
 
 use super::unit::Condition;
 use super::wrapper::{Outcome, Wrapper};
+use super::{Service, WorkerSetup};
+use crate::checks::record::FIRST_CLIENT_TAG;
+use crate::runner::marks::Mark;
 use crate::workloads::real_clients::host::{Shared, SimHost, micros};
 use crate::workloads::real_clients::jobs::effect_of;
 
@@ -24,26 +29,126 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CRASH_AFTER: Duration = Duration::from_secs(1);
 /// By the manual, a failure within this time is a failed start.
 const START_TIME: Duration = Duration::from_secs(10);
+const PREFER_AFTER: Duration = Duration::from_secs(2);
 
-pub(super) fn serve(host: &SimHost, mut client: Client, wrapper: &Shared<Wrapper>) {
-    let mut lock = LockKey::new(host, KEY, TTL);
-    wrapper.lock().status.join(host.now(), &lock);
-    if let Err(error) = lock.take(&mut client.call(), None, &mut |_| {}) {
-        effect_of(host, &error);
-        return;
+/// The ranks as the wrapper on the host `name` sees them. `None` if it never gives way.
+pub(super) fn ranking(setup: WorkerSetup, name: u64, condition: Condition) -> Option<Ranking> {
+    let mut ranking =
+        Ranking { key: KEY.to_owned(), service: None, preference: None, has_program: !setup.is_bare };
+    if setup.has_preference {
+        ranking.preference =
+            Some(Preference::new(&name.to_string(), &FIRST_CLIENT_TAG.to_string(), PREFER_AFTER));
+    }
+    if setup.has_ranks && !matches!(condition, Condition::Unreporting | Condition::OlderRelease) {
+        ranking.service = Some(Service::Worker.name().to_owned());
+        return Some(ranking);
+    }
+    // Those wrappers know only claims, and only for a bare address.
+    if setup.is_bare && setup.has_preference { Some(ranking) } else { None }
+}
+
+/// The thread that reads the ranks. Its signal is its waker.
+pub(super) fn answer_looks(host: &SimHost, mut client: Client, ranking: &Ranking, shared: &Shared<Wrapper>) {
+    loop {
+        host.pause(Duration::MAX);
+        host.state.lock().signal_at = u64::MAX;
+        if !std::mem::take(&mut shared.lock().is_look_due) {
+            continue;
+        }
+        let value = shared.lock().lock_value.clone().expect("only a holder asks");
+        let rank = ranking.look(&mut client.call().within(CLAIM_LOOK_INTERVAL), &value);
+        shared.lock().must_give_way = Some(rank.unwrap_or_default().is_some());
+    }
+}
+
+pub(super) fn serve(
+    host: &SimHost,
+    mut client: Client,
+    ranking: Option<&Ranking>,
+    wrapper: &Shared<Wrapper>,
+) {
+    loop {
+        let preference = ranking.and_then(|ranking| ranking.preference.as_ref());
+        let lock = match (Waiter { host, wrapper }).take(&mut client, preference) {
+            Ok(lock) => lock,
+            Err(error) => {
+                effect_of(host, &error);
+                return;
+            }
+        };
+        if !hold(host, &mut client, lock, ranking.is_some(), wrapper) {
+            return;
+        }
+        host.mark(Mark::LockPassedOn);
+        wrapper.lock().defers_signal = false;
+    }
+}
+
+/// A process during its wait. A signal ends it from outside.
+struct Waiter<'a> {
+    host: &'a SimHost,
+    wrapper: &'a Shared<Wrapper>,
+}
+
+impl Waiter<'_> {
+    fn take(&self, client: &mut Client, preference: Option<&Preference>) -> Result<LockKey, Error> {
+        if preference.is_some() {
+            let end = Standby { key: KEY, ttl: TTL, wait: None, preference }.take(client, self)?;
+            let WaitEnd::Granted(lock) = end else { panic!("a wait without a limit has ended: {end:?}") };
+            return Ok(*lock);
+        }
+        let mut lock = LockKey::new(self.host, KEY, TTL);
+        self.on_new_value(&lock);
+        lock.take(&mut client.call(), None, &mut |_| {})?;
+        Ok(lock)
+    }
+}
+
+impl Candidate for Waiter<'_> {
+    fn is_well(&self) -> bool {
+        true
     }
 
+    fn must_exit(&self) -> bool {
+        false
+    }
+
+    fn pause(&self, time: Duration) {
+        self.host.pause(time);
+    }
+
+    fn on_event(&self, _event: StandbyEvent) {}
+
+    fn on_new_value(&self, lock: &LockKey) {
+        self.wrapper.lock().status.join(self.host.now(), lock);
+    }
+}
+
+/// Runs one tenure. Returns whether it has passed the lock on without a run.
+fn hold(
+    host: &SimHost,
+    client: &mut Client,
+    mut lock: LockKey,
+    may_yield: bool,
+    wrapper: &Shared<Wrapper>,
+) -> bool {
     wrapper.lock().defers_signal = true;
-    let mut holding = Holding::new(host, wrapper, &lock, client.timeout());
-    let kept = lock.keep_while_needed(&mut client, &mut holding);
+    wrapper.lock().lock_value = Some(lock.value.clone());
+    let mut holding = Holding::new(host, wrapper, &lock, may_yield, client.timeout());
+    holding.on_renewed(lock.deadlines());
+    let kept = lock.keep_while_needed(client, &mut holding);
     let within = match kept {
         Ok(Some(within)) => within,
         Ok(None) => holding.lose(RenewerStage::Ended),
         Err(_) => holding.lose(RenewerStage::Failed),
     };
-    if kept != Ok(None) && (within.is_zero() || lock.release(&mut client.call().within(within)).is_err()) {
+    let has_passed_on = holding.end == Some(TenureEnd::Claimed) && holding.facts.command.is_none();
+    let may_have_key =
+        kept != Ok(None) && (within.is_zero() || lock.release(&mut client.call().within(within)).is_err());
+    if may_have_key && !has_passed_on {
         wrapper.lock().exit_by = micros(lock.deadlines().kill_at.0);
     }
+    has_passed_on
 }
 
 struct Holding<'a> {
@@ -56,6 +161,7 @@ struct Holding<'a> {
     health: Health,
     has_passed_check: bool,
     command_end: Option<Reason>,
+    end: Option<TenureEnd>,
 }
 
 impl<'a> Holding<'a> {
@@ -63,13 +169,14 @@ impl<'a> Holding<'a> {
         host: &'a SimHost,
         wrapper: &'a Shared<Wrapper>,
         lock: &LockKey,
+        may_yield: bool,
         timeout: Duration,
     ) -> Holding<'a> {
         let options = TenureOptions {
             ttl: TTL,
             has_command: true,
             has_stop_command: false,
-            may_yield: false,
+            may_yield,
             timeout,
             release_timeout: None,
         };
@@ -93,6 +200,7 @@ impl<'a> Holding<'a> {
             health: Health::new(CHECK_INTERVAL, 1, host.now() + CRASH_AFTER),
             has_passed_check: false,
             command_end: None,
+            end: None,
         }
     }
 
@@ -105,21 +213,28 @@ impl<'a> Holding<'a> {
     fn advance(&mut self) -> Option<Duration> {
         let now = self.host.now();
         self.advance_command(now);
+        if let Some(must_give_way) = self.wrapper.lock().must_give_way.take() {
+            self.tenure.on_claim_lookup(now, must_give_way);
+        }
         loop {
             let step = self.tenure.next_step(now, &self.facts);
             let is_passing = self.health.is_passing();
             self.wrapper.lock().status.follow(now, &self.tenure, &self.facts, is_passing, self.command_end);
             match step {
                 TenureStep::Wait(_) => return None,
-                TenureStep::AddAddresses | TenureStep::RemoveAddresses(_) => {}
+                TenureStep::LookForClaim => self.wrapper.lock().is_look_due = true,
+                TenureStep::AddAddresses => {}
+                TenureStep::RemoveAddresses(outcome) => self.end = Some(outcome.end),
                 TenureStep::StartCommand => self.start_command(now),
-                TenureStep::TerminateCommand { .. } => {
+                TenureStep::TerminateCommand { .. } if self.facts.is_sick => {
                     self.end_command(now, Reason::Signal, self.failure(now));
                 }
-                TenureStep::StopCommand { .. } => self.end_command(now, Reason::Signal, Outcome::Stopped),
+                TenureStep::TerminateCommand { .. } | TenureStep::StopCommand { .. } => {
+                    self.end_command(now, Reason::Signal, Outcome::Stopped);
+                }
                 TenureStep::Release { within } => return Some(within),
                 TenureStep::Finish(_) => return Some(Duration::ZERO),
-                TenureStep::LookForClaim | TenureStep::RunStop | TenureStep::KillStop => {
+                TenureStep::RunStop | TenureStep::KillStop => {
                     panic!("no option has asked for {step:?}")
                 }
             }
@@ -180,5 +295,6 @@ impl Holder for Holding<'_> {
 
     fn on_renewed(&mut self, deadlines: Deadlines) {
         self.facts.deadlines = deadlines;
+        self.wrapper.lock().facts.kill_at = micros(deadlines.kill_at.0);
     }
 }

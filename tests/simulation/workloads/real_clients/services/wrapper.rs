@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use keva::client::Client;
 use keva::client::host::BootTime;
-use keva::client::services::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
+use keva::client::services::{OwnStatus, Progress, REPORT_INTERVAL, Reporter, Round};
 use keva::services::{Kind, Reason};
 
 use super::unit::Condition;
@@ -27,6 +27,14 @@ pub(super) struct Wrapper {
     pub(super) must_crash: bool,
     pub(super) exit_by: u64,
     pub(super) facts: ProcessFacts,
+    /// The value of its newest tenure.
+    pub(super) lock_value: Option<String>,
+    /// The main thread has asked the lookout to read the ranks.
+    pub(super) is_look_due: bool,
+    /// The answer of the lookout.
+    pub(super) must_give_way: Option<bool>,
+    /// How the command of an operator has ended.
+    pub(super) progress: Option<Progress>,
 }
 
 /// What a process has really done. Times are true microseconds.
@@ -36,6 +44,8 @@ pub(super) struct ProcessFacts {
     pub(super) has_reporter: bool,
     pub(super) call: Option<JobCall>,
     pub(super) run: Option<Run>,
+    /// The time up to which its lock allows the command to run.
+    pub(super) kill_at: u64,
     pub(super) was_terminated: bool,
     /// The reporter had the time to send these. If a fault has come first, the cluster may or may not know them.
     pub(super) is_start_sent: bool,
@@ -106,6 +116,10 @@ impl Wrapper {
             defers_signal: false,
             must_crash: false,
             exit_by: u64::MAX,
+            lock_value: None,
+            is_look_due: false,
+            must_give_way: None,
+            progress: None,
             facts: ProcessFacts { changed_at: now, has_reporter, ..ProcessFacts::default() },
         }
     }

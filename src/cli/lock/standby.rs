@@ -1,4 +1,4 @@
-//! A host that serves floating addresses: its wait in line, and its tenures without a command.
+//! The wait of a host that is in the queue only while it could serve.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -8,51 +8,25 @@ use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::check::BackgroundCheck;
 use crate::cli::lock::ending::describe;
 use crate::cli::lock::holders::Holders;
-use crate::cli::lock::holding::{Duties, Holding};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
-use crate::cli::process::worker::IdleWorker;
 use crate::cli::services::reporting::report;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::lock::{Candidate, LockKey, Standby, StandbyEvent, TenureEnd, WaitEnd, WaitPhase};
 
-/// See the module documentation. Its owner defers the signals.
-pub(in crate::cli::lock) struct FloatingHost<'a> {
-    pub(in crate::cli::lock) standby: Standby<'a>,
-    pub(in crate::cli::lock) addresses: &'a AddressKeeper,
-    /// With a command, only the holder runs the check.
-    pub(in crate::cli::lock) check: Option<BackgroundCheck>,
-    pub(in crate::cli::lock) signals: &'a Signals,
+/// A host during one wait. Its owner defers the signals.
+pub(super) struct StandbyHost<'a> {
+    pub(super) standby: Standby<'a>,
+    pub(super) addresses: Option<&'a AddressKeeper>,
+    /// The checks that must pass: `--ready`, and without a command also `--check`.
+    pub(super) checks: Vec<&'a BackgroundCheck>,
+    pub(super) signals: &'a Signals,
 }
 
-impl FloatingHost<'_> {
-    /// Takes turns with the other hosts. Returns only with a failure, or with a signal pending.
-    pub(in crate::cli::lock) fn serve(
-        &self,
-        mut client: Client,
-        release_timeout: Duration,
-    ) -> Result<(), Failure> {
-        loop {
-            let worker = IdleWorker::start(self.signals.waker())?;
-            let lock = self.take(&mut client)?;
-            let duties = Duties {
-                addresses: Some(self.addresses),
-                standby_check: self.check.as_ref(),
-                preference: self.standby.preference,
-                release_timeout: Some(release_timeout),
-                ..Duties::default()
-            };
-            let next_client = client.sibling();
-            Holding::begin(self.standby.key, lock, client, worker, duties, self.signals)
-                .run()
-                .result_without_command()?;
-            client = next_client;
-        }
-    }
-
-    pub(in crate::cli::lock) fn take(&self, client: &mut Client) -> Result<LockKey, Failure> {
+impl StandbyHost<'_> {
+    pub(super) fn take(&self, client: &mut Client) -> Result<LockKey, Failure> {
         let key = self.standby.key;
         let waiter = Waiter { host: self, holders: RefCell::new(Holders::of_key(client.another(), key)) };
         match self.standby.take(client, &waiter)? {
@@ -65,26 +39,31 @@ impl FloatingHost<'_> {
                 None => Err(Holders::of_key(client.another(), key).busy(client.timeout())),
             },
             WaitEnd::Exiting => {
-                self.addresses.check_permanent()?;
+                self.check_addresses()?;
                 Err(Failure::failed(format!("stopped waiting for the lock \"{key}\"")))
             }
         }
     }
 
+    /// Fails if this host can never have the addresses.
+    fn check_addresses(&self) -> Result<(), Failure> {
+        self.addresses.map_or(Ok(()), AddressKeeper::check_permanent)
+    }
+
     fn sickness(&self) -> Option<TenureEnd> {
-        if let Some(obstacle) = self.addresses.obstacle() {
+        if let Some(obstacle) = self.addresses.and_then(AddressKeeper::obstacle) {
             return Some(TenureEnd::Obstacle(obstacle));
         }
-        if self.check.as_ref().is_some_and(|check| !check.is_passing()) {
+        if self.checks.iter().any(|check| !check.is_passing()) {
             return Some(TenureEnd::Sick);
         }
         None
     }
 }
 
-/// The host during one wait.
+/// Reports and logs the events of the wait.
 struct Waiter<'a> {
-    host: &'a FloatingHost<'a>,
+    host: &'a StandbyHost<'a>,
     holders: RefCell<Holders>,
 }
 
@@ -94,7 +73,7 @@ impl Candidate for Waiter<'_> {
     }
 
     fn must_exit(&self) -> bool {
-        self.host.signals.is_pending() || self.host.addresses.check_permanent().is_err()
+        self.host.signals.is_pending() || self.host.check_addresses().is_err()
     }
 
     fn pause(&self, time: Duration) {

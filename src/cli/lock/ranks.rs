@@ -1,0 +1,126 @@
+//! The option `--prefer`, and the thread with which a holder looks for a waiter of higher rank.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::duration;
+use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::{IdleWorker, Shared, Worker};
+use crate::cli::terminal::output::warn;
+use crate::client::Client;
+use crate::client::lock::{CLAIM_LOOK_INTERVAL, Preference};
+use crate::client::services::Ranking;
+use crate::services::Rank;
+
+/// The pause of a lookout without a question. A question ends it.
+const IDLE_PAUSE: Duration = Duration::from_secs(60);
+
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub(super) struct PreferOptions {
+    /// Move back to the host with this name; give it on all hosts. With a command, it needs --service
+    #[arg(long, value_name = "HOST", value_parser = host_name, conflicts_with = "slots")]
+    prefer: Option<String>,
+
+    /// How long the preferred host must be well before the lock moves back
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration, requires = "prefer")]
+    prefer_after: Duration,
+}
+
+impl PreferOptions {
+    pub(super) fn is_given(&self) -> bool {
+        self.prefer.is_some()
+    }
+
+    /// The preference of this host. Also logs it, so that the user notices a mistyped name.
+    pub(super) fn preference(&self, client: &Client) -> Option<Preference> {
+        let preferred = self.prefer.as_deref()?;
+        let own_name = client.host().name();
+        let preference = Preference::new(&own_name, preferred, self.prefer_after);
+        if preference.is_this_host() {
+            warn(&format!("this host, {own_name}, is the preferred one"));
+        } else {
+            warn(&format!("this host, {own_name}, gives way to the host named {preferred}"));
+        }
+        Some(preference)
+    }
+}
+
+fn host_name(text: &str) -> Result<String, String> {
+    if text.is_empty() || text.contains([',', ' ']) || text.parse::<IpAddr>().is_ok() {
+        return Err(String::from("write the name that the command hostname prints on one host"));
+    }
+    Ok(text.to_owned())
+}
+
+/// A thread that reads the ranks during one tenure. A slow node must not delay the supervision of the command.
+pub(super) struct Lookout {
+    worker: Worker<Look>,
+}
+
+/// The stage of the current look.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Look {
+    Idle,
+    Asked,
+    /// With the rank of the waiter to which the holder must give way.
+    Answered(Option<Rank>),
+}
+
+impl Lookout {
+    /// Starts the thread for the holder with this lock value. At the limit of processes, the holder serves without one.
+    pub(super) fn start(
+        ranking: &Ranking,
+        value: &str,
+        client: Client,
+        signals: &Signals,
+    ) -> Option<Lookout> {
+        let ranking = ranking.clone();
+        let value = value.to_owned();
+        let worker = match IdleWorker::start(signals.waker()) {
+            Ok(worker) => worker,
+            Err(failure) => {
+                warn(&format!("this host cannot give way to another: {failure}"));
+                return None;
+            }
+        };
+        Some(Lookout {
+            worker: worker.run(Look::Idle, move |shared| answer_looks(&ranking, &value, client, shared)),
+        })
+    }
+
+    pub(super) fn ask(&self) {
+        self.worker.shared.tell_worker(|look| *look = Look::Asked);
+    }
+
+    /// Whether the holder must give way, once the look has ended. Logs the reason.
+    pub(super) fn take_answer(&self) -> Option<bool> {
+        let mut look = self.worker.shared.lock();
+        let Look::Answered(rank) = *look else { return None };
+        *look = Look::Idle;
+        drop(look);
+
+        let reason = match rank {
+            None => return Some(false),
+            Some(Rank::Chosen) => "keva service move has chosen another host",
+            Some(Rank::Preferred) => "the preferred host waits for it",
+            Some(Rank::Ordinary | Rank::Drained) => "this host is drained",
+        };
+        warn(&format!("the lock must move: {reason}"));
+        Some(true)
+    }
+}
+
+fn answer_looks(ranking: &Ranking, value: &str, mut client: Client, shared: &Shared<Look>) {
+    let is_dismissed = || shared.is_dismissed();
+    while !is_dismissed() {
+        if *shared.lock() == Look::Asked {
+            let mut call = client.call().within(CLAIM_LOOK_INTERVAL).unless(&is_dismissed);
+            // Without an answer, it is better to serve than to give way.
+            let rank = ranking.look(&mut call, value).unwrap_or_default();
+            shared.tell_main(|look| *look = Look::Answered(rank));
+        }
+        shared.pause(IDLE_PAUSE);
+    }
+}

@@ -1,0 +1,171 @@
+//! The main loop of `keva lock`: a wait, and then a tenure.
+//!
+//! A command runs at most once. The process queues again if it has only addresses, or if it has passed the lock on
+//! before its command had started.
+
+use std::time::Duration;
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::Lock;
+use crate::cli::lock::address::keeper::AddressKeeper;
+use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
+use crate::cli::lock::holders::Holders;
+use crate::cli::lock::holding::{Duties, Holding};
+use crate::cli::lock::standby::StandbyHost;
+use crate::cli::lock::stop_command::StopCommand;
+use crate::cli::process::signals::{Deferral, Signals};
+use crate::cli::process::worker::IdleWorker;
+use crate::cli::services::reporting;
+use crate::cli::slips::delegated::warn_of_delegated_service;
+use crate::cli::terminal::output::{is_attended, is_logging};
+use crate::client::Client;
+use crate::client::lock::{LockKey, Standby, WaitPhase};
+use crate::client::services::Ranking;
+
+/// The default of `--release-timeout` if keva itself cleans up, so that no script waits for its exit to do that.
+const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What all waits and tenures of one process share.
+pub(super) struct Session<'a> {
+    pub(super) arguments: &'a Lock,
+    pub(super) addresses: Option<&'a AddressKeeper>,
+    pub(super) ranking: Option<&'a Ranking>,
+    pub(super) signals: &'a Signals,
+}
+
+impl<'a> Session<'a> {
+    /// Serves addresses without a command. Returns only with a failure, or with a signal pending.
+    pub(super) fn serve_addresses(&self, mut client: Client) -> Result<(), Failure> {
+        let _deferral = self.signals.defer();
+        let consequence =
+            "this host takes no address until it succeeds (it must work without the address, too)";
+        let check = self.start_check(&self.arguments.health, consequence)?;
+        loop {
+            let worker = IdleWorker::start(self.signals.waker())?;
+            let lock = self.wait_as_standby(&mut client, check.as_ref())?;
+            let duties = Duties { standby_check: check.as_ref(), ..self.duties() };
+            let next_client = client.sibling();
+            let ending =
+                Holding::begin(&self.arguments.key, lock, client, worker, duties, self.signals).run();
+            ending.result_without_command()?;
+            client = next_client;
+        }
+    }
+
+    pub(super) fn run_command(&self, mut client: Client) -> Result<(), Failure> {
+        let Session { arguments, signals, .. } = *self;
+        let group = arguments.group();
+        let _reservation = group.as_ref().map(|group| group.prepare(signals)).transpose()?;
+        match self.stop_command() {
+            Some(mut stop_command) => stop_command.run_first(signals)?,
+            None => warn_of_delegated_service(&arguments.command),
+        }
+
+        let is_standby = self.addresses.is_some() || arguments.ready.is_some() || arguments.prefer.is_given();
+        loop {
+            let worker = IdleWorker::start(signals.waker())?;
+            let (deferral, lock) = if is_standby {
+                (signals.defer(), self.wait_as_standby(&mut client, None)?)
+            } else {
+                self.wait(&mut client)?
+            };
+
+            let check =
+                arguments.health.start(arguments.check_time(), arguments.check_start, "stopping the command");
+            let duties = Duties { group: group.as_ref(), check, ..self.duties() };
+            let next_client = client.sibling();
+            let ending = Holding::begin(&arguments.key, lock, client, worker, duties, signals).run();
+            if ending.job.shutdown().is_some() {
+                deferral.keep_until_exit();
+            }
+            if !ending.has_passed_lock_on() {
+                return ending.result_with_command();
+            }
+            ending.result_without_command()?;
+            client = next_client;
+        }
+    }
+
+    /// The duties of a tenure, without its checks.
+    fn duties(&self) -> Duties<'a> {
+        let mut release_timeout = self.arguments.release_timeout;
+        if self.addresses.is_some() || self.arguments.stop.is_some() {
+            release_timeout.get_or_insert(CLEAN_RELEASE_TIMEOUT);
+        }
+        Duties {
+            addresses: self.addresses,
+            command: &self.arguments.command,
+            grace: self.arguments.grace,
+            stop_command: self.stop_command(),
+            ranking: self.ranking,
+            release_timeout,
+            ..Duties::default()
+        }
+    }
+
+    fn stop_command(&self) -> Option<StopCommand<'a>> {
+        Some(StopCommand::new(self.arguments.stop.as_ref()?, self.arguments.ttl()))
+    }
+
+    fn start_check(
+        &self,
+        options: &CheckOptions,
+        consequence: &'static str,
+    ) -> Result<Option<BackgroundCheck>, Failure> {
+        let check = options.start(self.arguments.check_time(), Duration::ZERO, consequence);
+        check.map(|check| BackgroundCheck::start(check, self.signals)).transpose()
+    }
+
+    /// Waits for the lock while `check` and `--ready` pass. It outlasts an outage even at its start. The caller defers the
+    /// signals.
+    fn wait_as_standby(
+        &self,
+        client: &mut Client,
+        check: Option<&BackgroundCheck>,
+    ) -> Result<LockKey, Failure> {
+        let Session { arguments, addresses, signals, .. } = *self;
+        let ready_options = arguments.health.with_script(arguments.ready.clone());
+        let ready =
+            self.start_check(&ready_options, "this host does not wait for the lock until --ready succeeds")?;
+
+        let preference = self.ranking.and_then(|ranking| ranking.preference.as_ref());
+        let standby = Standby { key: &arguments.key, ttl: arguments.ttl(), wait: arguments.wait, preference };
+        let checks = check.into_iter().chain(&ready).collect();
+        let result = StandbyHost { standby, addresses, checks, signals }.take(client);
+        if let Some(ready) = ready {
+            ready.stop();
+        }
+        result
+    }
+
+    /// The plain wait for the lock. Signals are deferred whenever this client may have the key.
+    fn wait(&self, client: &mut Client) -> Result<(Deferral<'a>, LockKey), Failure> {
+        let Session { arguments, signals, .. } = *self;
+        let mut lock = LockKey::new(client.host(), &arguments.key, arguments.ttl());
+        if let Some(slots) = arguments.slots {
+            lock.use_slots(slots)?;
+        }
+        reporting::report(|status, now| status.join(now, &lock));
+
+        let mut holders = Holders::new(client.another(), &lock);
+        let mut deferral = None;
+        let mut report = |phase| match phase {
+            WaitPhase::Writing => deferral = Some(signals.defer()),
+            WaitPhase::Idle => deferral = None,
+            WaitPhase::Withdrawing => signals.end_at_second(),
+            WaitPhase::GrantExpired => holders.explain_expired_grant(),
+            WaitPhase::Blocked(position) => {
+                holders.announce(position, arguments.health.is_given() || is_logging());
+            }
+        };
+
+        let is_held =
+            lock.take(&mut client.call().unless(&|| signals.is_pending()), arguments.wait, &mut report)?;
+        if !is_held {
+            // The wait may have found a better node.
+            return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
+        }
+        holders.announce_grant(&arguments.key, arguments.stop.is_some() && is_attended());
+        Ok((deferral.expect("a grant follows a write"), lock))
+    }
+}

@@ -1,0 +1,266 @@
+//! `keva service move`, `keva drain` and `keva undrain`.
+
+use std::collections::BTreeSet;
+use std::io::{IsTerminal as _, stderr};
+use std::thread;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::cli::duration::duration;
+use crate::cli::failure::Failure;
+use crate::cli::process::boot_time::BootTime;
+use crate::cli::services::reporting::service_name;
+use crate::cli::terminal::output::{print, warn};
+use crate::client::services::{Goal, Placement, Progress};
+use crate::client::{Client, Error, Refusal};
+use crate::services::{FOLDER, Verdict};
+use crate::util::holder_name::is_same_host;
+use crate::util::text::for_terminal;
+
+/// The pause between two readings of the services.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// The arguments of `keva service move`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+The active host gives way within five seconds. The move has succeeded when HOST is active, and its program has run \
+for ten seconds. If that fails, another host takes over, and this command exits with 1.
+
+The service then stays on HOST until it stops or moves, even if --prefer names another host. The token needs \
+--write _services/NAME/. See keva help moving.")]
+pub(crate) struct Move {
+    /// The service
+    #[arg(value_parser = service_name)]
+    name: String,
+
+    #[command(flatten)]
+    target: HostArguments,
+}
+
+/// The arguments of `keva drain`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+Succeeds when each service of keva lock is active on another host, and no job runs on HOST. Otherwise it exits with 1, \
+and HOST keeps a service until another host can take it.
+
+HOST stays drained until keva undrain, even after a reboot. It still takes a service that no other host can run, and \
+it still starts jobs. The token needs --write _services/. See keva help moving.")]
+pub(crate) struct Drain {
+    #[command(flatten)]
+    target: HostArguments,
+}
+
+/// The arguments of `keva undrain`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+Succeeds when HOST is ready or active in each service of keva lock. Only services that prefer HOST move back. The \
+token needs --write _services/. See keva help moving.")]
+pub(crate) struct Undrain {
+    #[command(flatten)]
+    target: HostArguments,
+}
+
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+struct HostArguments {
+    /// The host, as keva services shows it
+    host: String,
+
+    /// How long to wait for the result
+    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = duration)]
+    wait: Duration,
+}
+
+impl Move {
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let name = &self.name;
+        let verdict = client.call().verdict(name).map_err(with_advice)?;
+        if verdict.hosts.is_empty() {
+            return Err(Failure::failed(format!("there is no service {name}; keva services lists them")));
+        }
+        let verdicts = [verdict];
+        let Some(host) = self.target.find_host(&verdicts)? else {
+            return Err(self.target.unknown_host(&verdicts));
+        };
+
+        let mut placements = prepare(&mut client, Goal::Move, &verdicts, host)?;
+        let result = self.target.pursue(&mut client, &mut placements);
+        if result.is_err() {
+            match placements[0].abandon(&mut client.call()) {
+                Ok(true) => {}
+                _ => warn(&format!("cannot take the move back, so {name} may still move to {host}")),
+            }
+        }
+        result
+    }
+}
+
+impl Drain {
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let host = &self.target.host;
+        let mut placements = self.target.prepare_all(&mut client, Goal::Drain)?;
+        if client.call().cluster().is_ok_and(|view| view.failures_tolerated == 0) {
+            warn("the cluster cannot lose a node now; see keva status before you stop one");
+        }
+        let result = self.target.pursue(&mut client, &mut placements);
+        if result.is_err() && placements.iter().any(Placement::has_set_marks) {
+            warn(&format!(
+                "{host} stays drained, so its services may move later; to end that, run keva undrain {host}"
+            ));
+        }
+        result
+    }
+}
+
+impl Undrain {
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let mut placements = self.target.prepare_all(&mut client, Goal::Undrain)?;
+        self.target.pursue(&mut client, &mut placements)
+    }
+}
+
+impl HostArguments {
+    /// The name under which the host reports. The operator may leave out the domain.
+    fn find_host<'a>(&self, verdicts: &'a [Verdict]) -> Result<Option<&'a str>, Failure> {
+        let names = host_names(verdicts);
+        if let Some(name) = names.get(self.host.as_str()) {
+            return Ok(Some(name));
+        }
+        let similar: Vec<&str> = names.into_iter().filter(|name| is_same_host(name, &self.host)).collect();
+        if similar.len() > 1 {
+            return Err(Failure::failed(format!(
+                "several hosts have that name; write one of {}",
+                similar.join(", ")
+            )));
+        }
+        Ok(similar.first().copied())
+    }
+
+    fn unknown_host(&self, verdicts: &[Verdict]) -> Failure {
+        Failure::failed(format!("no host reports as {:?}; {}", self.host, describe_hosts(verdicts)))
+    }
+
+    /// Prepares the operation for each service of the host. A node may have none.
+    fn prepare_all(&self, client: &mut Client, goal: Goal) -> Result<Vec<Placement>, Failure> {
+        let (overview, _) = client.call().services(&[]).map_err(with_advice)?;
+        let mut verdicts = overview.services;
+        // The name of a ping is no host.
+        verdicts.retain(|verdict| verdict.kind.is_some());
+        if let Some(host) = self.find_host(&verdicts)? {
+            return prepare(client, goal, &verdicts, host);
+        }
+
+        let members = client.call().cluster()?.members;
+        if !members.iter().any(|member| is_same_host(&member.identity, &self.host)) {
+            return Err(self.unknown_host(&verdicts));
+        }
+        // A node need not have the name of its host, so the operator must see the other names.
+        print_line(&format!("the node {} has no services; {}", self.host, describe_hosts(&verdicts)));
+        Ok(Vec::new())
+    }
+
+    /// Advances the operations until all are done at the same time, and prints where each service runs.
+    fn pursue(&self, client: &mut Client, placements: &mut [Placement]) -> Result<(), Failure> {
+        let deadline = BootTime::now() + self.wait;
+        let mut announced = Vec::new();
+        loop {
+            let round = Round::run(client, placements).map_err(with_advice)?;
+            if round.obstacles.is_empty() || round.has_failed || deadline.has_passed() {
+                return round.conclude();
+            }
+            if stderr().is_terminal() {
+                for obstacle in round.obstacles.iter().filter(|obstacle| !announced.contains(*obstacle)) {
+                    warn(&format!("waiting for {}", for_terminal(obstacle)));
+                }
+            }
+            announced = round.obstacles;
+            thread::sleep(PAUSE.min(deadline.time_left()));
+        }
+    }
+}
+
+/// The result of advancing each operation once.
+#[derive(Default)]
+struct Round {
+    /// A line for each service.
+    lines: Vec<String>,
+    /// A reason for each operation that is not done.
+    obstacles: Vec<String>,
+    has_failed: bool,
+}
+
+impl Round {
+    fn run(client: &mut Client, placements: &mut [Placement]) -> Result<Round, Error> {
+        let mut round = Round::default();
+        for placement in placements {
+            let progress = placement.advance(&mut client.call())?;
+            let service = placement.service();
+            if matches!(progress, Progress::Failed(_)) {
+                round.has_failed = true;
+            }
+            match progress {
+                Progress::Done(text) => round.lines.push(format!("{service}: {text}")),
+                Progress::Waiting(reason) | Progress::Failed(reason) => {
+                    round.lines.push(format!("{service}: {}", placement.whereabouts()));
+                    round.obstacles.push(format!("{service}: {reason}"));
+                }
+            }
+        }
+        Ok(round)
+    }
+
+    fn conclude(self) -> Result<(), Failure> {
+        for line in &self.lines {
+            print_line(line);
+        }
+        if self.obstacles.is_empty() {
+            return Ok(());
+        }
+        let prefix = if self.has_failed { "" } else { "--wait has run out. " };
+        Err(Failure::failed(format!("{prefix}{}", for_terminal(&self.obstacles.join(". ")))))
+    }
+}
+
+/// Prepares the operation for those services that have the host. One refusal stops all, before anything is written.
+fn prepare(
+    client: &mut Client,
+    goal: Goal,
+    verdicts: &[Verdict],
+    host: &str,
+) -> Result<Vec<Placement>, Failure> {
+    let mut placements = Vec::new();
+    for Verdict { name, .. } in
+        verdicts.iter().filter(|verdict| verdict.hosts.iter().any(|it| it.name == host))
+    {
+        match Placement::prepare(&mut client.call(), goal, name, host)? {
+            Ok(placement) => placements.push(placement),
+            Err(reason) => return Err(Failure::failed(format!("{name}: {}", for_terminal(&reason)))),
+        }
+    }
+    Ok(placements)
+}
+
+fn host_names(verdicts: &[Verdict]) -> BTreeSet<&str> {
+    verdicts.iter().flat_map(|verdict| &verdict.hosts).map(|host| host.name.as_str()).collect()
+}
+
+fn describe_hosts(verdicts: &[Verdict]) -> String {
+    let names = Vec::from_iter(host_names(verdicts));
+    if names.is_empty() {
+        return String::from("no host has reported a service");
+    }
+    format!("the known hosts are {}", for_terminal(&names.join(", ")))
+}
+
+/// Prints a line, and ignores a failure. A script may reboot a host after exit code 0, so a reader that has left must
+/// not change that code.
+fn print_line(line: &str) {
+    let _ = print(format!("{}\n", for_terminal(line)).as_bytes());
+}
+
+fn with_advice(mut error: Error) -> Error {
+    if error.is_refused(Refusal::Forbidden) {
+        error.reason += &format!("; use a token with --write {FOLDER}");
+    }
+    error
+}

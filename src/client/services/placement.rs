@@ -1,0 +1,375 @@
+//! Moves a service to a host, drains a host, or ends a drain.
+//!
+//! Each operation only sets marks in the records, and then watches. The wrappers do the rest by the rule of ranks, so
+//! an operation that is interrupted cannot leave a service without a holder.
+
+use std::time::Duration;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::host::BootTime;
+use crate::client::services::own_status::START_TIME;
+use crate::client::services::roster::{Roster, RosterHost};
+use crate::services::{
+    End, HostState, Kind, Marks, Rank, Report, ReportedState, ServiceState, Verdict, check_fitness, describe,
+};
+
+/// How often a failed move tries to clear its mark, if wrappers keep writing their records.
+const CLEARING_ATTEMPTS_MAX: usize = 10;
+
+/// What the operator wants for a host.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Goal {
+    /// The service runs there.
+    Move,
+    /// The service runs elsewhere, and stays away.
+    Drain,
+    /// The host can take the service again.
+    Undrain,
+}
+
+/// How far a [`Placement`] has come. Each text is for the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Progress {
+    Waiting(String),
+    Done(String),
+    Failed(String),
+}
+
+/// One operation on one service. The caller repeats [`Placement::advance`] while that says to wait.
+#[derive(Debug)]
+pub struct Placement {
+    goal: Goal,
+    service: String,
+    host: String,
+    /// The host that was active at the beginning.
+    origin: Option<String>,
+    /// The last end in the record of `host` at the beginning. Any other end is new.
+    known_end: Option<End>,
+    /// The marks of `host` as this operation has last set them.
+    marks: Option<Marks>,
+    active: Option<ActiveRun>,
+}
+
+/// The run of the service that was seen last.
+#[derive(Debug)]
+struct ActiveRun {
+    host: String,
+    lock_value: Option<String>,
+    /// When the run has lasted long enough to count as a successful start.
+    proven_at: BootTime,
+}
+
+/// The reports of a service, and a node's verdict. Only the node can compare the reports with the lock.
+struct Reading {
+    roster: Roster,
+    verdict: Verdict,
+}
+
+impl Reading {
+    fn take(call: &mut Call<'_>, service: &str) -> Result<Reading, Error> {
+        let roster = Roster::read(call, service)?;
+        Ok(Reading { roster, verdict: call.verdict(service)? })
+    }
+
+    fn has_state(&self, name: &str, state: HostState) -> bool {
+        self.verdict.hosts.iter().any(|host| host.name == name && host.state == state)
+    }
+
+    /// Whether the service runs on one host at a time, so that it can move.
+    fn has_one_holder(&self) -> bool {
+        let mut locks = self.roster.processes().filter_map(|(.., report)| report.lock.as_ref());
+        self.verdict.kind == Some(Kind::Lock) && !locks.any(|lock| lock.has_slots)
+    }
+
+    fn active_process(&self) -> Option<(&str, &Report)> {
+        let (name, _, report) = self.roster.processes().find(|(name, _, report)| {
+            report.state == ReportedState::Active && self.has_state(name, HostState::Active)
+        })?;
+        Some((name, report))
+    }
+
+    /// The lock value of a host that has the lock or waits for it, even after a failed start.
+    fn lock_value_of(&self, name: &str) -> Option<&str> {
+        if self.has_state(name, HostState::Gone) {
+            return None;
+        }
+        let reports = self.roster.hosts.get(name)?.reports.iter();
+        let mut usable =
+            reports.filter(|report| matches!(report.state, ReportedState::Waiting | ReportedState::Active));
+        usable.next()?.lock_value()
+    }
+
+    /// What the verdict says against a host.
+    fn complaint_about(&self, name: &str) -> Option<String> {
+        let mut problems = self.verdict.problems.iter().rev();
+        problems.find(|problem| problem.host.as_deref() == Some(name)).map(|problem| problem.text.clone())
+    }
+
+    fn why_not_ready(&self, name: &str) -> String {
+        self.complaint_about(name).unwrap_or_else(|| format!("{name} is not ready"))
+    }
+
+    /// Why the service cannot leave `holder`. `None` if a host can take it.
+    fn why_no_successor(&self, holder: &str) -> Option<String> {
+        let mut reasons = Vec::new();
+        for (name, host) in self.roster.hosts.iter().filter(|(name, _)| *name != holder) {
+            let reason = match host.reports.first() {
+                _ if host.record.marks.drained_at.is_some() => String::from("is drained"),
+                Some(report) if !self.has_state(name, HostState::Gone) => {
+                    check_fitness(report, &host.record, Rank::Ordinary, self.roster.now).err()?.to_string()
+                }
+                _ => String::from("is gone"),
+            };
+            reasons.push(format!("{name} {reason}"));
+        }
+        if reasons.is_empty() {
+            return Some(String::from("no other host has this service"));
+        }
+        Some(format!(
+            "no host can take over: {}; to try a repaired host, use keva service move",
+            reasons.join(", ")
+        ))
+    }
+}
+
+impl Placement {
+    /// Checks that the operation is possible, and writes nothing. The inner error is the reason for a refusal.
+    pub fn prepare(
+        call: &mut Call<'_>,
+        goal: Goal,
+        service: &str,
+        host: &str,
+    ) -> Result<Result<Placement, String>, Error> {
+        let reading = Reading::take(call, service)?;
+        let mut placement = Placement {
+            goal,
+            service: service.to_owned(),
+            host: host.to_owned(),
+            origin: None,
+            known_end: reading.roster.hosts.get(host).and_then(|host| host.record.last_end.clone()),
+            marks: None,
+            active: None,
+        };
+        if let Some((name, report)) = reading.active_process() {
+            let age = Duration::from_secs(reading.roster.now.saturating_sub(report.since));
+            placement.origin = Some(name.to_owned());
+            placement.active = Some(ActiveRun::new(name, report, age, call.now()));
+        }
+        Ok(placement.check(&reading).map(|()| placement))
+    }
+
+    fn check(&self, reading: &Reading) -> Result<(), String> {
+        if self.goal != Goal::Undrain
+            && reading.has_one_holder()
+            && let Some((name, ..)) = reading.roster.processes().find(|(.., report)| !report.candidacy.yields)
+        {
+            return Err(format!(
+                "the keva on {name} is from an older release, and cannot give way; upgrade it, and restart its unit"
+            ));
+        }
+        if self.goal != Goal::Move {
+            return Ok(());
+        }
+
+        let host = &self.host;
+        if !reading.has_one_holder() {
+            return Err(String::from("only a service of keva lock without --slots can move"));
+        }
+        if let Some(problem) = reading.verdict.problems.iter().find(|it| it.state == ServiceState::Unknown) {
+            return Err(problem.text.clone());
+        }
+        if reading.roster.hosts.get(host).is_some_and(|host| host.record.marks.drained_at.is_some()) {
+            return Err(format!("{host} is drained; first run keva undrain {host}"));
+        }
+        if reading.lock_value_of(host).is_none() {
+            return Err(reading.why_not_ready(host));
+        }
+        Ok(())
+    }
+
+    #[must_use]
+    pub fn service(&self) -> &str {
+        &self.service
+    }
+
+    pub(crate) fn has_set_marks(&self) -> bool {
+        self.marks.is_some()
+    }
+
+    /// Where the service ran at the last reading, for the operator.
+    #[must_use]
+    pub fn whereabouts(&self) -> String {
+        match (&self.origin, &self.active) {
+            (_, None) => String::from("active on no host"),
+            (Some(origin), Some(run)) if *origin != run.host => {
+                format!("moved from {origin} to {}", run.host)
+            }
+            (_, Some(run)) => format!("active on {}", run.host),
+        }
+    }
+
+    /// Reads the state of the service, and sets the marks if that is due.
+    pub fn advance(&mut self, call: &mut Call<'_>) -> Result<Progress, Error> {
+        let reading = Reading::take(call, &self.service)?;
+        self.follow_active_run(&reading, call.now());
+        if !reading.has_one_holder() {
+            return Ok(self.judge_immovable(&reading));
+        }
+        let Some(own) = reading.roster.hosts.get(&self.host) else {
+            return Ok(Progress::Failed(format!(
+                "{} has no record in this service; see keva services",
+                self.host
+            )));
+        };
+        if let Some(reason) = self.find_failure(own) {
+            return Ok(Progress::Failed(reason));
+        }
+        if !self.set_marks(call, &reading, own)? {
+            return Ok(Progress::Waiting(String::from("the records of its hosts keep changing")));
+        }
+
+        let obstacle = match self.goal {
+            Goal::Move => self.obstacle_to_move(&reading, call.now()),
+            Goal::Drain => self.obstacle_to_drain(&reading, call.now()),
+            Goal::Undrain => self.obstacle_to_undrain(&reading),
+        };
+        Ok(obstacle.map_or_else(|| Progress::Done(self.whereabouts()), Progress::Waiting))
+    }
+
+    /// Takes a failed move back, so that the service does not move later, when the operator no longer watches. Returns
+    /// whether the mark is gone. The marks of a drain stay.
+    pub fn abandon(&self, call: &mut Call<'_>) -> Result<bool, Error> {
+        if self.goal != Goal::Move {
+            return Ok(true);
+        }
+        for _ in 0..CLEARING_ATTEMPTS_MAX {
+            let clear = |name: &str, marks: &mut Marks| {
+                if name == self.host {
+                    marks.chosen = None;
+                }
+            };
+            if Roster::read(call, &self.service)?.edit_marks(call, clear)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn follow_active_run(&mut self, reading: &Reading, now: BootTime) {
+        let previous = self.active.take();
+        let Some((name, report)) = reading.active_process() else { return };
+        let same_run = previous.filter(|run| run.lock_value.as_deref() == report.lock_value());
+        self.active = Some(same_run.unwrap_or_else(|| ActiveRun::new(name, report, Duration::ZERO, now)));
+    }
+
+    /// The progress of a job, or of a service that runs on several hosts at once.
+    fn judge_immovable(&self, reading: &Reading) -> Progress {
+        let host = &self.host;
+        if self.goal == Goal::Move {
+            Progress::Failed(String::from("the service was removed or replaced; see keva services"))
+        } else if self.goal == Goal::Undrain || reading.verdict.kind != Some(Kind::Once) {
+            Progress::Done(String::from("not affected"))
+        } else if reading.has_state(host, HostState::Active) {
+            Progress::Waiting(format!("the job still runs on {host}"))
+        } else {
+            Progress::Done(format!("the job does not run on {host} now"))
+        }
+    }
+
+    /// Why it is useless to wait any longer.
+    fn find_failure(&self, own: &RosterHost) -> Option<String> {
+        let host = &self.host;
+        if self.marks.as_ref().is_some_and(|marks| *marks != own.record.marks) {
+            return Some(format!("another move, drain or undrain has changed the rank of {host}"));
+        }
+        let end = own.record.last_end.as_ref()?;
+        if self.goal == Goal::Move && end.reason.is_failure() && Some(end) != self.known_end.as_ref() {
+            return Some(format!("it has failed on {host}: {}; see the log there", describe(end.reason)));
+        }
+        None
+    }
+
+    /// Returns whether the records have the marks for the goal now.
+    fn set_marks(&mut self, call: &mut Call<'_>, reading: &Reading, own: &RosterHost) -> Result<bool, Error> {
+        let mut wanted = own.record.marks.clone();
+        match self.goal {
+            // The value changes when a preferred host begins to claim the lock, or when its unit restarts.
+            Goal::Move if let Some(value) = reading.lock_value_of(&self.host) => {
+                wanted.chosen = Some(value.to_owned());
+            }
+            Goal::Move => {}
+            Goal::Drain => {
+                wanted = Marks { chosen: None, drained_at: wanted.drained_at.or(Some(reading.roster.now)) }
+            }
+            Goal::Undrain => wanted.drained_at = None,
+        }
+
+        let is_written = reading.roster.edit_marks(call, |name, marks| {
+            if name == self.host {
+                *marks = wanted.clone();
+            } else if self.goal == Goal::Move {
+                marks.chosen = None;
+            }
+        })?;
+        if is_written {
+            self.marks = Some(wanted);
+        }
+        Ok(is_written)
+    }
+
+    fn obstacle_to_move(&self, reading: &Reading, now: BootTime) -> Option<String> {
+        match &self.active {
+            Some(run) if run.host == self.host => run.why_unproven(now),
+            _ if reading.lock_value_of(&self.host).is_none() => Some(reading.why_not_ready(&self.host)),
+            Some(run) => Some(format!("{} has not given way yet", run.host)),
+            None => Some(why_none_is_active(reading)),
+        }
+    }
+
+    fn obstacle_to_drain(&self, reading: &Reading, now: BootTime) -> Option<String> {
+        let host = &self.host;
+        match &self.active {
+            Some(run) if run.host != *host => run.why_unproven(now),
+            Some(_) => {
+                reading.why_no_successor(host).or_else(|| Some(format!("{host} has not given way yet")))
+            }
+            // A service that is stopped on all hosts need not move.
+            None if self.origin.is_none() && reading.roster.processes().next().is_none() => None,
+            None => Some(why_none_is_active(reading)),
+        }
+    }
+
+    fn obstacle_to_undrain(&self, reading: &Reading) -> Option<String> {
+        if reading.has_state(&self.host, HostState::Ready) || reading.has_state(&self.host, HostState::Active)
+        {
+            return None;
+        }
+        Some(reading.why_not_ready(&self.host))
+    }
+}
+
+fn why_none_is_active(reading: &Reading) -> String {
+    let mut hosts = reading.verdict.hosts.iter();
+    let holder = hosts.find(|host| matches!(host.state, HostState::Starting | HostState::Stopping));
+    let complaint = holder.and_then(|host| reading.complaint_about(&host.name));
+    complaint.unwrap_or_else(|| String::from("no host is active; see keva services"))
+}
+
+impl ActiveRun {
+    fn new(host: &str, report: &Report, age: Duration, now: BootTime) -> ActiveRun {
+        let proof_time = if report.candidacy.has_program { START_TIME } else { Duration::ZERO };
+        ActiveRun {
+            host: host.to_owned(),
+            lock_value: report.lock_value().map(String::from),
+            proven_at: now + proof_time.saturating_sub(age),
+        }
+    }
+
+    fn why_unproven(&self, now: BootTime) -> Option<String> {
+        if self.proven_at <= now {
+            return None;
+        }
+        Some(format!("it has not run for {} seconds on {} yet", START_TIME.as_secs(), self.host))
+    }
+}

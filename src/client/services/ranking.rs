@@ -1,0 +1,165 @@
+//! Decides whether the holder of a lock must give way. `services/ranks.rs` has the rule.
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::lock::Preference;
+use crate::client::services::reporter::reported_name;
+use crate::client::services::roster::Roster;
+use crate::services::{Candidacy, Marks, Rank, check_fitness};
+
+/// The options of `keva lock` that decide the ranks.
+#[derive(Clone, Debug)]
+pub struct Ranking {
+    /// The key of the lock.
+    pub key: String,
+    pub service: Option<String>,
+    pub preference: Option<Preference>,
+    pub has_program: bool,
+}
+
+impl Ranking {
+    /// What the report of this process says about ranks.
+    #[must_use]
+    pub fn candidacy(&self) -> Candidacy {
+        Candidacy { yields: true, is_preferred: self.is_preferred(), has_program: self.has_program }
+    }
+
+    fn is_preferred(&self) -> bool {
+        self.preference.as_ref().is_some_and(Preference::is_this_host)
+    }
+
+    /// Returns the rank of a waiter to which the holder must give way. `value` is the holder's lock value.
+    pub fn look(&self, call: &mut Call<'_>, value: &str) -> Result<Option<Rank>, Error> {
+        call.policy.keeps_cluster = true;
+        let roster = match self.service.as_ref().map(|service| Roster::read(call, service)) {
+            Some(Ok(roster)) => roster,
+            Some(Err(error)) if !error.is_denied() => return Err(error),
+            // Claims need no right to the folder of the service.
+            _ => Roster::default(),
+        };
+
+        // After most grants, the start need not wait for a second request.
+        let has_marks = roster.hosts.values().any(|host| host.record.marks != Marks::default());
+        if !has_marks && self.preference.as_ref().is_none_or(Preference::is_this_host) {
+            return Ok(None);
+        }
+        let queue = call.waiting_values(&self.key)?;
+        Ok(self.find_higher_rank(&roster, &reported_name(call.host()), value, &queue))
+    }
+
+    /// The highest rank of a fit waiter, if it is above the holder's. `host` and `value` describe the holder.
+    fn find_higher_rank(&self, roster: &Roster, host: &str, value: &str, queue: &[String]) -> Option<Rank> {
+        let marks = roster.hosts.get(host).map(|host| host.record.marks.clone()).unwrap_or_default();
+        let own_rank = Rank::of(&marks, Some(value), self.is_preferred());
+        let mut highest = None;
+        for waiter in queue {
+            highest =
+                highest.max(self.rank_by_report(roster, waiter)).max(self.rank_by_claim(roster, waiter));
+        }
+        highest.filter(|rank| *rank > own_rank)
+    }
+
+    /// The rank of the waiter with this lock value, if its report shows that it is fit.
+    fn rank_by_report(&self, roster: &Roster, value: &str) -> Option<Rank> {
+        let (_, record, report) =
+            roster.processes().find(|(.., report)| report.lock_value() == Some(value))?;
+        let has_claim = self.preference.as_ref().is_some_and(|preference| preference.is_claim(value));
+        let rank = Rank::of(&record.marks, Some(value), has_claim);
+        check_fitness(report, record, rank, roster.now).ok()?;
+        Some(rank)
+    }
+
+    /// The rank that a claim gives without a report. That works only for a bare address, whose hosts wait only while
+    /// their check passes.
+    fn rank_by_claim(&self, roster: &Roster, value: &str) -> Option<Rank> {
+        let preference = self.preference.as_ref()?;
+        let mut preferred = roster.hosts.iter().filter(|(name, _)| preference.names(name));
+        let is_drained = preferred.any(|(_, host)| host.record.marks.drained_at.is_some());
+        if preference.is_claim(value) && !self.has_program && !is_drained {
+            Some(Rank::Preferred)
+        } else {
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::client::services::roster::RosterHost;
+
+    const NOW: u64 = 1_000_000;
+    const CLAIM: &str = "web1+preferred:1:a";
+
+    /// A host whose record and report both get the `changes`.
+    fn host(value: &str, has_program: bool, changes: &Value) -> RosterHost {
+        let mut fields = json!({
+            "kind": "lock", "has_failed_start": false, "failures": [], "state": "waiting", "since": 0,
+            "yields": true, "has_program": has_program, "lock": {"name": "k", "has_slots": false, "value": value},
+        });
+        for (name, change) in changes.as_object().expect("an object") {
+            fields[name] = change.clone();
+        }
+        let record = serde_json::from_value(fields.clone()).expect("a record");
+        RosterHost { record, revision: 1, reports: vec![serde_json::from_value(fields).expect("a report")] }
+    }
+
+    /// The decision of the holder web10, while the preferred host web1 waits with `value`.
+    fn decide(has_program: bool, holder: &Value, value: &str, waiter: &Value) -> Option<Rank> {
+        let preference = Some(Preference::new("web10", "Web1", Duration::ZERO));
+        let ranking = Ranking { key: String::from("k"), service: None, preference, has_program };
+        let mut roster = Roster { now: NOW, ..Roster::default() };
+        roster.hosts.insert(String::from("web10"), host("own", has_program, holder));
+        roster.hosts.insert(String::from("web1.example.org"), host(value, has_program, waiter));
+        assert_eq!(
+            ranking.find_higher_rank(&roster, "web10", "own", &[]),
+            None,
+            "a report outlives its wait"
+        );
+        ranking.find_higher_rank(&roster, "web10", "own", &[value.to_owned()])
+    }
+
+    #[test]
+    fn a_holder_gives_way_only_to_a_higher_rank() {
+        let plain = json!({});
+        let drained = json!({"drained_at": 1});
+        for (holder, value, waiter, expected) in [
+            (&plain, "web1", &plain, None),
+            (&plain, "web10+preferred:1:a", &plain, None),
+            (&plain, CLAIM, &plain, Some(Rank::Preferred)),
+            (&plain, CLAIM, &drained, None),
+            (&plain, "web1", &json!({"chosen": "web1"}), Some(Rank::Chosen)),
+            (&plain, "web1", &json!({"chosen": "earlier"}), None),
+            (&plain, "web1", &json!({"chosen": "web1", "drained_at": 1}), None),
+            (&json!({"chosen": "own"}), CLAIM, &plain, None),
+            (&json!({"chosen": "earlier"}), CLAIM, &plain, Some(Rank::Preferred)),
+            (&drained, "web1", &plain, Some(Rank::Ordinary)),
+            (&drained, "web1", &drained, None),
+            (&drained, "web1", &json!({"yields": false}), None),
+        ] {
+            for has_program in [false, true] {
+                assert_eq!(decide(has_program, holder, value, waiter), expected, "{holder} {value} {waiter}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_program_returns_only_to_a_fit_host() {
+        for (waiter, is_fit) in [
+            (json!({"yields": false}), false),
+            (json!({"state": "sick", "reason": "not-started"}), false),
+            (json!({"has_failed_start": true}), false),
+            (json!({"has_failed_start": true, "failures": [NOW], "chosen": CLAIM}), true),
+            (json!({"failures": [NOW - 899]}), false),
+            (json!({"failures": [NOW - 86_400, NOW - 901, NOW - 900]}), true),
+            (json!({"failures": [NOW - 86_399, NOW - 901, NOW - 900]}), false),
+        ] {
+            assert_eq!(decide(true, &json!({}), CLAIM, &waiter).is_some(), is_fit, "{waiter}");
+            assert!(decide(false, &json!({}), CLAIM, &waiter).is_some(), "a bare address: {waiter}");
+        }
+    }
+}

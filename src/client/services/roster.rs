@@ -1,0 +1,129 @@
+//! Reads the records and reports of one service, and edits the operator's marks in the records.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::client::call::Call;
+use crate::client::error::{Error, if_condition_met};
+use crate::client::listing::{Listing, PageJson};
+use crate::client::transaction::{Condition, Operation, transaction};
+use crate::limits::TTL_MS_MAX;
+use crate::services::{Fact, KEYS_MAX, Marks, Record, Report, folder_of, host_of};
+
+/// The time to live of a record. Any time to live keeps a key out of the history.
+pub(super) const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
+
+/// A key in the folder of a service, as a listing has it.
+#[derive(Deserialize)]
+pub(super) struct KeyJson {
+    pub(super) key: String,
+    pub(super) revision: u64,
+    value: Option<String>,
+}
+
+/// The hosts of one service, as they were at one revision.
+#[derive(Default, Debug)]
+pub(super) struct Roster {
+    pub(super) folder: String,
+    /// The wall clock of the node that has answered, in seconds since 1970.
+    pub(super) now: u64,
+    pub(super) hosts: BTreeMap<String, RosterHost>,
+}
+
+/// The record of one host, and the reports of its processes.
+#[derive(Debug)]
+pub(super) struct RosterHost {
+    pub(super) record: Record,
+    /// The revision of the record.
+    pub(super) revision: u64,
+    pub(super) reports: Vec<Report>,
+}
+
+impl KeyJson {
+    pub(super) fn fact(&self) -> Option<Fact> {
+        Fact::parse(&self.key, self.value.as_deref()?.as_bytes())
+    }
+}
+
+/// Lists the keys with a prefix. Also returns the node's wall clock, in seconds since 1970.
+pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<(Vec<KeyJson>, u64), Error> {
+    let listing = Listing { with_values: true, ..Listing::limited(prefix, KEYS_MAX) };
+    let reply = call.execute(listing.request().header("Accept", "application/json"))?;
+    Ok((reply.parse::<PageJson<KeyJson>>()?.keys, reply.date()?.as_secs()))
+}
+
+/// The operation that writes a record or a report. Fails for one that the nodes would call invalid.
+pub(super) fn put_fact(key: &str, value: &impl Serialize, ttl: Duration) -> Result<Operation, Error> {
+    let json = serde_json::to_vec(value).expect("it has only text and numbers");
+    if Fact::parse(key, &json).is_none() {
+        return Err(Error::invalid(
+            "the report is not valid; use a shorter key for the lock, or give this host a name",
+        ));
+    }
+    Ok(Operation::put(key, &json, Some("application/json"), Some(ttl)))
+}
+
+impl Roster {
+    pub(super) fn read(call: &mut Call<'_>, service: &str) -> Result<Roster, Error> {
+        let folder = folder_of(service);
+        let (keys, now) = list_facts(call, &folder)?;
+        let mut hosts = BTreeMap::new();
+        // The key of a record sorts before the keys of its reports.
+        for listed in keys {
+            let Some(name) = listed.key.strip_prefix(&folder).map(host_of) else { continue };
+            match listed.fact() {
+                Some(Fact::Record(record)) => {
+                    let host = RosterHost { record: *record, revision: listed.revision, reports: Vec::new() };
+                    hosts.insert(name.to_owned(), host);
+                }
+                Some(Fact::Report(report)) if let Some(host) = hosts.get_mut(name) => {
+                    host.reports.push(report);
+                }
+                _ => {}
+            }
+        }
+        Ok(Roster { folder, now, hosts })
+    }
+
+    /// Each report, with the name and the record of its host.
+    pub(super) fn processes(&self) -> impl Iterator<Item = (&str, &Record, &Report)> {
+        self.hosts
+            .iter()
+            .flat_map(|(name, host)| host.reports.iter().map(|report| (name.as_str(), &host.record, report)))
+    }
+
+    /// Lets `edit` change the marks of each host, and writes the changes in one transaction. Returns `false`, and writes
+    /// nothing, if any record has changed since it was read.
+    pub(super) fn edit_marks(
+        &self,
+        call: &mut Call<'_>,
+        edit: impl Fn(&str, &mut Marks),
+    ) -> Result<bool, Error> {
+        let mut conditions = Vec::new();
+        let mut operations = Vec::new();
+        for (name, host) in &self.hosts {
+            let key = format!("{}{name}", self.folder);
+            conditions.push(Condition::Revision(host.revision).to_json(&key));
+            let mut record = host.record.clone();
+            edit(name, &mut record.marks);
+            if record != host.record {
+                operations.push(put_fact(&key, &record, RECORD_TTL)?);
+            }
+        }
+        if operations.is_empty() {
+            return Ok(true);
+        }
+        if if_condition_met(call.apply(transaction(conditions, &Vec::from_iter(&operations))))?.is_none() {
+            return Ok(false);
+        }
+
+        // Until a key with a time to live is renewed, the leader logs the time each minute. That does little harm, and a
+        // running wrapper renews its record too, so a failure is ignored.
+        for operation in &operations {
+            let _ = call.renew(&operation.key, RECORD_TTL, None);
+        }
+        Ok(true)
+    }
+}

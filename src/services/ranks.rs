@@ -1,0 +1,89 @@
+//! The ranks of the hosts that share a lock. **A holder gives way when a fit host of higher rank waits.**
+//!
+//! The rule only causes releases, so it cannot create two holders. A host never ranks itself lower than the others rank
+//! it, so the lock cannot go round in circles. Wrappers of 0.5.0 do not know their rank, and therefore are never fit.
+//!
+//! This file defines ranks and fitness. `client/services/ranking.rs` applies them to the queue of a lock.
+
+use serde::{Deserialize, Serialize};
+
+use crate::services::facts::{CRASH_LOOP_FAILURES, FLAPPING_GAP_MAX_S, Marks, Record, Report, ReportedState};
+use crate::services::text::describe;
+
+pub(super) const DAY_S: u64 = 24 * 60 * 60;
+
+/// How much a service should run on a host, from least to most.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+#[serde(rename_all = "kebab-case")]
+pub enum Rank {
+    /// Marked by `keva drain`. The host stays in the queue, as the last resort.
+    Drained,
+    #[default]
+    Ordinary,
+    /// Named by `--prefer`.
+    Preferred,
+    /// The target of `keva service move`.
+    Chosen,
+}
+
+/// Why no holder gives way to a host. The text continues the name of the host.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Unfitness {
+    #[error("runs an older release of keva")]
+    OlderRelease,
+    #[error("is sick: {0}")]
+    Sick(String),
+    #[error("does not wait for the lock")]
+    NotWaiting,
+    #[error("failed at its last start")]
+    FailedStart,
+    #[error("has failed within the last 15 minutes")]
+    RecentFailure,
+    #[error("has failed three times within a day")]
+    FrequentFailures,
+}
+
+impl Rank {
+    /// The rank of the process with this lock value, on a host with these marks.
+    pub(crate) fn of(marks: &Marks, value: Option<&str>, is_preferred: bool) -> Rank {
+        if marks.drained_at.is_some() {
+            Rank::Drained
+        } else if value.is_some() && marks.chosen.as_deref() == value {
+            Rank::Chosen
+        } else if is_preferred {
+            Rank::Preferred
+        } else {
+            Rank::Ordinary
+        }
+    }
+
+    pub(super) fn is_ordinary(&self) -> bool {
+        *self == Rank::Ordinary
+    }
+}
+
+/// Checks that the process of `report` could take the service over. `record` is that of its host.
+pub(crate) fn check_fitness(report: &Report, record: &Record, rank: Rank, now: u64) -> Result<(), Unfitness> {
+    if !report.candidacy.yields {
+        return Err(Unfitness::OlderRelease);
+    }
+    match report.state {
+        ReportedState::Waiting => {}
+        ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe(reason))),
+        _ => return Err(Unfitness::NotWaiting),
+    }
+    // The standby of a bare address runs its check, so its past does not matter. An operator may test a repair.
+    if !report.candidacy.has_program || rank == Rank::Chosen {
+        return Ok(());
+    }
+
+    if record.has_failed_start {
+        Err(Unfitness::FailedStart)
+    } else if record.failures_within(FLAPPING_GAP_MAX_S, now) > 0 {
+        Err(Unfitness::RecentFailure)
+    } else if record.failures_within(DAY_S, now) >= CRASH_LOOP_FAILURES {
+        Err(Unfitness::FrequentFailures)
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! `keva service move`, `keva drain`, `--prefer` with a program, and `--ready`, on hosts with their own names.
+
+use rustix::process::Signal;
+
+use super::lan::{Lan, Logged, Machine};
+use super::{BOTH, await_both, has_none};
+use crate::upgrade::older_program;
+use support::cluster::wait_until;
+
+/// It logs each start in the file `starts`, and fails on a host that has a file `HOST.broken`.
+const PROGRAM: &str = "-- sh -c 'hostname >> starts; test ! -e $(hostname).broken && exec sleep infinity'";
+
+struct Site {
+    lan: Lan,
+    hosts: Vec<Machine>,
+    arguments: String,
+}
+
+impl Site {
+    /// Three hosts for the service `s`.
+    fn new(options: &str, program: &str) -> Option<Site> {
+        let lan = Lan::start()?;
+        let hosts = (1..=3).map(|number| lan.add_host(number)).collect();
+        Some(Site { lan, hosts, arguments: format!("{options} --service s {program}") })
+    }
+
+    /// Starts the wrapper on a host, and waits until that has this state.
+    fn start(&self, number: usize, state: &str) -> Logged {
+        let wrapper = self.hosts[number - 1].keva(&format!("host{number}"), &self.arguments);
+        self.await_view(&format!("host{number} {state}"));
+        wrapper
+    }
+
+    fn run(&self, script: &str) -> String {
+        self.lan.switch.run(script)
+    }
+
+    #[track_caller]
+    fn await_view(&self, part: &str) {
+        wait_until(part, || self.run("keva services 2>&1 | tr -s ' '").contains(part));
+    }
+
+    /// The command must exit with 1, and say this.
+    #[track_caller]
+    fn check_failure(&self, command: &str, part: &str) {
+        let output = self.run(&format!("keva {command} 2>&1 || echo exit $?"));
+        assert!(output.contains(part) && output.ends_with("exit 1\n"), "{output}");
+    }
+}
+
+#[test]
+fn a_move_passes_other_waiters_and_a_failed_one_is_taken_back() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    let mut first = site.start(1, "active");
+    let mut second = site.start(2, "ready");
+    let _third = site.start(3, "ready");
+    assert_eq!(site.run("keva service move s HOST3.example.org"), "s: moved from host1 to host3\n");
+    first.check_failure("keva service move has chosen another host");
+    assert!(second.process.is_running());
+    site.await_view("host3 active (chosen)");
+    site.await_view("host2 ready never active");
+    assert_eq!(site.run("cat starts"), "host1\nhost3\n");
+
+    let _first = site.start(1, "ready");
+    site.run("touch host2.broken");
+    site.check_failure("service move s host2", "it has failed on host2: exit code 1");
+    site.await_view("host1 active");
+    assert!(!site.run("keva get --prefix _services/").contains("chosen"));
+}
+
+#[test]
+fn a_drained_host_is_the_last_resort_until_it_is_undrained() {
+    let Some(site) = Site::new(BOTH, "") else { return };
+    let mut first = site.start(1, "active");
+    site.check_failure("drain host1 --wait 1ms", "host1 stays drained");
+    site.await_view("host1 is drained, but still has the lock");
+    let second = site.start(2, "active");
+    assert!(has_none(&site.hosts[0]));
+
+    first.process.send(Signal::TERM);
+    assert_eq!(first.exit_code(), None);
+    let _first = site.start(1, "ready (drained)");
+    site.check_failure("service move s host1", "first run keva undrain host1");
+    second.process.send(Signal::TERM);
+    await_both(&site.hosts[0]);
+    site.await_view("host2 gone");
+    site.check_failure("service move s host2", "host2 is gone");
+
+    assert_eq!(site.run("keva undrain host1"), "s: active on host1\n");
+    let _third = site.start(3, "ready");
+    assert_eq!(site.run("keva drain host1"), "s: moved from host1 to host3\n");
+    assert_eq!(site.run("keva history --prefix _services/ 2>/dev/null || true"), "");
+}
+
+#[test]
+fn a_program_returns_to_the_preferred_host_unless_it_has_failed_there() {
+    let Some(site) = Site::new("lock seat --ttl 10h --prefer host1 --prefer-after 100ms", PROGRAM) else {
+        return;
+    };
+    site.run("touch host1.broken");
+    let mut second = site.start(2, "active");
+    let mut first = site.hosts[0].keva("host1", &site.arguments);
+    second.check_failure("the preferred host waits for it");
+    assert_eq!(first.exit_code(), Some(1));
+
+    let _second = site.start(2, "active");
+    let _first = site.start(1, "sick (preferred)");
+    site.lan.await_waiter("host1+preferred");
+    wait_until("the report of the claim", || site.run("keva get --prefix _services/").contains("+preferred"));
+    site.check_failure("drain host2 --wait 1ms", "host1 failed at its last start");
+    site.run("rm host1.broken");
+    assert_eq!(site.run("keva service move s host1"), "s: moved from host2 to host1\n");
+    assert_eq!(site.run("cat starts"), "host2\nhost1\nhost2\nhost1\n");
+}
+
+#[test]
+fn a_failing_ready_check_takes_only_a_standby_out_of_the_queue() {
+    let options = "lock seat --ttl 10h --ready 'test ! -e unready' --check-interval 100ms";
+    let Some(site) = Site::new(options, PROGRAM) else { return };
+    let first = site.start(1, "active");
+    let _second = site.start(2, "ready");
+    site.run("touch unready");
+    site.await_view("host2 sick");
+    assert_eq!(site.lan.line(), "");
+    site.check_failure("service move s host2", "host2 is sick");
+
+    site.run("rm unready");
+    site.await_view("host2 ready");
+    site.await_view("host1 active");
+    assert!(!first.text().contains("check"), "{}", first.text());
+}
+
+#[test]
+fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone() {
+    let Some(site) = Site::new("lock seat --slots 2", PROGRAM) else { return };
+    let _slot = site.start(2, "active");
+    let mut job = site.hosts[1].keva("job", "once j --every 1d --service job -- sleep infinity");
+    site.await_view("once host2 active");
+    site.check_failure("drain host2 --wait 1ms", "job: the job still runs on host2");
+    job.process.send(Signal::TERM);
+    job.exit_code();
+    assert_eq!(site.run("keva drain host2"), "job: the job does not run on host2 now\ns: not affected\n");
+
+    assert_eq!(site.run("keva drain host1"), "the node host1 has no services; the known hosts are host2\n");
+    site.check_failure("drain host22", "no host reports as \"host22\"");
+    site.check_failure("service move typo host2", "there is no service typo");
+    site.check_failure("service move s host2", "without --slots");
+    site.hosts[0].keva("usage", "lock k --prefer host1 -- true").check_failure("--service");
+}
+
+#[test]
+#[ignore = "needs an earlier release: scripts/check.sh upgrade"]
+fn during_an_upgrade_older_wrappers_share_a_service_that_cannot_be_drained() {
+    let Some(site) = Site::new(&format!("{BOTH} --prefer host1 --prefer-after 100ms"), "") else { return };
+    let older = older_program();
+    let _second = site.hosts[1].start("host2", &format!("{} {}", older.display(), site.arguments));
+    site.await_view("host2 active");
+    let first = site.start(1, "active (preferred)");
+    site.run("keva services --strict --wait 1m");
+    site.check_failure("drain host1", "the keva on host2 is from an older release");
+    assert!(!site.run("keva get _services/s/host1").contains("drained"));
+    first.process.send(Signal::TERM);
+    site.await_view("host2 active");
+}

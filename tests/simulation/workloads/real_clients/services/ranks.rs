@@ -1,0 +1,156 @@
+//! The final phase with `Moves`. The worker must settle on a working host, whatever marks and broken hosts the faults
+//! have left. Then all hosts are repaired, and one more command must have the effect that the manual promises.
+
+use std::time::Duration;
+
+use keva::client::services::{Goal, Progress};
+use keva::services::{Marks, Record, folder_of};
+
+use super::operator::Order;
+use super::unit::{Condition, Unit};
+use super::wrapper::{Outcome, Run};
+use super::{SECOND_US, Service};
+use crate::cluster::world::World;
+use crate::runner::marks::Mark;
+use crate::workloads::real_clients::lock_checks::tolerance_us;
+
+/// A run that lasts this long has outlasted the delay of a claim, and several looks at the ranks.
+const SETTLED_US: u64 = 20 * SECOND_US;
+/// The time to settle. A host in a crash loop reports only after a minute.
+const SETTLING_US_MAX: u64 = 150 * SECOND_US;
+const WAIT: Duration = Duration::from_secs(120);
+
+impl World {
+    /// See the module documentation. The nodes of `core` are healthy and up to date.
+    pub(crate) fn observe_ranks(&mut self, core: &[usize]) {
+        self.for_each_unit(|unit, env| {
+            if unit.service == Service::Operator {
+                unit.kill(env);
+            }
+        });
+        if self.workers().iter().any(|unit| unit.condition.can_serve()) {
+            self.settle();
+            self.env.mark(Mark::WorkerSettled);
+        }
+
+        self.for_each_unit(Unit::repair);
+        let holder = self.settle();
+        self.check_rank_of(holder);
+        // A host that has failed may report late, and may rightly be passed over.
+        if self.workers().into_iter().all(is_flawless) {
+            self.try_last_order(holder);
+        }
+
+        self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Dead));
+        self.check_that_runs_never_overlap();
+        self.services().is_running = false;
+        self.await_recovery(core);
+    }
+
+    fn workers(&self) -> Vec<&Unit> {
+        self.real_clients.services.as_ref().expect("the run has services").units_of(Service::Worker)
+    }
+
+    /// The host that runs the worker now, and the start of that run.
+    fn current_run(&self) -> Option<(usize, u64)> {
+        let unit = self.workers().into_iter().find(|unit| unit.runs_command())?;
+        Some((unit.host, unit.past().last()?.run?.began_at))
+    }
+
+    /// Waits until one run has lasted, and returns its host.
+    fn settle(&mut self) -> usize {
+        let begun_at = self.env.now;
+        loop {
+            if let Some((host, since)) = self.current_run()
+                && since.max(begun_at) + SETTLED_US <= self.env.now
+            {
+                return host;
+            }
+            assert!(
+                self.env.now < begun_at + SETTLING_US_MAX,
+                "the worker does not settle on a working host"
+            );
+            self.run_exactly(SECOND_US);
+        }
+    }
+
+    fn marks_of(&self, unit: &Unit) -> Marks {
+        let key = format!("{}{}", folder_of(Service::Worker.name()), unit.tag());
+        let Some(content) = self.env.checks.record.model.at(&key, u64::MAX) else { return Marks::default() };
+        serde_json::from_slice::<Record>(&content.value).expect("the record is valid").marks
+    }
+
+    /// Checks that no flawless host has a better right to the worker than `holder`.
+    fn check_rank_of(&mut self, holder: usize) {
+        let has_preference = self.services().setup.has_preference;
+        let workers = self.workers();
+        let is_drained = |unit| self.marks_of(unit).drained_at.is_some();
+        let is_candidate = |unit| is_flawless(unit) && !is_drained(unit);
+        let is_chosen = self.marks_of(workers[holder]).chosen == workers[holder].lock_value();
+
+        if is_drained(workers[holder]) {
+            assert!(!workers.iter().copied().any(is_candidate), "a drained host keeps the worker");
+            self.env.mark(Mark::DrainedHostServed);
+        } else if has_preference && is_candidate(workers[0]) && !is_chosen {
+            assert_eq!(holder, 0, "the worker does not return to the preferred host");
+            self.env.mark(Mark::PreferredHostServed);
+        }
+    }
+
+    fn try_last_order(&mut self, holder: usize) {
+        let workers = self.workers();
+        let other = (holder + 1) % workers.len();
+        self.expect_success(Goal::Undrain, other);
+        if self.services().rng.bool() {
+            self.expect_success(Goal::Move, other);
+            assert_eq!(self.settle(), other, "the worker does not stay on the chosen host");
+            self.env.mark(Mark::WorkerMoved);
+        } else {
+            self.expect_success(Goal::Drain, holder);
+            assert!(!self.workers()[holder].runs_command(), "a drain succeeds before the worker has left");
+            // As at a reboot.
+            self.for_each_unit(|unit, env| {
+                if unit.host == holder {
+                    unit.terminate(env);
+                }
+            });
+            assert_ne!(self.settle(), holder, "the worker returns to a drained host");
+            self.env.mark(Mark::HostDrained);
+        }
+    }
+
+    fn expect_success(&mut self, goal: Goal, host: usize) {
+        let order = Order { goal, target: self.workers()[host].tag(), wait: WAIT };
+        let services = self.real_clients.services.as_mut().expect("the run has services");
+        let command = services.give_order(&mut self.env, order);
+        while command.lock().progress.is_none() {
+            self.run_exactly(SECOND_US);
+        }
+        let progress = command.lock().progress.take();
+        assert!(
+            matches!(progress, Some(Progress::Done(_))),
+            "{order:?} fails on flawless hosts: {progress:?}"
+        );
+    }
+
+    fn check_that_runs_never_overlap(&self) {
+        let past = self.workers().into_iter().flat_map(Unit::past);
+        let mut runs: Vec<(Run, u64)> = past.filter_map(|facts| Some((facts.run?, facts.kill_at))).collect();
+        runs.sort_by_key(|(run, _)| run.began_at);
+        for pair in runs.windows(2) {
+            let [(first, kill_at), (second, _)] = pair else { unreachable!() };
+            // A frozen host stops its command only when it wakes.
+            let ended_at = first.ended_at.min(*kill_at);
+            let tolerance = tolerance_us(&self.env.checks.record, second.began_at);
+            assert!(
+                ended_at <= second.began_at + tolerance,
+                "two hosts run the worker: {first:?}, {second:?}"
+            );
+        }
+    }
+}
+
+/// Whether the worker has never failed on this host.
+fn is_flawless(unit: &Unit) -> bool {
+    !unit.past().any(|facts| matches!(facts.outcome(), Some(Outcome::Failed | Outcome::FailedToStart)))
+}
