@@ -181,7 +181,7 @@ pub struct StoppedNode {
 /// Options that every client command accepts, but a node does not.
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
-/// The commands that run a command of the user, and pass its exit code on.
+/// The wrappers that exit with the code of the user's command, which they run.
 const RUNNERS: [&str; 4] = ["lock", "once", "hold", "env"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
@@ -215,7 +215,9 @@ pub fn command_line() -> clap::Command {
 
 /// What the user has asked the program to do.
 pub(crate) enum Invocation {
+    /// A node, or a command of the public enum `Command`.
     Released(Box<Arguments>),
+    /// A command that was added after the public enums were frozen.
     Later(LaterCommand),
 }
 
@@ -234,7 +236,7 @@ impl Arguments {
 }
 
 impl Invocation {
-    /// Like [`Arguments::read`].
+    /// Parses the command line and the environment. Unlike [`Arguments::read`], it also accepts a `LaterCommand`.
     pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Failure> {
         let words = with_one_help_topic(with_command_first(words.into_iter().collect()));
         let mut parser = without_empty_variables(command_line());
@@ -295,13 +297,13 @@ fn asks_for_help(words: &[OsString]) -> bool {
     options.any(|word| matches!(word.to_str(), Some("-h" | "--help" | "-V" | "--version")))
 }
 
-/// Matches `--join host1, host2`.
+/// Whether the list of hosts has a space after a comma, as in `--join host1, host2`.
 fn has_space_in_hosts(words: &[OsString]) -> bool {
     words.windows(2).any(|pair| pair[0] == "--join" && pair[1].as_encoded_bytes().ends_with(b","))
 }
 
-/// Refuses a cluster option together with `--working-directory`. Environment variables do not count, because
-/// they may be set for other commands.
+/// Refuses an option for a running cluster, such as `--endpoint`, together with `--working-directory`. Environment
+/// variables do not count, because they may be set for other commands.
 fn access_conflict(matches: &ArgMatches) -> Option<String> {
     let (_, command) = matches.subcommand()?;
     let is_given = |option: &str| {
@@ -331,7 +333,8 @@ fn shell_error(matches: &ArgMatches) -> Option<String> {
     command.get_arguments().find_map(|option| shell_error_in(option, matches))
 }
 
-/// Checks one option. On the command line, only paths are checked.
+/// Describes unexpanded shell syntax in the value of one option, if there is any. Environment variables are always
+/// checked, but on the command line only paths are.
 fn shell_error_in(option: &Arg, matches: &ArgMatches) -> Option<String> {
     let id = option.get_id().as_str();
     let is_path = id.ends_with("_file") || id.ends_with("_directory");
@@ -399,7 +402,7 @@ fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     words
 }
 
-/// Joins the words after `keva help`. They may be options that the user wants to look up.
+/// Joins the words after `keva help` into one search topic. They may be options that the user wants to look up.
 fn with_one_help_topic(words: Vec<OsString>) -> Vec<OsString> {
     match &words[..] {
         [program, command, query @ ..] if command == "help" && !query.is_empty() && !asks_for_help(query) => {

@@ -140,6 +140,7 @@ pub struct WithOptions<C: Args> {
     access: ClientOptions,
 }
 
+/// The `run` method of a command that needs the signal handler.
 type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 
 impl<C: Args> WithOptions<C> {
@@ -147,7 +148,7 @@ impl<C: Args> WithOptions<C> {
         self.access.run(|| run(&self.command, self.access.client()?))
     }
 
-    /// For commands that need the signal handler.
+    /// Runs a command that needs the signal handler as well as a client.
     fn run_with(&self, signals: &Signals, run: RunWithSignals<C>) -> Result<(), Failure> {
         self.run(|command, client| run(command, client, signals))
     }

@@ -24,13 +24,13 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
-/// A time in its largest unit that fits twice, as in `90 minutes` or `3 days`.
+/// Formats a duration in the largest unit that fits twice, as in `90 minutes` or `3 days`.
 pub(super) fn rough_text(time: Duration) -> String {
     let (number, unit) = rough_duration(time.as_secs());
     counted(number, unit)
 }
 
-/// A key's time to live.
+/// Parses a key's time to live.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
     if time > Duration::from_millis(TTL_MS_MAX) {
@@ -39,7 +39,7 @@ pub(super) fn ttl(text: &str) -> Result<Duration, String> {
     Ok(time)
 }
 
-/// A lock's time to live, which must be long enough for several requests.
+/// Parses a lock's time to live, which must be long enough for several requests.
 pub(super) fn lock_ttl(text: &str) -> Result<Duration, String> {
     let time = ttl(text)?;
     if time < Duration::from_millis(LOCK_TTL_MS_MIN) {

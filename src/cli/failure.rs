@@ -1,6 +1,7 @@
 //! The error of a command, and the exit codes.
 //!
-//! Commands always fail with the detailed codes. Unless the user has asked for those, they become 1 at the end.
+//! Internally, commands always use the detailed exit codes 115 to 118. Without `--detailed-exit-codes`, those become 1
+//! just before the program exits.
 
 use std::io;
 use std::path::Path;
@@ -26,18 +27,18 @@ const EXIT_FAILED: u8 = 1;
 pub(super) const EXIT_USAGE: u8 = 2;
 /// The node was removed from its cluster.
 const EXIT_REMOVED: u8 = 3;
-/// A key does not exist, or a condition is false. The detailed codes are above those of `sysexits.h` and curl,
-/// and below those of Python, xargs and shells.
+/// A key does not exist, or a condition is false. This code and the others of `--detailed-exit-codes` are above those
+/// of `sysexits.h` and curl, and below those of Python, xargs and shells.
 const EXIT_NO: u8 = 115;
 /// The client lacks a valid token or a right.
 const EXIT_DENIED: u8 = 116;
 /// The cluster is unchanged, and no command of the user has run.
 const EXIT_NOT_APPLIED: u8 = 117;
-/// All, some or none of the writes were applied.
+/// The outcome is unknown: all, some or none of the writes were applied.
 const EXIT_UNKNOWN: u8 = 118;
-/// Another client holds the lock. `timeout` uses this code when its time is up.
+/// Another client holds the lock. The Unix command `timeout` uses this code when its time is up.
 const EXIT_BUSY: u8 = 124;
-/// Keva itself failed, not the user's command. `env` and `timeout` use the same code.
+/// Keva itself failed, not the user's command. The Unix commands `env` and `timeout` use the same code.
 const EXIT_RUNNER_FAILED: u8 = 125;
 /// The user's command exists, but cannot be started.
 pub(super) const EXIT_NOT_STARTED: u8 = 126;
@@ -46,7 +47,8 @@ pub(super) const EXIT_NOT_FOUND: u8 = 127;
 /// A signal ended the user's command. The signal number is added to this code.
 pub(super) const EXIT_SIGNAL: u8 = 128;
 
-/// The user's commands do not inherit it. Otherwise the code of a `keva` in them could be taken for this one's.
+/// The environment variable for `--detailed-exit-codes`. The user's commands do not inherit it, because the exit code
+/// of a `keva` that they run could be mistaken for that of this process.
 pub(super) const DETAILED_CODES_VARIABLE: &str = "KEVA_DETAILED_EXIT_CODES";
 
 impl Failure {
@@ -66,7 +68,7 @@ impl Failure {
         Failure { code: EXIT_REMOVED, reason: reason.to_string() }
     }
 
-    /// The cluster has answered: what was asked for does not exist, or a condition is false.
+    /// The failure for a negative answer of the cluster: what was asked for does not exist, or a condition is false.
     pub(super) fn no(reason: impl ToString) -> Failure {
         Failure { code: EXIT_NO, reason: reason.to_string() }
     }
@@ -91,7 +93,8 @@ impl Failure {
         Failure { code: EXIT_NOT_APPLIED, reason: reason.to_string() }
     }
 
-    /// A failure with the detailed code of its cause. An invalid request is not the user's mistake here.
+    /// A failure with the message `reason`. It keeps the exit code of `cause` if that is one of
+    /// `--detailed-exit-codes`, and has 1 otherwise. So an invalid request is not reported as the user's mistake.
     pub(super) fn caused_by(cause: impl Into<Failure>, reason: impl ToString) -> Failure {
         let cause = cause.into();
         let code = if cause.has_detailed_code() { cause.code } else { EXIT_FAILED };
@@ -102,18 +105,18 @@ impl Failure {
         matches!(self.code, EXIT_NO | EXIT_DENIED | EXIT_NOT_APPLIED | EXIT_UNKNOWN)
     }
 
-    /// A failure of the user's command has no message.
+    /// Whether Keva itself has failed, and not the user's command. A failure of the user's command has no message.
     fn is_from_keva(&self) -> bool {
         !self.reason.is_empty()
     }
 
-    /// The end of a command without `--detailed-exit-codes`.
+    /// Replaces Keva's detailed exit codes with 1, for a command that runs without `--detailed-exit-codes`.
     pub(super) fn with_plain_code(self) -> Failure {
         if self.is_from_keva() && self.has_detailed_code() { Failure::failed(self.reason) } else { self }
     }
 
-    /// The end of a command with `--detailed-exit-codes`. "Not applied" must be true of the whole process, not
-    /// only of its last request: a script may run it again.
+    /// Corrects the final exit code of a command that runs with `--detailed-exit-codes`. "Not applied" must be true of
+    /// the whole process, not only of its last request: a script may run it again.
     pub(super) fn with_detailed_code(mut self) -> Failure {
         if self.code == EXIT_NOT_APPLIED {
             if WRITES.may_have_written() {
@@ -138,7 +141,8 @@ impl Failure {
         Failure { code: 0, reason: String::new() }
     }
 
-    /// For a wrapper that ends before its command does. An outage is not the fault of this host.
+    /// The reason that a wrapper reports to `keva services` if this failure ends it before the user's command ends. An
+    /// outage of the cluster or a busy lock gives none, because it is not the fault of this host.
     pub(super) fn reason_for_service(&self) -> Option<Reason> {
         match self.code {
             0 | EXIT_NOT_APPLIED | EXIT_UNKNOWN | EXIT_BUSY => None,

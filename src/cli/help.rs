@@ -21,7 +21,7 @@ const OTHER_SECTIONS_TITLE: &str = "More sections with these words:";
 /// formatted text, a pipe gets the Markdown.
 ///
 /// # Errors
-/// Nothing has these words.
+/// No page, command or section has these words.
 #[doc(hidden)]
 pub(crate) fn print_help(query: Option<&str>) -> Result<(), Failure> {
     let columns = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col));
@@ -39,7 +39,8 @@ pub(crate) fn print_help(query: Option<&str>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `columns` is `None` for a pipe.
+/// Returns the help text for a page, a command or search words. `columns` is the terminal's width, or `None` for a
+/// pipe.
 fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
     let query = &without_link_marks(query);
     if let Some(page) = page_text(&query.to_lowercase(), columns) {
@@ -66,7 +67,8 @@ fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
     Ok(format!("{}\n\nThe whole page: keva help {}\n{others}", text.trim_end(), best.page.name))
 }
 
-/// A pipe shows links as they are written, such as `members.md#stop-a-node`, and readers paste them.
+/// Turns a Markdown link such as `members.md#stop-a-node` into search words. Piped help shows links in that form, and
+/// readers paste them.
 fn without_link_marks(query: &str) -> String {
     match query.split_once(".md") {
         Some((page, anchor)) if help::find(page).is_some() => {
@@ -94,7 +96,7 @@ fn command_help(words: &str) -> Option<String> {
     Some(command.render_long_help().to_string())
 }
 
-/// The commands that show the first sections.
+/// Lists the `keva help` commands that show the first few `sections`, below `title`.
 fn name_sections(title: &str, sections: &[Section]) -> String {
     if sections.is_empty() {
         return String::new();

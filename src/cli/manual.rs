@@ -26,7 +26,7 @@ pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
     Man::new(page.clone()).render(&mut rendered).map_err(Failure::failed)?;
     let mut text = String::from_utf8_lossy(&rendered).into_owned();
 
-    // The commands of a command have no pages of their own.
+    // Nested subcommands, such as `access add`, have no pages of their own.
     let mut sections = String::new();
     if let Some(name) = name {
         for command in page.get_subcommands() {

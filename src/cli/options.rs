@@ -40,7 +40,8 @@ pub(crate) struct ClientOptions {
     detailed_exit_codes: bool,
 }
 
-/// A typo must not turn the codes off in silence.
+/// Parses the on or off value of `KEVA_DETAILED_EXIT_CODES`. Any other text is an error, so that a typo does not
+/// silently turn the codes off.
 fn switch(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),

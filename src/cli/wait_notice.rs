@@ -11,17 +11,17 @@ use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::observer::{Observer, WaitObserver};
 
-/// Delay before the notice. Users do not notice a shorter wait.
+/// Delay before the notice that no node has replied. Users do not notice a shorter wait.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Decides whether and when a notice is printed.
+/// Decides whether and when to tell the user that no node has replied yet.
 #[derive(Debug, Default)]
 pub(crate) struct WaitNotice {
-    /// A notice was printed since the last reply.
+    /// Whether a notice was printed since the last reply.
     has_warned: Arc<AtomicBool>,
 }
 
-/// The pending notice for one request. Dropping it cancels the notice.
+/// The scheduled "still trying" notice for one request. Dropping it cancels the notice.
 struct PendingNotice {
     has_warned: Arc<AtomicBool>,
     is_endless: bool,
@@ -29,7 +29,7 @@ struct PendingNotice {
     _end: mpsc::Sender<()>,
 }
 
-/// What the notice would say now.
+/// The latest state of a request, which the "still trying" notice would print.
 #[derive(Default)]
 struct News {
     /// The endpoint that `text` is about.
@@ -55,7 +55,7 @@ impl Observer for WaitNotice {
         let intro = if outage_after.is_some() { "no node answers: " } else { "" };
         let news = Arc::clone(&pending.news);
         let has_warned = Arc::clone(&self.has_warned);
-        // Without a thread, only the notice is lost.
+        // If the thread cannot start, only the notice is lost.
         let _ = start_thread(move || {
             let waited = ended.recv_timeout(expected + silence);
             if waited != Err(RecvTimeoutError::Timeout) {
@@ -73,7 +73,8 @@ impl Observer for WaitNotice {
 }
 
 impl WaitObserver for PendingNotice {
-    /// An earlier error from the same node is more useful, and is kept.
+    /// Records that the request now waits for `endpoint`. An earlier error from the same node is more useful, and is
+    /// kept.
     fn on_attempt(&self, endpoint: &str) {
         let endpoint = endpoint.to_string();
         let mut news = self.news.lock().unwrap_or_else(PoisonError::into_inner);

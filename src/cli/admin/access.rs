@@ -133,7 +133,7 @@ enum TokenChange {
 }
 
 impl Add {
-    /// The same command, with the rights that `--for` stands for.
+    /// Returns a copy of these arguments, with the rights added that `--for` stands for.
     fn with_service_rights(&self) -> Result<Add, Failure> {
         let mut add = self.clone();
         if let Some(purpose) = self.purpose {
@@ -226,7 +226,7 @@ impl Add {
         self.name == ROOT
     }
 
-    /// Without `--read` and `--write`, a known token keeps its rights.
+    /// The rights that the token will have. Without `--read` and `--write`, a known token keeps its rights.
     fn new_rights<'a>(&'a self, known: Option<&'a KnownToken>) -> NewRights<'a> {
         if let Some(known) = known
             && self.rights.is_empty()
@@ -258,7 +258,8 @@ impl Add {
         }
     }
 
-    /// `had_file` and `known` describe the access file and the token before this run.
+    /// Prints what was done with the token and its access file. `had_file` and `known` describe the access file and the
+    /// token before this run.
     fn report(
         &self,
         change: TokenChange,
@@ -301,7 +302,8 @@ impl Add {
         Ok(format!("{name}.access").into())
     }
 
-    /// Even `--replace` must not overwrite what may be the only copy of another valid token.
+    /// Fails if the `old` access file holds a valid token that has another name. Even `--replace` must not overwrite
+    /// what may be the only copy of another valid token.
     fn refuse_other_token(
         &self,
         path: &Path,
@@ -321,7 +323,8 @@ impl Add {
         Ok(())
     }
 
-    /// The valid token that belongs in the file. `None` if the file gets the token of the pending file.
+    /// Returns the existing token that the access file should keep or get. `None` means that the access file gets a new
+    /// token, which is the one in the `pending` file.
     fn token_to_keep(
         &self,
         path: &Path,
@@ -363,8 +366,8 @@ impl Add {
     }
 }
 
-/// A run that changes neither the token nor its rights is meant to update the pins, and only the secret has
-/// the newest.
+/// Warns that the pinned TLS keys were only copied from the access file in use. A run that changes neither the token
+/// nor its rights is meant to update those pins, and the newest ones can be derived only from the cluster's secret.
 fn warn_of_copied_pins(path: &Path) {
     warn(&format!(
         "without the secret, {} gets only the pinned keys of the access file in use. To update it for a new \

@@ -1,5 +1,5 @@
-//! What `keva access add` must find out for a file without pins: whether the nodes have TLS, and under which
-//! names clients can verify the operator's certificate.
+//! What `keva access add` must find out for an access file without pinned TLS keys: whether the nodes have TLS, and
+//! under which names clients can verify the operator's certificate.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,17 +10,18 @@ use crate::client::Client;
 use crate::client::transport::endpoint::Endpoint;
 use crate::secrets::{CertificateState, DefaultScheme, inspect_certificate, split_name};
 
-/// The limit for each lookup, and for each step of a handshake.
+/// The timeout of each DNS lookup, and of each step of a TLS handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients will refuse it; \
      run this command again with --endpoint and the names from the certificates of all nodes. For the name \
      localhost, give --endpoint to each client instead";
 
-/// The host names for the file besides the members' own, each with its port.
+/// The host names that the access file lists in addition to the addresses of the `members`, each with its port.
 ///
-/// All names of `given` count, except a typo that leads nowhere. The names of `earlier` files count while they
-/// lead to one of the `members`, so that an update needs no `--endpoint`.
+/// A name that was `given` with `--endpoint` is listed if it resolves at all, which excludes typos. A name from an
+/// `earlier` access file is listed as long as it resolves to one of the `members`, so that an update needs no
+/// `--endpoint`.
 pub(super) fn further_names(
     client: &Client,
     given: &[String],
@@ -61,7 +62,8 @@ pub(super) fn warn_of_omitted_names(known: &[String], nodes: &[String]) {
     }
 }
 
-/// The scheme for a file without pins that lists `nodes`, and a warning if its client could verify no node.
+/// Chooses between HTTP and HTTPS for an access file that lists `nodes` and has no pinned keys. Also returns a warning
+/// if the certificate of the node on this host is valid for none of the listed hosts.
 pub(super) fn check_tls(client: &Client, nodes: &[String]) -> (DefaultScheme, Option<&'static str>) {
     let answered = client.endpoint();
     if endpoints(nodes).any(|node| node.is_plain()) {
@@ -75,7 +77,7 @@ pub(super) fn check_tls(client: &Client, nodes: &[String]) -> (DefaultScheme, Op
     (scheme, warning)
 }
 
-/// Verifies the node that has `answered` by the hosts of `nodes`.
+/// Checks the certificate of the node that has `answered` against the host names in `nodes`, as a client would.
 fn inspect_as_client(answered: &Endpoint, nodes: &[String]) -> Option<CertificateState> {
     let hosts: Vec<String> = endpoints(nodes).map(|node| node.host().to_owned()).collect();
     let (first, others) = hosts.split_first()?;

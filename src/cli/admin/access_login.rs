@@ -18,7 +18,7 @@ pub(super) struct Session {
     pub(super) client: Client,
     /// The cluster's tokens.
     pub(super) tokens: Vec<KnownToken>,
-    /// The same, as the node has sent them.
+    /// The list of tokens as the node has sent it, for `--json`.
     pub(super) json: Vec<u8>,
 }
 
@@ -27,20 +27,20 @@ pub(super) struct Session {
 pub(super) struct Credentials {
     /// The tokens to try, in this order.
     pub(super) tokens: Vec<Token>,
-    /// New access files get these pins, too.
+    /// The pinned TLS keys that verify the nodes. New access files get these pins, too.
     pub(super) pins: Vec<Pin>,
-    /// Where the nodes are. New access files get the CA from here.
+    /// The addresses of the nodes, and the cluster's CA. New access files get the CA from here.
     pub(super) notes: AccessNotes,
     pub(super) secrets: Keyring,
-    /// What new access files tell curl. It is known only after a node has answered.
+    /// The scheme, HTTP or HTTPS, that new access files tell curl to use. It is known only after a node has answered.
     pub(super) scheme: DefaultScheme,
     /// The names in the `certificate_file` of keva.toml, which verify the node on this host.
     local_names: Vec<String>,
 }
 
 impl Credentials {
-    /// Prefers the secret to an access file, but an option to a variable, which may be set for other
-    /// commands.
+    /// Reads the credentials from the cluster's secret, or else from an access file. An access file on the command line
+    /// wins over a secret that only an environment variable names, because the variable may be set for other commands.
     pub(super) fn find(cluster: &ClusterFiles, options: &ClientOptions) -> Result<Credentials, Failure> {
         let has_file_option = is_option(options.access_file.as_deref(), "KEVA_ACCESS_FILE");
         let has_secret_option = is_option(cluster.secret_file.as_deref(), "KEVA_SECRET_FILE")
@@ -115,7 +115,8 @@ impl Credentials {
         Ok(client)
     }
 
-    /// Unlike other tokens, that of the secret cannot be replaced after it was read on the network.
+    /// Fails if an endpoint would get the token unencrypted over the network. Unlike other tokens, the one that is
+    /// derived from the cluster's secret cannot be replaced after it has leaked.
     fn refuse_exposed_endpoints(&self, options: &ClientOptions) -> Result<(), Failure> {
         let endpoints = if options.endpoint.is_empty() { &self.notes.addresses() } else { &options.endpoint };
         for endpoint in endpoints {

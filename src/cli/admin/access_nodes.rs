@@ -11,8 +11,8 @@ use crate::client::transport::endpoint::Endpoint;
 use crate::config::{member_address, nodes_for_clients, put_names_first};
 use crate::secrets::{AccessFile, AccessNotes, split_name, with_name};
 
-/// Asks the cluster for its nodes. Empty if it does not tell: the token is of use without them. `given` is the
-/// list of `--endpoint`, and `old` the file that is updated.
+/// Asks the cluster for the nodes to list in the access file. If the request fails, the list is empty, because the
+/// token is useful even without it. `given` is the list of `--endpoint`, and `old` is the file that is updated.
 pub(super) fn fetch_nodes(
     client: &mut Client,
     credentials: &Credentials,
@@ -45,10 +45,10 @@ fn address_of(member: &Member) -> String {
     member_address(&member.identity, &member.address, member.user_port)
 }
 
-/// The warning for an update of the file at `path` that drops its first node. That is the place of a proxy,
-/// which only a run through the proxy finds.
+/// Returns a warning if an update of the access file at `path` drops its first address. That address may be a proxy,
+/// which `keva access add` finds only when it is itself run through the proxy.
 pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[String]) -> Option<String> {
-    // Only a member has a name.
+    // An entry with a host name is a member, and so not a proxy.
     let (first, None) = split_name(old.nodes.first()?) else { return None };
     let is_kept = nodes.iter().any(|node| split_name(node).0 == first);
     if nodes.is_empty() || is_kept || !old.endpoint.is_empty() {
@@ -61,7 +61,7 @@ pub(super) fn dropped_node_warning(path: &Path, old: &AccessNotes, nodes: &[Stri
     ))
 }
 
-/// The nodes for the file, each with the scheme that it needs.
+/// The nodes to list in the access file, each with the scheme that it needs.
 fn node_list(answered: &Endpoint, members: &[Member], credentials: &Credentials) -> Vec<String> {
     let addresses = members.iter().map(address_of);
     let addresses = nodes_for_clients(&answered.to_string(), addresses, |address| {

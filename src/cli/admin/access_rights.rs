@@ -106,7 +106,8 @@ impl<'a> NewRights<'a> {
         }
     }
 
-    /// Names the rights of a token that these do not cover. The right to write includes reading.
+    /// Describes the rights that the `known` token would lose if it got these rights instead. The right to write
+    /// includes reading.
     fn lost_by(self, known: &KnownToken) -> Option<String> {
         let readable = [self.read, self.write].concat();
         let lost_read = uncovered(&known.read, &readable);

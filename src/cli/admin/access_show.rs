@@ -29,7 +29,7 @@ pub(super) struct Show {
 }
 
 impl Show {
-    /// `default`: the access file of the shared options.
+    /// Prints the chosen part of the access file. If the command names no file, `default` from `--access-file` is used.
     pub(super) fn run(&self, default: Option<&Path>) -> Result<(), Failure> {
         let Some(path) = self.file.as_deref().or(default) else {
             return Err(Failure::usage("name the access file, as in keva access show web.access"));
@@ -48,8 +48,8 @@ impl Show {
     }
 }
 
-/// The CA of each key of the nodes, as PEM. With only a part of them, a client would fail in the middle of a
-/// rotation.
+/// The CA certificates for all keys of the nodes, as PEM. Fails if one is missing, because a client with only some of
+/// them would fail in the middle of a rotation of the secret.
 fn authorities(file: &AccessFile, path: &Path) -> Result<String, Failure> {
     let shown = path.display();
     let keys = file.node_keys();
@@ -84,7 +84,7 @@ fn nodes(file: &AccessFile, path: &Path) -> Result<String, Failure> {
     Ok(for_terminal(&nodes.join(",")))
 }
 
-/// Everything but the token, so that the output may be shared.
+/// Describes the nodes and pinned keys of an access file. The token is left out, so that the output may be shared.
 fn summary(file: &AccessFile) -> String {
     let nodes = file.notes.addresses();
     let nodes = if nodes.is_empty() { String::from("none") } else { for_terminal(&nodes.join(",")) };

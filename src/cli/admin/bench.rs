@@ -56,7 +56,7 @@ pub struct Bench {
 struct Tally {
     /// Number of replies by latency in microseconds. Latencies are rounded, so the table stays small.
     answered: BTreeMap<u64, u64>,
-    /// In microseconds.
+    /// The highest latency, in microseconds.
     slowest: u64,
     errors: u64,
     last_error: Option<Error>,
@@ -183,8 +183,9 @@ impl Bench {
     }
 }
 
-/// The measured requests have no retries, so ordinary ones first find out the cluster, and whether each address is
-/// Keva. A named node that fails here fails in the measurement too, which reports it.
+/// Sends an ordinary read to each node, and returns the endpoints to measure. The measured requests have no retries, so
+/// these reads first identify the cluster, and check that each address is Keva. A node that the user has named is
+/// returned even if it fails, so that the measurement reports the failure.
 fn greet_nodes(client: &mut Client, prefix: &str) -> Vec<Endpoint> {
     let greet =
         |client: &mut Client| client.call().within(GREETING_TIMEOUT).single_round().get_stale(prefix).is_ok();

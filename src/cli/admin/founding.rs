@@ -1,5 +1,5 @@
-//! Waits for a cluster that is being founded. `keva access add` or `keva restore` is the first command after
-//! the nodes were started, and a founding takes as long as the default timeout.
+//! Waits while a new cluster bootstraps. `keva access add` or `keva restore` is the first command after the nodes were
+//! started, and the bootstrap takes as long as the default timeout.
 
 use std::io::{IsTerminal as _, stderr};
 use std::thread;
@@ -12,14 +12,16 @@ use crate::client::{Call, Client, Error};
 
 /// How long a request may take before the client asks whether there is a cluster at all.
 const FIRST_TRY_MAX: Duration = Duration::from_secs(10);
-/// How long the nodes have to answer that question. They need no disk and no other node for it.
+/// How long the nodes have to say whether they have formed a cluster. They need no disk and no other node for that.
 const STATUS_TIMEOUT_MAX: Duration = Duration::from_secs(4);
-/// A founding may take this many times the timeout. One that is stuck must not stop the command permanently.
+/// The longest wait for a cluster to bootstrap, as a multiple of the client's timeout. A bootstrap that is stuck must
+/// not block the command permanently.
 const TIMEOUTS_MAX: u32 = 4;
-/// Pause between two looks at the founding.
+/// The pause between two checks of whether the cluster has formed.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// Runs `read` with the client's timeout, which starts again when a founding has ended.
+/// Runs `read` with the client's timeout. If the cluster is still bootstrapping, waits for it first, and then starts
+/// the timeout again.
 pub(crate) fn read_after_founding<T>(
     client: &mut Client,
     read: impl Fn(Call<'_>) -> Result<T, Error>,
@@ -46,7 +48,7 @@ pub(crate) fn read_after_founding<T>(
 /// Waits while a node says that it has no cluster yet. Returns whether one said so.
 ///
 /// # Errors
-/// With what the node still waits for, when the time is up.
+/// The time is up. The error says what the node still waits for.
 fn wait_for_founding(client: &mut Client) -> Result<bool, String> {
     let timeout = client.timeout();
     let deadline = BootTime::now() + timeout * TIMEOUTS_MAX;

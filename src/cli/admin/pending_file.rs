@@ -1,5 +1,5 @@
-//! `FILE.pending`: holds a new token from before the cluster is told of it until the cluster has confirmed
-//! it.
+//! The pending file `FILE.pending`, beside the access file `FILE`. A new token is written there before it is sent to
+//! the cluster, and stays there until the cluster has confirmed it.
 //!
 //! So `FILE` keeps its old token if the cluster refuses the new one, and the new token is not lost with the
 //! reply or the process. The next run sends the same token again, which also makes a delayed first request
@@ -21,20 +21,22 @@ use crate::util::files::{
     claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
 };
 
-/// The open and locked file. Dropping it deletes the file, unless the cluster may know its token.
+/// The open and locked file that holds a new token until the cluster has confirmed it. Dropping it deletes the file,
+/// unless the cluster may know its token.
 pub(crate) struct PendingFile {
-    /// `FILE` as the user gave it.
+    /// The path of the access file, as the user gave it.
     name: PathBuf,
-    /// `FILE` without symbolic links.
+    /// The path of the access file, with symbolic links resolved.
     target: PathBuf,
     path: PathBuf,
     file: File,
-    /// The content of `FILE`, if it exists.
+    /// The content of the access file, if it exists.
     pub(crate) old: Option<AccessFile>,
     /// The token that an earlier run has left. The cluster may know it.
     pub(crate) token: Option<Token>,
     is_kept: bool,
-    /// This file cannot get the owner and permissions of `FILE`, so its content is copied there.
+    /// Whether the content must be copied into the access file instead of renaming the pending file. That is needed if
+    /// the pending file cannot get the owner and permissions of the access file.
     must_overwrite: bool,
 }
 
@@ -83,7 +85,8 @@ impl PendingFile {
         Ok(())
     }
 
-    /// Makes the new access file durable, with the owner and permissions of the old one. Returns its token.
+    /// Writes the new content of the access file to the pending file, and syncs it. The pending file gets the owner and
+    /// permissions of the old access file, if possible. Returns the new token.
     pub(crate) fn prepare(
         &mut self,
         pins: Vec<Pin>,
@@ -121,7 +124,7 @@ impl PendingFile {
         sync_name(&self.path)
     }
 
-    /// Puts the file in the place of the access file. Call it when the cluster has confirmed the token.
+    /// Replaces the access file with the pending file. Call it when the cluster has confirmed the token.
     pub(crate) fn commit(mut self) -> Result<(), Failure> {
         self.is_kept = true;
         let moved = if self.must_overwrite {
@@ -137,7 +140,7 @@ impl PendingFile {
         Ok(())
     }
 
-    /// Keeps the file for the next run, and adds that to the reason for a failure.
+    /// Keeps the pending file for the next run. Returns a failure with `reason`, which tells the user how to finish.
     pub(crate) fn keep(&mut self, reason: &str) -> Failure {
         self.is_kept = true;
         let shown = self.path.display();
@@ -211,7 +214,8 @@ fn open_or_create(path: &Path) -> io::Result<(File, bool)> {
     }
 }
 
-/// The owner that this user's files get beside `path`. A share may map it to another user.
+/// Finds out which owner a file gets that this user creates beside `path`. A network file system may map the user to
+/// another one.
 fn owner_of_new_files(path: &Path) -> Option<u32> {
     let probe = path.with_file_name(format!("keva-{}.tmp", random_name()));
     let metadata = create_private(&probe).ok()?.metadata();

@@ -50,7 +50,8 @@ pub struct Status {
     json: bool,
 }
 
-/// The colour that the summary also has in the console, from fields that nodes of every version send.
+/// The colour of the summary line, which is the same as in the web console. It depends only on fields that nodes of
+/// every version send.
 fn colour(cluster: &ClusterView) -> Style {
     let is_degraded = cluster.failures_tolerated == 0 && cluster.quorum > 1;
     if !cluster.works {

@@ -1,4 +1,4 @@
-//! The part of `keva status` that verifies the certificate at each endpoint, if the client has no pins.
+//! The part of `keva status` that verifies the certificate at each endpoint, if the client has no pinned TLS keys.
 //!
 //! Only a node itself reports that its certificate has expired, and clients can no longer ask that node. They
 //! fail over in silence, until the last certificate expires.
@@ -70,7 +70,8 @@ fn describe(state: CertificateState) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// The findings in the order of the endpoints. Each has a thread, so that the timeouts of silent nodes overlap.
+/// Inspects the certificates of all endpoints, and returns the findings in the order of the endpoints. Each endpoint
+/// has a thread, so that the timeouts of silent nodes overlap.
 fn inspect_all(client: &Client, timeout: Duration) -> Vec<Finding> {
     let mut nodes = client.for_each_node();
     nodes.retain(|node| node.endpoint().needs_signed_certificate());

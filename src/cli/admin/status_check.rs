@@ -14,13 +14,15 @@ use crate::config::host_and_port;
 
 /// Timeout of the first readiness check, so that a cluster without a majority is reported soon.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The second readiness check gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`].
+/// The divisor of `--timeout` that gives the timeout of the second readiness check. The check gets at least
+/// [`READY_TIMEOUT`].
 const READY_TIMEOUT_DIVISOR: u32 = 3;
-/// A node's view gets this fraction of `--timeout`, and at least [`READY_TIMEOUT`]. It needs neither the disk
-/// nor other nodes, and monitoring must learn soon that a node hangs.
+/// The divisor of `--timeout` that gives the time in which a node must send its view of the cluster. The node gets at
+/// least [`READY_TIMEOUT`]. The view needs neither the disk nor other nodes, and monitoring must learn soon that a node
+/// hangs.
 const VIEW_TIMEOUT_DIVISOR: u32 = 5;
-/// The leader gets this time for its view, and [`ROUND_TRIPS`] times what the first node took. Its address
-/// may be unreachable from this host, and its view only adds details.
+/// The base timeout for the leader's view of the cluster. [`ROUND_TRIPS`] times the response time of the first node is
+/// added. The timeout is short, because the leader may be unreachable from this host, and its view only adds details.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The round trips of a request on a new connection, with one to spare.
 const ROUND_TRIPS: u32 = 4;
@@ -29,7 +31,7 @@ const CERTIFICATE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// The code of the problem that a member is not connected.
 const NODE_DOWN: &str = "node-down";
-/// The codes of the problems that the other nodes only repeat after the leader.
+/// The codes of the problems that only the leader detects. Other nodes report what the leader has told them.
 const JUDGED_BY_LEADER: [&str; 4] = ["node-silent", "node-behind", "disk-hangs", "no-vote-yet"];
 
 /// The problems of the `first` node that are missing in the leader's view.
@@ -47,7 +49,8 @@ fn missing_problems(leader: &ClusterView, first: &ClusterView) -> Vec<String> {
     missing
 }
 
-/// Each node has its own measure of how long a member has been down.
+/// Whether two nodes report the same problem. For a member that is down, the texts are not compared, because each node
+/// has its own measure of how long it has been down.
 fn is_same_problem(one: &Problem, other: &Problem) -> bool {
     if one.code == NODE_DOWN && other.code == NODE_DOWN {
         return one.node == other.node;
@@ -59,7 +62,7 @@ fn view_timeout(client: &Client) -> Duration {
     READY_TIMEOUT.max(client.timeout() / VIEW_TIMEOUT_DIVISOR)
 }
 
-/// A readiness check, and a node's view from right after it.
+/// The result of a readiness check, and a node's view of the cluster from right after that check.
 struct Report {
     ready: Result<(), Error>,
     cluster: ClusterView,
@@ -70,8 +73,8 @@ struct Report {
 }
 
 impl Report {
-    /// Asks a second time, with more patience, if the check fails in a cluster that seems to work. It may
-    /// only be slow.
+    /// Checks readiness, and reads a node's view of the cluster. If the check gets no answer although the view says
+    /// that the cluster works, the cluster may only be slow. Then a second attempt follows, which may take longer.
     fn fetch(client: &mut Client, deadline: BootTime) -> Result<Report, Error> {
         let second_ready_timeout = READY_TIMEOUT.max(client.timeout() / READY_TIMEOUT_DIVISOR);
         let view_timeout = view_timeout(client);
@@ -106,17 +109,17 @@ impl Report {
     }
 }
 
-/// The best view of the cluster, and the verdict on it.
+/// The result of one status check: the most detailed view of the cluster that was available, and whether it passes.
 pub(super) struct Check {
     pub(super) cluster: ClusterView,
-    /// The view is no older than this.
+    /// When the view of the cluster was requested. The view is no older than this.
     pub(super) asked_at: BootTime,
-    /// `None` if the status passes.
+    /// Why the status does not pass, or `None` if it passes.
     pub(super) failure: Option<Failure>,
 }
 
 impl Check {
-    /// Fails if no node gives its view.
+    /// Checks the health of the cluster once. Returns an error only if no node sends its view of the cluster.
     pub(super) fn run(client: &mut Client, deadline: BootTime, is_strict: bool) -> Result<Check, Error> {
         let Report { ready, mut cluster, asked_at, view_time } = Report::fetch(client, deadline)?;
 
@@ -169,7 +172,8 @@ fn explain(failure: Failure, cluster: &ClusterView) -> Failure {
     ))
 }
 
-/// The leader's view, if the leader is another node and reachable.
+/// Asks the leader for its view of the cluster. Returns `None` if `cluster` is the leader's view already, or no leader
+/// answers.
 fn ask_leader(client: &Client, cluster: &ClusterView, timeout: Duration) -> Option<ClusterView> {
     let leader = cluster.leader.as_ref()?;
     if *leader == cluster.node {

@@ -13,17 +13,17 @@ use crate::cli::process::boot_time::BootTime;
 use crate::client::{Client, Error, Refusal};
 
 const PAUSE: Duration = Duration::from_millis(200);
-/// The last check gets this time even after the deadline, so that it can say what is wrong.
+/// The time that the last check gets even after the deadline, so that it can say what is wrong.
 const CHECK_TIME_MIN: Duration = Duration::from_secs(1);
-/// Only the leader hears from every node all the time. Without its view, the status must pass for this long, which
-/// lets the leader notice a silent node and tell the others.
+/// How long the status must keep passing with `--strict` if the leader's view is not available. Only the leader hears
+/// from every node all the time, and this lets it notice a silent node and tell the others.
 const CONFIRMATION_TIME: Duration = Duration::from_secs(3);
 
 /// Checks the cluster until it passes or the time is up, and returns the last check.
 pub(super) fn wait_for_pass(client: &mut Client, wait: Duration, is_strict: bool) -> Result<Check, Error> {
     let began = BootTime::now();
     let deadline = began + wait;
-    // Since then, each check has passed without the leader's view.
+    // Since this time, each check has passed without the leader's view.
     let mut unproven_since = began;
     loop {
         let time = deadline.time_left().max(CHECK_TIME_MIN).min(client.timeout());
@@ -63,7 +63,8 @@ fn has_all_contacts(check: &Check) -> bool {
     is_leader && cluster.members.iter().all(|member| member.last_contact_ms.is_some())
 }
 
-/// Fails a check that has passed, if it may describe the time before `began`.
+/// Returns a failure if a check that has passed does not prove that each member has answered since the wait `began`.
+/// Such a check may still count a stopped node as healthy.
 fn missing_proof(check: &Check, began: BootTime, unproven_since: BootTime) -> Option<Failure> {
     let cluster = &check.cluster;
     let waited = check.asked_at.since(began);

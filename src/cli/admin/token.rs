@@ -72,8 +72,8 @@ impl RightsOptions {
     }
 }
 
-/// The nodes and the CA for the file of `keva token`. A file that names nodes keeps them: keva.toml need not
-/// list those that have joined later.
+/// The nodes and the CA for the access file that `keva token` writes. If the `old` file names nodes, it keeps them,
+/// because keva.toml need not list those that have joined later.
 fn notes(config: &Config, old: Option<&AccessFile>) -> AccessNotes {
     let mut notes = AccessNotes { authorities: config.secrets.authorities(), ..AccessNotes::default() };
     if old.is_none_or(|old| old.notes.nodes.is_empty()) {
@@ -99,8 +99,8 @@ pub fn write_secret(file: &Path, rotate: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Warns if other users can read a secret or an access file. The user may have shared an existing file with
-/// its group.
+/// Warns if other users can read a secret or an access file. An existing file may be readable by its group without a
+/// warning, because the user may have chosen that.
 pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
     if is_new {
         warn_unless_private(path);
@@ -174,7 +174,7 @@ impl TokenArguments {
         self.write_file(config, Token::root(secret), old)
     }
 
-    /// Updates the pins of a file whose token is in keva.toml already.
+    /// Updates the pinned TLS keys of an access file whose token is in keva.toml already.
     fn update(&self, config: &Config, known: &TokenSettings, old: &AccessFile) -> Result<(), Failure> {
         let has_same_rights =
             known.rights.read == self.rights.read && known.rights.write == self.rights.write;
@@ -186,7 +186,7 @@ impl TokenArguments {
         self.write_file(config, old.token.clone(), Some(old))
     }
 
-    /// Writes a new token, and prints its table.
+    /// Writes an access file with a new token, and prints the `[[token]]` table for keva.toml.
     fn create(&self, config: &Config) -> Result<(), Failure> {
         self.rights.warn_of_slips();
         let token = Token::random();
@@ -207,7 +207,8 @@ impl TokenArguments {
         format!("\n[[token]]\nname = '{name}'\nsha256 = '{hash}'\nread = {read}\nwrite = {write}\n")
     }
 
-    /// Reports an invalid table now, not when the nodes restart.
+    /// Checks that keva.toml is still valid with `table` appended, so that an error shows now, not when the nodes
+    /// restart.
     fn check_table(&self, table: &str) -> Result<(), Failure> {
         let file = self.cluster.config_file.as_deref();
         let bytes = match file {
@@ -221,7 +222,7 @@ impl TokenArguments {
         Ok(())
     }
 
-    /// `old` is the current content of the file, if the file is to be replaced.
+    /// Writes the access file with this token. `old` is the current content of the file, if the file is to be replaced.
     fn write_file(&self, config: &Config, token: Token, old: Option<&AccessFile>) -> Result<(), Failure> {
         let pins = config.trust().pins();
         let has_own_certificate = config.access.certificate_files.is_some();

@@ -20,15 +20,15 @@ use crate::cli::terminal::output::warn;
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::transaction::Operation;
 
-/// The file that becomes the next backup. With one name for all runs, killed runs leave at most one file, and
-/// its lock keeps two runs from choosing the same number.
+/// The name of the temporary file that becomes the next backup. With one name for all runs, killed runs leave at most
+/// one file, and its lock keeps two runs from choosing the same number.
 pub(crate) const TEMP_NAME: &str = "keva-backup.part";
-/// The date in a name. Each 0 stands for a digit.
+/// The pattern of the date in a backup's file name. Each 0 stands for a digit.
 const DATE_SHAPE: &str = "0000-00-00T000000Z";
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// A backup counts as much smaller if it has less than half of the keys or bytes, and has lost at least this
-/// much. In a tiny cluster, a lock that comes and goes would otherwise cause warnings.
+/// The least loss of keys, or of bytes, with which a backup counts as much smaller than an older one. It must also have
+/// shrunk to less than half. Without this minimum, a lock that comes and goes in a tiny cluster would cause warnings.
 const LOST_KEYS_MIN: u64 = 4;
 const LOST_BYTES_MIN: u64 = 64 << 10;
 
@@ -42,7 +42,7 @@ struct Summary {
     permanent: Amount,
 }
 
-/// A number of keys, and the size of their lines.
+/// A number of keys, and the size of their lines in a backup.
 #[derive(Clone, Copy, Default, Debug)]
 struct Amount {
     keys: u64,
@@ -66,12 +66,13 @@ enum Difference {
 }
 
 impl Summary {
-    /// A backup of an earlier release names no cluster, and counts for every cluster.
+    /// Whether both backups are from the same cluster. A backup of an earlier release names no cluster, and counts for
+    /// every cluster.
     fn has_same_cluster(&self, other: &Summary) -> bool {
         self.cluster.is_none() || other.cluster.is_none() || self.cluster == other.cluster
     }
 
-    /// `None` if this backup can replace `older`.
+    /// Why this backup cannot replace the `older` one, or `None` if it can.
     fn difference(&self, older: &Summary) -> Option<Difference> {
         let has_shrunk =
             |now: u64, before: u64, lost_min: u64| now < before.div_ceil(2) && before - now >= lost_min;
@@ -100,7 +101,7 @@ impl Summary {
 }
 
 impl Difference {
-    /// The middle of a sentence about the newer and the older backup.
+    /// The words between the names of the newer and the older backup in a warning.
     fn comparison(self) -> &'static str {
         match self {
             Difference::OtherCluster => "is from another cluster than",
@@ -110,7 +111,7 @@ impl Difference {
         }
     }
 
-    /// The likely cause, as a question.
+    /// The likely cause of the difference, as a question to the user.
     fn question(self) -> &'static str {
         match self {
             Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
@@ -178,7 +179,7 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
     Ok(surplus)
 }
 
-/// The newest backup that is intact. Says which one that is, and which ones were skipped.
+/// Finds the newest intact backup in the directory. Tells the user which one that is, and which ones were skipped.
 pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
     let refusal =
         |path: &Path, reason| Failure::usage(format!("cannot restore {}: {reason}", path.display()));
@@ -300,8 +301,8 @@ fn verify(path: &Path, progress: ProgressMeter) -> io::Result<Summary> {
     Ok(summary)
 }
 
-/// The backups, newest first. Keva makes no links or directories, so those are the user's, whatever their
-/// names.
+/// Lists the backups in the directory, newest first. Links and directories are left out whatever their names, because
+/// Keva creates none, so they are the user's.
 fn backups(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
     let paths = numbered(directory)?.into_iter().map(|(_, path)| path);
     Ok(paths.filter(|path| path.symlink_metadata().is_ok_and(|metadata| metadata.is_file())).collect())
@@ -327,7 +328,7 @@ fn numbered(directory: &Path) -> Result<Vec<(u64, PathBuf)>, Failure> {
     Ok(found)
 }
 
-/// The name has no colons, because FAT and SMB refuse them.
+/// The file name of the backup with this number and time. It has no colons, because FAT and SMB refuse them.
 fn name(number: u64, time: SystemTime) -> String {
     // Any clock gives a date from 1970 to 9999.
     let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();

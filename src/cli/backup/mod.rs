@@ -149,7 +149,8 @@ impl Backup {
             )));
         }
 
-        // Both happen under the lock, so that a higher number always has a later snapshot.
+        // The snapshot and its number are both taken under the file lock, so that a higher number always has a later
+        // snapshot.
         let begin = || {
             let snapshot = open()?;
             let path = next_path(directory)?;
@@ -175,7 +176,8 @@ impl Backup {
     }
 }
 
-/// A closed pipe is an error here. The reader's failure may go unnoticed, and half a backup is useless.
+/// Copies the snapshot to standard output. A closed pipe is an error here, because the reader's failure may go
+/// unnoticed, and half a backup is useless.
 fn write_to_output<R: BufRead>(mut snapshot: SnapshotFile<R>) -> Result<(), Failure> {
     let is_terminal = io::stdout().is_terminal();
     if is_terminal {
@@ -318,8 +320,8 @@ fn put_in_place(file: &File, temp: &Path, path: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Copies the snapshot line by line, and verifies it. Escapes would break the checksum, so only a terminal
-/// gets them.
+/// Copies the snapshot line by line, and verifies it. Control characters are escaped only for a terminal, because that
+/// breaks the checksum.
 fn copy<R: BufRead>(
     snapshot: &mut SnapshotFile<R>,
     output: impl Write,

@@ -72,7 +72,7 @@ pub struct Restore {
     /// backup; - is standard input
     file: PathBuf,
 
-    /// That backup, once it is open.
+    /// The backup that `file` names, once it is open.
     #[arg(skip)]
     input: Option<Input>,
 
@@ -107,13 +107,13 @@ pub struct Restore {
 struct Contents {
     revision: u64,
     cluster: Option<String>,
-    /// The number of keys with the prefix.
+    /// The number of keys to restore, among those that match `--prefix`.
     selected: u64,
 }
 
 impl Contents {
-    /// Whether the cluster `running`, which is at the revision `reached`, is known to use no revision again that
-    /// the backup's cluster has used, even after the backup.
+    /// Whether the `running` cluster, now at the revision `reached`, is sure to repeat no revision of the backup's
+    /// cluster. That includes the revisions that were used after the backup was taken.
     fn is_continued_by(&self, running: Option<&str>, reached: u64) -> bool {
         if reached < self.revision {
             return false;
@@ -138,7 +138,7 @@ impl Restore {
         let running = client.call().cluster().ok().and_then(|view| view.cluster);
         self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
-        // The revisions may have taken seconds, in which programs may have begun to use a new cluster.
+        // Raising the revision may have taken seconds, in which programs may have begun to use a new cluster.
         let in_use =
             InUse::find(&mut client, &self.prefix).map_err(|reason| RESTORE.interrupted_by(&reason))?;
         let mut may_lack_tokens = true;
@@ -201,7 +201,8 @@ impl Restore {
         print_count(contents.selected)
     }
 
-    /// The same restore with its backup open. Of a directory, that is the newest intact one.
+    /// Returns a copy of these arguments with the backup opened. If `file` is a directory, its newest intact backup is
+    /// used.
     fn with_input(&self) -> Result<Restore, Failure> {
         let mut restore = self.clone();
         if !is_standard_input(&self.file) && self.file.is_dir() {
@@ -265,7 +266,7 @@ impl Restore {
         Ok(())
     }
 
-    /// The first such key of the file, with the prefix or not.
+    /// Finds the first key of the backup that `is_wanted` accepts, regardless of `--prefix`.
     fn find_key(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Option<String>, Failure> {
         let whole = Restore { prefix: String::new(), ..self.clone() };
         let mut snapshot = self.reader();
@@ -289,7 +290,7 @@ impl Restore {
         Ok(())
     }
 
-    /// The keys of the file that have the prefix.
+    /// Iterates over the keys of the backup that are to be restored.
     fn key_lines(&self) -> impl Iterator<Item = Result<Operation, Failure>> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("restoring keys");
@@ -299,7 +300,7 @@ impl Restore {
         })
     }
 
-    /// The next key that has the prefix. `None` at the end of the file.
+    /// Reads the next key of the backup that is to be restored. Returns `None` at the end of the file.
     fn next_key_line(
         &self,
         snapshot: &mut SnapshotFile<BufReader<Input>>,
@@ -346,8 +347,8 @@ impl Restore {
         Ok(revision)
     }
 
-    /// Warns unless revisions cannot repeat. Raises the cluster's revision from `reached` to that of the backup,
-    /// if the gap is small.
+    /// Warns if this cluster may repeat revisions that the backup's cluster has used. In that case, also raises the
+    /// cluster's revision from `reached` to that of the backup, if the gap is small.
     fn continue_revisions(
         &self,
         client: &Client,

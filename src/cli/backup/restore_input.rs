@@ -16,11 +16,12 @@ use crate::cli::terminal::output::{is_attended, warn};
 use crate::config::units::show_bytes;
 use crate::os::files::read_into_memory;
 
-/// Longest backup from a pipe.
+/// The maximum size of a backup that is read from a pipe.
 const PIPE_BYTES_MAX: u64 = 1 << 30;
 const STANDARD_INPUT: &str = "-";
 
-/// A file with that name comes first, because earlier releases have restored it.
+/// Whether the path is `-` and means standard input. An existing file named `-` takes precedence, because earlier
+/// releases have restored it.
 pub(super) fn is_standard_input(path: &Path) -> bool {
     path == Path::new(STANDARD_INPUT) && !path.exists()
 }

@@ -21,16 +21,17 @@ use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
 /// Largest gap between the cluster's revision and the backup's that is closed with empty transactions.
 pub(crate) const GAP_MAX: u64 = 100_000;
-/// Most connections that send empty transactions. They use half of the writes that a node lets wait.
+/// Most connections that send empty transactions. Together they use half of a node's limit on writes in flight.
 const WRITERS_MAX: u64 = WRITES_IN_FLIGHT_MAX as u64 / 2 / PIPELINE_DEPTH;
 /// Empty transactions that one connection sends before it reads their replies.
 const PIPELINE_DEPTH: u64 = PIPELINED_REQUESTS_MAX as u64;
-/// How long a node may take for a pipeline. After that, a single request looks for a node that works.
+/// How long a node may take to answer a batch of pipelined requests. After that, a single request looks for a node that
+/// works.
 const PIPELINE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between progress messages.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The revisions that the cluster has to pass.
+/// The range of revisions that empty transactions must fill, and the progress so far.
 struct Gap {
     first: u64,
     target: u64,
@@ -80,7 +81,8 @@ impl Gap {
         self.reached.fetch_max(revision, Ordering::Relaxed);
     }
 
-    /// The work of one writer.
+    /// Sends empty transactions until the cluster has reached the target revision. Each writer thread runs this, and
+    /// prints the progress if `reports` is set.
     fn close(&self, mut client: Client, reports: bool) -> Result<(), Failure> {
         // A duplicate is harmless, so there is no idempotency key.
         let request = Request::new("POST", TXN_PATH, br#"{"then":[]}"#.to_vec());

@@ -1,7 +1,8 @@
 //! How a restore treats the keys of services.
 //!
-//! It skips what wrappers have reported, because that would bring retired hosts back. A ping may be a user's setting,
-//! so it is restored, but never over a newer one.
+//! A restore skips the status that wrappers such as `keva lock --service` have reported, because that would bring
+//! retired hosts back. A ping, the key with which a script reports that it has run, looks like a user's setting. So a
+//! ping is restored, but never over a newer one.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::client::listing::{ListedKey, Listing};
 use crate::client::{Client, Error};
 use crate::services::{KEYS_MAX, split_key};
 
-/// The first key usually decides.
+/// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
 
 /// The jobs whose results a restore skips. Other services need no warning, because they report again within seconds.
@@ -68,7 +69,7 @@ fn needs_merge(client: &mut Client, listed: &ListedKey) -> Result<bool, Error> {
         is_gone = item.is_none();
         Ok(item.map(|item| item.value).unwrap_or_default())
     })?;
-    // An older stop must not silently replace the one that holds a bad change back.
+    // The stop key of a rollout holds a bad change back. An older one must not silently replace it.
     let is_stop = origin == Origin::Rollout && listed.ttl.is_none();
     Ok((origin == Origin::User || is_stop) && !is_gone)
 }

@@ -1,5 +1,5 @@
-//! The tokens of a backup or of a recovered node. They may have been removed since, so they never come back
-//! without being named.
+//! The tokens of a backup or of a recovered node. They may have been revoked since, so the user is always told which
+//! ones become valid again.
 
 use std::io::BufRead;
 
@@ -21,7 +21,7 @@ pub(crate) struct SavedTokens {
 }
 
 impl SavedTokens {
-    /// Reads them from a file of which nothing was read yet.
+    /// Reads the tokens from the first line of a backup. Nothing must have been read from `file` yet.
     pub(crate) fn read(mut file: SnapshotFile<impl BufRead>) -> Result<SavedTokens, String> {
         let mut line = Vec::new();
         file.read_line(&mut line)?;
@@ -35,7 +35,7 @@ impl SavedTokens {
         Ok(saved)
     }
 
-    /// Stores them in a running cluster. Root comes last, because the client's own token may end with it.
+    /// Stores the tokens in a running cluster. Root comes last, because storing it may revoke the client's own token.
     pub(crate) fn store(&self, client: &mut Client) -> Result<(), Failure> {
         let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
         for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
@@ -94,8 +94,8 @@ impl SavedTokens {
     }
 }
 
-/// Names the tokens that are valid after `keva recover` on a node that stores `names`. `None` if they are
-/// unreadable.
+/// Tells the user which tokens are valid after `keva recover`. `names` are the tokens that the node stores, or `None`
+/// if they are unreadable.
 pub fn warn_of_recovered_tokens(names: Option<&[String]>) {
     let Some(names) = names else {
         warn(

@@ -12,16 +12,17 @@ use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// The kind of a line.
+/// The kind of a line in a backup file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Line {
     First,
     /// One key, in the form of a transaction's `put` operation.
     Key,
-    /// The checksum, which was verified.
+    /// The last line, whose checksum was verified.
     Last,
 }
 
+/// The first line of a backup: its format version, and what it contains.
 #[derive(Deserialize)]
 struct FirstJson {
     keva_snapshot: u32,

@@ -54,13 +54,13 @@ pub struct SavedKey {
 /// A token of a backup.
 #[derive(Clone, Debug, serde::Deserialize)]
 pub struct SavedToken {
-    /// Its name.
+    /// The token's name.
     pub name: String,
-    /// Its hash, in hexadecimal.
+    /// The token's SHA-256 hash, in hexadecimal.
     pub sha256: String,
-    /// Prefixes that it may read.
+    /// The prefixes that the token may read.
     pub read: Vec<String>,
-    /// Prefixes that it may read and write.
+    /// The prefixes that the token may read and write.
     pub write: Vec<String>,
 }
 

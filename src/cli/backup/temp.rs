@@ -8,8 +8,8 @@ use std::path::Path;
 use crate::cli::process::leftover::open_leftover;
 use crate::util::files::{claim, create_private};
 
-/// Creates and locks the file. A file that exists is never written to: another user could have created it, to
-/// read the backup.
+/// Creates and locks the temporary file of a backup. A file that exists is never written to: another user could have
+/// created it, to read the backup.
 pub(crate) fn create_temp(temp: &Path) -> io::Result<File> {
     let mut created = create_private(temp);
     if let Err(error) = &created

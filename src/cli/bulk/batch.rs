@@ -1,4 +1,4 @@
-//! One batch of a restore or an import: finds those that must be skipped, and writes the others.
+//! One batch of a restore or an import: finds the keys that must be skipped, and writes the others.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,8 @@ fn may_be_lock(line: &Operation) -> bool {
 pub(super) enum Decision {
     Create,
     Overwrite,
-    /// The existing key has a long time to live. It may be a certificate, or another client's claim.
+    /// Overwrite an existing key that has a long time to live. It may be a certificate, or a key that another client
+    /// has claimed.
     OverwriteExpiring,
     Skip(Skip),
 }
@@ -34,20 +35,22 @@ pub(super) enum Decision {
 /// Restores batches. Several threads share it, each with its own client.
 #[derive(Clone, Copy)]
 pub(super) struct Restorer<'a> {
-    /// `None` if the cluster had no keys: then nothing is skipped.
+    /// Tells which keys of the cluster are in use. `None` if the cluster had no keys, so that none can be in use.
     pub(super) in_use: Option<&'a InUse>,
     /// Decide about each key, and write nothing.
     pub(super) is_dry_run: bool,
-    /// A key of the file that may be a lock overwrites no key.
+    /// Whether the file may have outdated locks. If so, a key that looks like a lock never overwrites an existing key.
     pub(super) may_have_old_locks: bool,
-    /// A key of the file that may be a ping overwrites no key.
+    /// Whether the file may have outdated pings, the keys with which jobs report that they have run. If so, a key that
+    /// looks like a ping never overwrites an existing key.
     pub(super) may_have_old_pings: bool,
-    /// Without this, each key is written only if it is absent.
+    /// Whether existing keys may be overwritten. If not, each key is written only if it is absent.
     pub(super) may_overwrite: bool,
 }
 
 impl Restorer<'_> {
-    /// Adds each key that is settled to `done`, even if the batch fails later.
+    /// Writes the keys of one batch, except those that must be skipped. Each key whose outcome is known is added to
+    /// `done`, even if the batch fails later.
     pub(super) fn restore(
         self,
         client: &mut Client,
@@ -87,7 +90,7 @@ impl Restorer<'_> {
         Ok(result?)
     }
 
-    /// `usage` is `None` if the key does not exist.
+    /// Decides whether to create, overwrite or skip the key of this line. `usage` is `None` if the key does not exist.
     fn decide(self, line: &Operation, usage: Option<Usage>) -> Decision {
         if let Some(in_use) = self.in_use
             && let Some(reason) = in_use.reason_to_skip(&line.key)
@@ -110,7 +113,8 @@ impl Restorer<'_> {
         }
     }
 
-    /// Another client may have created the key since the listing, for example by taking a lock.
+    /// The condition for writing this line: none, or that the key is absent. Another client may have created the key
+    /// since the listing, for example by taking a lock.
     fn condition(self, line: &Operation, decision: &Decision) -> Option<Condition> {
         let may_be_new_lock = self.in_use.is_some() && line.has_ttl && matches!(decision, Decision::Create);
         if may_be_new_lock || self.may_be_old_ping(line) || !self.may_overwrite {

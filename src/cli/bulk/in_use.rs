@@ -1,8 +1,8 @@
 //! The keys that a restore or an undo must not write into a cluster that is in use.
 //!
-//! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former
-//! holder, or make a standby of a database believe that it has all commits. [`LIVE_KEYS`] is all that a
-//! restore knows of single tools.
+//! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former holder, or
+//! make a standby of a database believe that it has all commits. [`LIVE_KEYS`] is all that a restore knows of
+//! particular tools, such as Terraform and Patroni.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,33 +17,34 @@ use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing, Probe};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
-/// A key that expires within this time may be a lock that was taken with curl.
+/// The longest time to live with which any key counts as a possible lock, such as one that was taken with curl.
 pub(super) const LOCK_TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Why a key of the backup is not written.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Skip {
-    /// The key is a lock of a tool.
+    /// The key is a lock of another tool, such as Terraform.
     Lock { reason: &'static str },
-    /// The key is in this directory of a tool, which has a live member.
+    /// The key is in a directory of a tool such as Patroni, and a member of that tool's cluster is running.
     LiveDirectory { directory: String, reason: &'static str },
     /// A client holds the key, or may hold it.
     Held(Usage),
-    /// The key exists, and its line may only create it.
+    /// The key exists, and was to be written only if it is absent.
     Exists,
-    /// The key exists, and its line may be an old ping of a job.
+    /// The key exists, and the file's value may be an old ping, with which a job has reported an earlier run.
     NewerPing,
 }
 
-/// What uses the keys with a prefix, in a cluster that has keys.
+/// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
 pub(crate) struct InUse {
     prefix: String,
-    /// The directories that have a live member, each with its tool's reason. Each ends with a slash.
+    /// The directories in which a tool such as Patroni has a running member, each with the reason to skip its keys.
+    /// Each directory ends with a slash.
     live_directories: BTreeMap<String, &'static str>,
 }
 
 impl InUse {
-    /// Asks the cluster. Returns `None` if it has no keys at all.
+    /// Asks the cluster what is in use below `prefix`. Returns `None` if the cluster has no keys at all.
     pub(crate) fn find(client: &mut Client, prefix: &str) -> Result<Option<InUse>, Failure> {
         // A token that may not read all keys cannot show that the cluster is empty.
         if client.call().may_list("")? && !probe(client, "")?.has_keys {
@@ -52,7 +53,7 @@ impl InUse {
         InUse::below(client, prefix).map(Some)
     }
 
-    /// Asks the cluster, which counts as in use even without keys.
+    /// Asks the cluster what is in use below `prefix`. Unlike `find`, it makes no exception for an empty cluster.
     pub(crate) fn below(client: &mut Client, prefix: &str) -> Result<InUse, Failure> {
         let mut live_directories = BTreeMap::new();
         for tool in &LIVE_KEYS {
@@ -82,7 +83,7 @@ impl InUse {
         Ok(existing)
     }
 
-    /// Like [`InUse::existing`], with the usage of each key.
+    /// Finds out how each of the `keys` is used. Keys that do not exist are left out.
     pub(crate) fn usage(
         &self,
         client: &mut Client,
@@ -91,7 +92,7 @@ impl InUse {
         find_usage(client, &self.prefix, keys)
     }
 
-    /// Why this key is never written, whether or not it exists now.
+    /// The reason never to write this key, if there is one. It applies whether or not the key exists now.
     pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
         if let Some(reason) = lock_reason(key) {
             return Some(Skip::Lock { reason });
@@ -113,14 +114,15 @@ impl Locks {
         self.names.contains(&name)
     }
 
-    /// The lock in the directory of a key. The first of the names exists while the lock is held.
+    /// The key of the tool's lock in the same directory as `key`. It has the first of `names`, because that key exists
+    /// while the lock is held.
     fn beside(&self, key: &str) -> Option<String> {
         let (path, _) = key.strip_prefix(self.prefix)?.rsplit_once('/')?;
         Some(format!("{}{path}/{}", self.prefix, self.names.first()?))
     }
 }
 
-/// If the key is a lock of a tool: that tool's reason to skip it.
+/// The reason to skip this key, if it is the lock of a tool such as Terraform.
 pub(crate) fn lock_reason(key: &str) -> Option<&'static str> {
     for tool in &LIVE_KEYS {
         if let ToolKeys::Locks(locks) = &tool.keys
@@ -175,7 +177,8 @@ impl Directories {
         Ok(directories)
     }
 
-    /// Each directory that has a member's key with this prefix and with a time to live, and one such key.
+    /// Finds the tool's directories that have a live member below `prefix`, and maps each to the key of one such
+    /// member. A member is live if its key has a time to live.
     fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
         let mut members = BTreeMap::new();
         let listing = Listing::limited(prefix, PAGE_KEYS_MAX);
@@ -210,7 +213,8 @@ fn directories_of(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(move |(slash, _)| &key[..=slash])
 }
 
-/// The first request of a restore, which often follows the start of a new cluster at once.
+/// Asks for the cluster's revision, and whether it has keys with this prefix. Waits for a cluster that is still
+/// bootstrapping, because a restore often follows the start of a new cluster at once.
 pub(crate) fn probe(client: &mut Client, prefix: &str) -> Result<Probe, Failure> {
     Ok(read_after_founding(client, |mut call| call.probe(prefix))?)
 }

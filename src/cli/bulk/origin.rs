@@ -1,6 +1,7 @@
 //! Tells the keys of users from those that Keva's own commands write.
 //!
-//! Running wrappers write their keys again within seconds, so those keys never show that a cluster still has its data.
+//! Running wrappers, such as `keva lock --service`, write their keys again within seconds, so those keys never show
+//! that a cluster still has its data.
 
 use crate::client::rollout::{Rollout, Stop};
 use crate::client::transaction::Operation;
@@ -12,16 +13,18 @@ use crate::util::holder_name::is_holder_name;
 pub(crate) enum Origin {
     /// A user or an application. Only these keys count as data.
     User,
-    /// A wrapper with `--service`. `is_job` means that the key has the results of `keva once`.
+    /// A wrapper, such as `keva lock`, that reports its state because of `--service`. `is_job` means that the key has
+    /// the results of `keva once`.
     Service { is_job: bool },
-    /// Probably a script that reports its end. A user's setting such as `_services/web/timeout = 30s` looks the same.
+    /// Probably a script that reports that it has finished. A user's setting such as `_services/web/timeout = 30s`
+    /// looks the same.
     Ping,
     /// A host that takes part in a rollout.
     Rollout,
 }
 
 impl Origin {
-    /// Judges a key. It calls `read_value` only for the few names that do not decide.
+    /// Determines what has written a key. Calls `read_value` only in the few cases in which the name is not enough.
     pub(crate) fn of<E>(
         key: &str,
         has_ttl: bool,
@@ -46,7 +49,7 @@ impl Origin {
         Ok(if is_of_rollout { Origin::Rollout } else { Origin::User })
     }
 
-    /// Judges a line of a backup. A value that cannot be decoded is not Keva's.
+    /// Determines what has written the key in a line of a backup. A value that cannot be decoded counts as a user's.
     pub(crate) fn of_line(line: &Operation) -> Origin {
         let read_value = || line.decode_put().map(|fields| fields.value);
         Origin::of(&line.key, line.has_ttl, read_value).unwrap_or(Origin::User)

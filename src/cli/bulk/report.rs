@@ -13,31 +13,33 @@ use crate::client::transaction::Operation;
 
 /// Most warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
-/// Most keys that are named because they return with a time to live, and most that are named because they had one.
+/// The maximum number of warnings about keys that are created with a time to live. The same limit applies separately to
+/// overwritten keys that had one.
 const EXPIRING_NAMES_MAX: u64 = 100;
 
-/// How the commands that write keys from a file differ.
+/// The wording and the rules in which `keva restore` and `keva import` differ when they write keys.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Task {
     /// The name of the command, as a verb and as a noun.
     pub(crate) name: &'static str,
-    /// Says that only some keys were written.
+    /// The beginning of the error message for a run that may have written only some keys.
     pub(crate) unfinished: &'static str,
     /// The option with which a second run finishes the work.
     pub(crate) continuation: &'static str,
-    /// A key with a time to live in the file may be a lock that was released since. So it is named when it
-    /// is created, and overwrites no key if it looks like a lock.
+    /// Whether a key with a time to live in the file may be a lock that was released since. If so, a warning names such
+    /// a key when it is created, and it overwrites no key if it looks like a lock.
     pub(crate) may_have_old_locks: bool,
-    /// The file may have old pings of jobs. They overwrite no key, because that could hide a failure.
+    /// Whether the file may have old pings, the keys with which jobs report that they have run. Those overwrite no key,
+    /// because that could hide a failure.
     pub(crate) may_have_old_pings: bool,
-    /// Without this, a key that another client creates meanwhile keeps its value.
+    /// Whether existing keys may be overwritten. If not, a key that another client creates meanwhile keeps its value.
     pub(crate) may_overwrite: bool,
-    /// A dry run prints a diff below each key that it would write.
+    /// Whether a dry run prints a diff below each key that it would write.
     pub(crate) shows_diff: bool,
 }
 
 impl Task {
-    /// The failure after some keys may have been written.
+    /// The error for a run that has stopped after it may have written some keys. It says how to continue.
     pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
         let Task { unfinished, continuation, .. } = self;
         Failure::caused_by(
@@ -47,7 +49,7 @@ impl Task {
     }
 }
 
-/// What the write of this line would do to the key's value. It is empty for a key that is skipped.
+/// The diff between a key's current value and the one in this line of the file. It is empty for a key that is skipped.
 /// Each existing key costs a request of its own.
 pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision) -> Result<String, Failure> {
     let old = match decision {
@@ -79,7 +81,7 @@ pub(crate) fn warn_if_ping(line: &Operation) {
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) task: Task,
-    /// The cluster had keys.
+    /// Whether the cluster had keys before this run.
     is_in_use: bool,
     /// Print what would happen to each key.
     is_dry_run: bool,
@@ -90,7 +92,7 @@ pub(super) struct Report {
     revived: u64,
     /// The number of keys that had a time to live when they were overwritten.
     overwritten_expiring: u64,
-    /// The live directories that a warning has named.
+    /// The skipped directories of running tools that a warning has named already. Each gets only one warning.
     named_directories: BTreeSet<String>,
 }
 
@@ -99,7 +101,7 @@ impl Report {
         Report { task, is_in_use, is_dry_run, ..Report::default() }
     }
 
-    /// A dry run prints `diff` below the key.
+    /// Counts one key, and warns of it if necessary. A dry run prints the decision, and `diff` below it.
     pub(super) fn add(&mut self, line: &Operation, decision: Decision, diff: &str) -> Result<(), Failure> {
         if self.is_dry_run {
             let action = match decision {
@@ -120,7 +122,7 @@ impl Report {
         Ok(())
     }
 
-    /// Returns the number of keys that were written.
+    /// Prints totals for the warnings that were left out, and returns the number of keys that were written.
     pub(super) fn finish(self) -> u64 {
         if self.warnings > WARNINGS_MAX {
             warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));

@@ -1,5 +1,5 @@
-//! Tells the keys that clients hold from plain values. A time to live alone does not: a certificate may have
-//! one too.
+//! Distinguishes keys that clients hold, such as locks, from plain values. A time to live alone proves nothing: a
+//! certificate may have one too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,14 +10,14 @@ use crate::client::Client;
 use crate::client::listing::{Listing, Preview};
 use crate::util::holder_name::is_holder_name;
 
-/// What the cluster shows of the use of a key.
+/// How clients use an existing key, as far as a listing shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Usage {
     Awaited,
     Renewed,
-    /// It has the value of `keva lock` or `keva once`.
+    /// The key has a value of the kind that `keva lock` and `keva once` write.
     Locked,
-    /// Nothing but the time that it has left.
+    /// The key expires after this time, and shows no other sign of use.
     Expiring(Duration),
     Permanent,
 }
@@ -45,7 +45,7 @@ impl fmt::Display for Usage {
     }
 }
 
-/// The usage of each of these keys that exists. All have the prefix.
+/// Finds out how each of the `keys` is used, and leaves out those that do not exist. All must begin with `prefix`.
 pub(crate) fn find_usage(
     client: &mut Client,
     prefix: &str,

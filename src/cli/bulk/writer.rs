@@ -3,7 +3,8 @@
 //! Each batch has its own thread and client, and so its own retries. The results are taken in the order of
 //! the file, so the output does not depend on timing. The keys do not get their revisions in that order.
 //!
-//! The cluster stores the answers to the batches, so more than 400,000 keys push out those of earlier writes.
+//! The cluster stores the outcome of each batch for retries, so more than 400,000 keys push out the stored outcomes of
+//! earlier writes.
 
 use std::collections::VecDeque;
 use std::thread::{self, Scope, ScopedJoinHandle};
@@ -25,7 +26,7 @@ use crate::client::transaction::Operation;
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// Open files that the command needs besides the connections of its batches.
 const OTHER_FILES_MAX: u64 = 16;
-/// A batch is slow if it takes longer than this, or than its share of the timeout.
+/// The time after which a batch counts as slow, so that fewer are sent at once. A short `--timeout` lowers this limit.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
 /// Writes the keys, and returns how many were written. Batches are awaited in order. Once a failed one
@@ -66,14 +67,15 @@ pub(crate) fn write_keys(
     })
 }
 
-/// The connections that fit within `ulimit -n`. Idle ones stay open, so waiting for a free file is no help.
+/// The number of connections that fit within `ulimit -n`. Idle ones stay open, so waiting for a free file descriptor is
+/// no help.
 fn connections_max() -> usize {
     let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     files_max.saturating_sub(OTHER_FILES_MAX).clamp(1, BATCHES_IN_FLIGHT_MAX as u64) as usize
 }
 
-/// How many batches may be in flight. Where a link or a disk is the limit, further batches only wait for each
-/// other: they would time out, and delay the writes of other clients.
+/// The adaptive limit on batches in flight, which provides backpressure. Where a link or a disk is the limit, further
+/// batches only wait for each other: they would time out, and delay the writes of other clients.
 struct Window {
     size: usize,
     /// The longest time of a batch that lets the window grow.
@@ -103,12 +105,12 @@ struct FinishedBatch<'a> {
     took: Duration,
 }
 
-/// The batches of one restore.
+/// Sends the batches of one restore or import in parallel, and collects their results in order.
 struct Pipeline<'scope, 'env> {
     scope: &'scope Scope<'scope, 'env>,
     restorer: Restorer<'env>,
     idle_clients: Vec<&'env mut Client>,
-    /// The oldest batch is first.
+    /// The threads of the batches in flight, the oldest first.
     in_flight: VecDeque<ScopedJoinHandle<'scope, FinishedBatch<'env>>>,
     window: Window,
     /// The highest key that was sent.
@@ -201,7 +203,7 @@ mod tests {
         Operation::put(key, &vec![b'v'; value_bytes], None, None)
     }
 
-    /// Runs a test with a pipeline whose window stays open.
+    /// Runs a test with a pipeline whose window stays at its maximum size.
     fn with_pipeline(node: &TcpListener, is_dry_run: bool, test: impl FnOnce(&mut Pipeline<'_, '_>)) {
         let client = client_of(&[node.local_addr().expect("it listens").to_string()], 240_000);
         let mut clients: Vec<Client> = (0..BATCHES_IN_FLIGHT_MAX).map(|_| client.sibling()).collect();

@@ -7,7 +7,7 @@ use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 
-/// The scope that a command line names. Warns if the prefix looks like a pattern.
+/// The keys that a command line selects: one key, a prefix, or all. Warns if the prefix looks like a pattern.
 pub(super) fn scope_of<'a>(key: Option<&'a str>, prefix: Option<&'a str>) -> Scope<'a> {
     if let Some(prefix) = prefix {
         warn_of_pattern(prefix);
@@ -34,7 +34,7 @@ impl HistoryChange {
         describe_write(self.revision, self.writer.as_deref(), self.written.as_deref())
     }
 
-    /// Whether the history has a version for it. Otherwise only the value that it wrote is known.
+    /// Whether the history has a record of this change. Without one, only the value that the change wrote is known.
     pub(super) fn is_recorded(&self) -> bool {
         !matches!(self.previous, Previous::Unknown)
     }
@@ -55,7 +55,8 @@ impl HistoryChange {
     }
 }
 
-/// What follows "no change" in a message: ` of "db" at revision 12`.
+/// Describes the keys and the revision of a query, as in ` of "db" at revision 12`. The text follows "no change" in a
+/// message.
 pub(super) fn describe_query(query: &Query<'_>) -> String {
     let keys = match query.scope {
         Scope::Key(key) => format!(" of {key:?}"),
@@ -88,7 +89,7 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
     ))
 }
 
-/// Says that the history has only a part of a write.
+/// Warns that the history has dropped some of the changes that the write at `revision` made.
 pub(super) fn warn_of_dropped(revision: u64, dropped: u64) {
     warn(&format!(
         "the history has only a part of revision {revision}: it has dropped {dropped} of the changes, and \

@@ -62,7 +62,8 @@ fn value_after(call: &mut Call<'_>, change: &HistoryChange) -> Result<Option<Vec
     }
 }
 
-/// The diff of two values, or one line in its place. A key that does not exist counts as empty.
+/// The diff of two values, or a note of one line if they are equal or binary. A key that does not exist counts as
+/// empty.
 pub(crate) fn compare(old: &[u8], new: &[u8], has_colours: bool) -> String {
     if old == new {
         return String::from(if old.is_empty() { "(the value is empty)\n" } else { SAME_VALUE });
@@ -112,7 +113,8 @@ fn unified_diff(old: &str, new: &str, has_colours: bool) -> String {
     text
 }
 
-/// Calls one algorithm directly. `similar::TextDiff` would compile all of them, each for several types.
+/// Computes the hunks of a diff between two lists of lines. Calls the Myers algorithm directly, because
+/// `similar::TextDiff` would compile all algorithms, each for several types.
 fn hunks(old: &[&str], new: &[&str]) -> Vec<Vec<DiffOp>> {
     let deadline = Some(Instant::now() + SEARCH_TIME_MAX);
     // Numbers are quicker to compare than lines.

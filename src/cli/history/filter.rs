@@ -19,13 +19,13 @@ use crate::limits::KEY_VERSIONS_MAX;
 /// Most writers that a message lists.
 const WRITERS_SHOWN_MAX: usize = 5;
 
-/// Selects changes, and learns from all that it sees what the history may lack.
+/// Selects changes by `--since` and `--writer`. It also notes signs that the history is incomplete, for later warnings.
 pub(super) struct Filter<'a> {
     writer: Option<&'a str>,
-    /// In seconds since 1970. That second is included.
+    /// The time of `--since`, in seconds since 1970. That second is included.
     since_s: Option<u64>,
     has_seen_older: bool,
-    /// The number of changes of each key since that time, by any writer.
+    /// The number of changes of each key since `since_s`, by any writer.
     counts: BTreeMap<String, usize>,
     other_writers: BTreeSet<String>,
 }
@@ -53,7 +53,8 @@ impl<'a> Filter<'a> {
         self.writer.is_some() || self.since_s.is_some()
     }
 
-    /// A change without a time or without a writer never matches the option that asks for it.
+    /// Checks a change against `--since` and `--writer`, and returns whether it matches. A change without a time or
+    /// without a writer never matches the option that asks for it.
     pub(super) fn accepts(&mut self, key: &str, writer: Option<&str>, written: Option<&str>) -> bool {
         if let Some(since_s) = self.since_s {
             let Some(time_s) = written.and_then(parse_time_s) else { return false };
@@ -71,7 +72,8 @@ impl<'a> Filter<'a> {
         false
     }
 
-    /// Why changes since the time may be missing, as sentences. Call it after the last page.
+    /// The reasons why the history may lack changes after the time of `--since`, as sentences. Call it after the last
+    /// page.
     pub(super) fn gaps(&self, client: &mut Client) -> Vec<String> {
         let Some(since_s) = self.since_s else { return Vec::new() };
         let mut gaps = Vec::new();
@@ -130,7 +132,7 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Says so if the oldest version of all is newer than the time.
+/// Returns a warning unless the history is known to reach back to the time `since_s`.
 fn missing_reach(client: &mut Client, since_s: u64) -> Option<String> {
     // A client without a token may be allowed to read the history, but not the status.
     let history = client.call().single_round().cluster().map(|view| view.history);

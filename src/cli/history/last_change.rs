@@ -8,7 +8,8 @@ use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
 
-/// The last write that has changed the value, and its repetitions, as one change.
+/// Selects the last write that has changed the key's value. Later writes of the same value are merged with it into one
+/// change.
 pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failure> {
     let query = Query { scope: Scope::Key(key), revision: None, limit: None, with_values: true };
     let mut changes = client.call().history(&query)?.changes.into_iter();

@@ -144,13 +144,14 @@ fn set_keep(client: &mut Client, bytes: u64) -> Result<(), Failure> {
     print_line(format!("the cluster keeps up to {} of history", show_bytes(keep)))
 }
 
-/// The number of changes that were printed, and how many of the write the history has dropped.
+/// The number of changes that were printed, and the number of changes of the requested revision that the history has
+/// dropped.
 struct Printed {
     count: usize,
     dropped: u64,
 }
 
-/// A change in one of the forms in which it is read.
+/// A change that can be filtered, either parsed or as raw JSON.
 trait ChangeForm: DeserializeOwned {
     fn passes(&self, filter: &mut Filter<'_>) -> bool;
 }
@@ -210,7 +211,8 @@ fn print_diffs(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
     Ok(Printed { count, dropped })
 }
 
-/// Reads all pages first, because the widest cell decides the width of its column.
+/// Prints the changes as a table, with suggestions for the next command. Reads all pages first, because the widest cell
+/// decides the width of its column.
 fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
     let mut changes = Vec::new();
     let dropped = each_page(client, query, filter, |_, page: Vec<HistoryChange>| {
@@ -263,7 +265,7 @@ fn cells(change: &HistoryChange) -> [String; COLUMNS.len()] {
     ]
 }
 
-/// The commands that help with a change of one key, each after its purpose.
+/// Suggests commands that show the old value and undo a change of one key. Each row is a purpose and its command.
 fn suggest_for_key(change: &HistoryChange) -> Vec<[String; 2]> {
     let mut suggestions = Vec::new();
     if let Previous::Kept(old) = &change.previous {

@@ -16,10 +16,11 @@ use crate::http::time::time_text;
 
 /// How far two clocks may differ, in seconds.
 const CLOCK_DIFFERENCE_S_MAX: u64 = 5;
-/// The leader's own address may be out of this host's reach.
+/// How long to wait for the leader's time. The wait is short, because the leader may be unreachable from this host.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const USE_REVISION: &str = "find the last good revision with keva history, and use --to-rev";
 
+/// A point in time from the command line: relative to now, or absolute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Moment {
     Ago(Duration),
@@ -45,7 +46,8 @@ impl Moment {
         })
     }
 
-    /// For `--since`, which takes a revision in `keva watch`.
+    /// Parses the time of `keva history --since`. A bare number gets its own error, because `--since` takes a revision
+    /// in `keva watch`.
     pub(super) fn parse_start(text: &str) -> Result<Moment, String> {
         if text.trim().parse::<f64>().is_ok() {
             return Err(String::from(
@@ -55,8 +57,8 @@ impl Moment {
         Moment::parse(text)
     }
 
-    /// The second at which a list of changes begins. The cluster's clock has dated them, so this host's does not
-    /// count.
+    /// Converts this moment to seconds since 1970, for `--since`. Uses the cluster's clock and not this host's, because
+    /// the cluster has dated the changes.
     pub(super) fn start_s(self, client: &mut Client) -> Result<u64, Failure> {
         let now_s = cluster_time(client)?.as_secs();
         let time_s = self.seconds(now_s);
@@ -67,7 +69,7 @@ impl Moment {
         Ok(time_s)
     }
 
-    /// Seconds since 1970.
+    /// This moment in seconds since 1970, if the present time is `now_s`.
     fn seconds(self, now_s: u64) -> u64 {
         match self {
             Moment::Ago(time) => now_s.saturating_sub(time.as_secs()),
@@ -134,7 +136,8 @@ fn cluster_time(client: &mut Client) -> Result<Duration, Failure> {
     }
 }
 
-/// The leader's clock dates the writes. `None` if the client's own node leads, or the leader does not answer.
+/// Reads the leader's wall clock, which gives writes their timestamps. Returns `None` if the client's own node leads,
+/// or the leader does not answer.
 fn leader_time(client: &mut Client) -> Option<Duration> {
     let view = client.call().cluster().ok()?;
     let leader = view.leader.filter(|leader| *leader != view.node)?;
@@ -147,7 +150,7 @@ fn leader_time(client: &mut Client) -> Option<Duration> {
 /// The nearest known revisions on both sides of a time.
 struct Boundary {
     time_s: u64,
-    /// 0 if there is none.
+    /// The highest revision that is dated no later than `time_s`, or 0 if none is known.
     last_before: u64,
     first_after: u64,
 }
@@ -185,7 +188,8 @@ impl Boundary {
         })
     }
 
-    /// A value outlasts the record of its write. Then only the history of its own key has its time.
+    /// Adds the times at which the values were written that `changes` have replaced. The history can keep a value
+    /// longer than the record of its write, and then only a query for that one key returns its time.
     fn add_replaced_values(&mut self, client: &mut Client, changes: &[HistoryChange]) -> Result<(), Failure> {
         let mut keys_by_revision = BTreeMap::new();
         for change in changes {

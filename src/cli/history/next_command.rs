@@ -3,7 +3,7 @@
 use crate::cli::terminal::table::shell_word;
 use crate::client::history::Scope;
 
-/// The command that undoes one write. With the revision, it does no harm when it runs twice, or late.
+/// The command that undoes one write. It names the revision, so it does no harm when it runs twice, or late.
 pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {
     with_scope(&format!("keva undo --rev {revision}"), scope)
 }

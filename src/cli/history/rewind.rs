@@ -1,7 +1,8 @@
 //! `keva undo --to` and `--to-rev`: merges each key's changes after a revision into one.
 //!
-//! The history has holes, so a key's state at that revision needs a proof. A replaced value has one if it is no
-//! newer than the revision. A creation is none by itself, because a deletion before it may have been dropped.
+//! The history has holes, so a key's state at that revision needs a proof. A value that was replaced after the revision
+//! is a proof if it was written no later than the revision. A later creation of the key does not prove that the key was
+//! absent, because the history may have dropped a deletion before it.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -19,18 +20,19 @@ use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::watch::{EventKind, Watched};
 
-/// How far to go back.
+/// The time or revision to which an undo goes back.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
     Time(Moment),
     Revision(u64),
 }
 
-/// All that has happened to one key after the target.
+/// All changes of one key after the revision to which the undo goes back, merged into one.
 struct Merged {
-    /// The last change, with what the key was at the target as its `previous`.
+    /// The key's last change. Its `previous` field holds the state of the key at the target revision.
     change: HistoryChange,
-    /// The revision of a creation that may not be the first change after the target.
+    /// The revision at which the key was created, while it is unproven that the key was absent at the target revision.
+    /// The history may have dropped a deletion in between.
     doubtful_creation: Option<u64>,
 }
 
@@ -84,8 +86,8 @@ pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> R
     })
 }
 
-/// Whether the history has a version that is this old. A key's last replacement or deletion is dropped only as
-/// the oldest version of all, so those after the revision are all there.
+/// Whether the history has a change at or before `revision`. If so, it also has each key's last replacement or deletion
+/// after that revision, because such a change is dropped only when it is the oldest of all.
 fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -> Result<bool, Failure> {
     if changes.iter().any(|change| change.is_recorded() && change.revision <= revision) {
         return Ok(true);
@@ -126,7 +128,8 @@ fn merge_by_key(changes: Vec<HistoryChange>, revision: u64, is_covered: bool) ->
     keys
 }
 
-/// Replays the changes after the revision. Unlike the history, a watch has all of them, or says that it has not.
+/// Checks whether each doubtful creation was its key's first change after `revision`, by replaying the changes with a
+/// watch. Unlike the history, a watch delivers all changes, or says that it cannot.
 fn confirm_creations(
     client: &mut Client,
     watched: Watched<'_>,
@@ -151,7 +154,8 @@ fn confirm_creations(
     })
 }
 
-/// Adds the permanent keys that were written after the revision without a trace in the history, to name them.
+/// Adds the permanent keys that were written after the revision without a trace in the history, so that the report can
+/// name them.
 fn add_unrecorded(
     client: &mut Client,
     prefix: &str,

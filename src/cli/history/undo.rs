@@ -19,7 +19,7 @@ use crate::client::Client;
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
 use crate::util::columns::aligned;
 
-/// Most revisions of an undo that are named, for taking it back.
+/// The maximum number of its own revisions that an undo lists in the command for taking it back.
 const REVISIONS_NAMED_MAX: usize = 20;
 
 fn after_help() -> String {
@@ -139,7 +139,8 @@ impl Undo {
         Ok(Selection { changes, subject, command, gap })
     }
 
-    /// What may surprise a user who has named only a key.
+    /// Notes for a user who has given a key but no revision: the write to undo has changed nothing, was itself an undo,
+    /// or has changed other keys too.
     fn remarks(&self, client: &mut Client, change: &HistoryChange) -> Result<String, Failure> {
         let mut remarks = String::new();
         if self.rev.is_some() {
@@ -174,7 +175,8 @@ fn has_kept_value(client: &mut Client, change: &HistoryChange) -> Result<bool, F
     Ok(change.latest && change.size == Some(old.size) && has_value(client, &change.key, old)?)
 }
 
-/// The revision of the change before this one, if the key is now as it was before both.
+/// The revision that `change` has itself undone, if any. That is the key's preceding change, if the key now has the
+/// value that it had before both.
 fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>, Failure> {
     let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
     let changes = client.call().history(&query)?.changes;
@@ -189,7 +191,7 @@ fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>,
     Ok(if is_same_change && is_as_before { Some(earlier.revision) } else { None })
 }
 
-/// The commands that may follow an undo which has written these revisions.
+/// Suggests the commands that take back an undo which has written these `revisions`, or find an older value.
 fn next_commands(scope: Scope<'_>, revisions: &[Option<u64>]) -> String {
     let is_complete = revisions.iter().all(Option::is_some);
     let revisions: Vec<u64> = revisions.iter().flatten().copied().collect();

@@ -12,18 +12,19 @@ use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::keys::Item;
 use crate::client::listing::ListedKey;
 
-/// Up to this many keys are examined one by one. Their common prefix may have a million other keys.
+/// The maximum number of keys that are examined one by one, instead of by listing their common prefix. That prefix may
+/// have a million other keys.
 const SINGLE_KEYS_MAX: usize = 8;
 
 /// What an undo is to take back.
 pub(super) struct Selection {
-    /// At most one for each key. The last is undone first.
+    /// The changes to undo, at most one for each key. The last is undone first.
     pub(super) changes: Vec<HistoryChange>,
-    /// The words after "undo of".
+    /// Describes the selected writes. The text follows "undo of" in the report.
     pub(super) subject: String,
-    /// The command that continues this undo, however much later.
+    /// The command that continues this undo after a failure. It selects the same writes, however much later it runs.
     pub(super) command: String,
-    /// What the history lacks, beyond the keys that it can name.
+    /// Describes the changes that the history lacks and whose keys are unknown, if there may be any.
     pub(super) gap: Option<String>,
 }
 
@@ -36,6 +37,7 @@ pub(super) struct Step {
     pub(super) guard: Option<String>,
 }
 
+/// How far the undo of one key has got.
 #[derive(Debug)]
 pub(super) enum StepState {
     /// The key is still to be written.
@@ -46,10 +48,10 @@ pub(super) enum StepState {
     LeftAlone(Obstacle),
 }
 
-/// Why a key is left alone.
+/// Why an undo does not write a key.
 #[derive(Debug)]
 pub(super) enum Obstacle {
-    /// The key was changed again. This is what it is now, if it exists.
+    /// The key was changed again. The field is its current state, if it exists.
     ChangedSince(Option<ListedKey>),
     /// The key was changed while the undo ran.
     ChangedMeanwhile,
@@ -74,8 +76,8 @@ impl Step {
     }
 }
 
-/// Plans the undo of the changes of one write, which were read with their values. The steps have the order of
-/// the write: if the undo's own writes push changes out of the history, those are the ones that are done.
+/// Plans the undo of the changes of one write, which were read with their values. The steps have the order of the
+/// write: if the undo's own writes push changes out of the history, they push out those that are undone already.
 pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
     let to_step = |change| Step { change, state: StepState::Pending, guard: None };
     let mut steps: Vec<Step> = changes.into_iter().rev().map(to_step).collect();
@@ -98,7 +100,8 @@ pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<V
     Ok(steps)
 }
 
-/// Like [`plan`], for changes that each stand for several writes. Those may have cancelled each other out.
+/// Plans an undo like [`plan`], for changes that each stand for several writes. If those writes have cancelled each
+/// other out, the key counts as already undone.
 pub(super) fn plan_merged(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
     let mut steps = plan(client, changes)?;
     for Step { change, state, .. } in &mut steps {
@@ -121,14 +124,14 @@ pub(super) fn plan_merged(client: &mut Client, changes: Vec<HistoryChange>) -> R
     Ok(steps)
 }
 
-/// The longest prefix of all keys. They are sorted.
+/// The longest common prefix of the keys of `steps`, which must be sorted by key.
 fn common_prefix(steps: &[&mut Step]) -> String {
     let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return String::new() };
     let pairs = first.change.key.chars().zip(last.change.key.chars());
     pairs.take_while(|(one, other)| one == other).map(|(character, _)| character).collect()
 }
 
-/// Decides the steps whose keys all have this prefix.
+/// Decides for each step whether its key is written or left alone. All keys must begin with `prefix`.
 fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result<(), Failure> {
     let in_use = InUse::below(client, prefix)?;
     let keys: BTreeSet<&str> = steps.iter().map(|step| step.change.key.as_str()).collect();
@@ -144,7 +147,8 @@ fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result
     Ok(())
 }
 
-/// `now` is the key, if it exists.
+/// Decides whether a change is to be undone, is undone already, or must be left alone. `now` is the current state of
+/// its key, if the key exists.
 fn decide(
     client: &mut Client,
     change: &HistoryChange,
@@ -182,7 +186,7 @@ fn decide(
     Ok(StepState::LeftAlone(obstacle))
 }
 
-/// Whether the key, which is `now` in a listing, has the value again that the change replaced.
+/// Whether the key again has the value that `change` replaced. `now` is the key's current entry in a listing.
 fn has_previous_value(client: &mut Client, change: &HistoryChange, now: &ListedKey) -> Result<bool, Failure> {
     let Previous::Kept(old) = &change.previous else { return Ok(false) };
     if now.size != old.size || now.ttl.is_some() {
@@ -203,8 +207,8 @@ pub(super) fn is_same_value(item: &Item, value: &OldValue) -> bool {
     has_type && value.bytes.as_ref() == Some(&item.value)
 }
 
-/// Makes the step depend on the lock that protects its key, if there is one. The holder has read the key, and
-/// will write it again.
+/// Makes the step conditional on a free lock, if a tool such as Terraform protects its key with one. A holder of that
+/// lock has read the key, and will write it again.
 fn add_guard(client: &mut Client, step: &mut Step) -> Result<(), Failure> {
     let Some(lock) = guarding_lock(&step.change.key) else { return Ok(()) };
     if !client.call().may_list(&lock)? {

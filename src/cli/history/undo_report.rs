@@ -8,9 +8,9 @@ use crate::cli::terminal::table::{counted, quoted, shell_word};
 use crate::client::history::Previous;
 use crate::util::columns::aligned;
 
-/// Most keys that are named because they are undone. A dry run names all.
+/// The maximum number of undone keys that the report lists. A dry run lists all.
 const UNDONE_NAMES_MAX: usize = 10;
-/// Most keys that are named because they are left alone. A dry run names all.
+/// The maximum number of skipped keys that the report lists. A dry run lists all.
 const LEFT_ALONE_NAMES_MAX: usize = 100;
 
 /// The number of keys with each outcome.
@@ -24,7 +24,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// In a dry run, pending steps count as written.
+    /// Counts the steps by their outcome. In a dry run, pending steps count as written.
     pub(super) fn of(steps: &[Step], is_dry_run: bool) -> Counts {
         let mut counts = Counts::default();
         for step in steps {
@@ -41,7 +41,7 @@ impl Counts {
         counts
     }
 
-    /// As in `5000 keys: 4997 restored, 3 left alone`.
+    /// Formats the counts, as in `5000 keys: 4997 restored, 3 left alone`.
     fn summary(&self, total: usize, is_dry_run: bool) -> String {
         let outcomes = [
             (self.restored, if is_dry_run { "to restore" } else { "restored" }),
@@ -56,8 +56,8 @@ impl Counts {
     }
 }
 
-/// Names the write, and says what became of its keys. Those that are left alone come last, where they are
-/// seen.
+/// Formats the report of an undo: which write it takes back, and what became of each key. Keys that were left alone
+/// come last, where the user sees them.
 pub(super) fn describe(subject: &str, steps: &[Step], is_dry_run: bool) -> String {
     let mut undone = Vec::new();
     let mut left_alone = Vec::new();
@@ -88,7 +88,7 @@ pub(super) fn describe(subject: &str, steps: &[Step], is_dry_run: bool) -> Strin
     text
 }
 
-/// The action, the key and the details.
+/// A step's row in the report: the action, the key and the details.
 fn cells(step: &Step) -> [String; 3] {
     let (action, detail) = match (&step.state, step.old_value()) {
         (StepState::LeftAlone(obstacle), _) => ("left alone", explain(step, obstacle)),

@@ -26,8 +26,8 @@ fn to_write(step: &Step) -> Write {
     Write { operation: operation(step), condition: Some(condition), lock: step.guard.clone() }
 }
 
-/// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`,
-/// or `None` if the cluster has dropped its answer.
+/// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`, or `None`
+/// if the cluster no longer has the stored outcome of that write.
 ///
 /// After a failure, the steps that are still pending were not written, or have an unknown outcome.
 pub(super) fn write_all(

@@ -15,7 +15,7 @@ const NO_ASSIGNMENT: &str = "expected NAME=value, a comment or an empty line; if
                              etcdctl get, run that with -w json";
 const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # before a line to skip it";
 
-/// The variables in the order of the file. An error begins with the line.
+/// Parses a `.env` file, and returns its variables in order. An error begins with the line number.
 pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
     let mut expander = Expander::new(expands, Names::OfShell);
     let text = text.replace("\r\n", "\n");
@@ -80,8 +80,8 @@ fn assignment<'a>(text: &'a str, expander: &mut Expander) -> Result<(Entry, &'a 
     Ok((out.into_entry(name.to_owned(), doubt), rest))
 }
 
-/// A value while it is read. Each `read_` method returns the text after what it has read, or a problem that
-/// follows the words "the value of NAME".
+/// The parser for the value of one variable. Each `read_` method returns the text after what it has read, or a problem
+/// that follows the words "the value of NAME".
 struct ValueReader<'e> {
     expander: &'e mut Expander,
     out: Expanded,
@@ -89,7 +89,7 @@ struct ValueReader<'e> {
 }
 
 impl ValueReader<'_> {
-    /// A value without quotes ends with its line, or at a comment. A backslash is an ordinary character.
+    /// Reads a value without quotes, which ends with its line, or at a comment. A backslash is an ordinary character.
     fn read_bare<'a>(&mut self, text: &'a str, is_exported: bool) -> Result<&'a str, &'static str> {
         let (line, rest) = split_line(text);
         let mut marks = line.match_indices('#').map(|(position, _)| position);
@@ -123,7 +123,8 @@ impl ValueReader<'_> {
         Ok(rest)
     }
 
-    /// The dotenv libraries take `\'` in single quotes for a quote. That counts if a shell's reading fails.
+    /// Reads a value in quotes, as a shell would. If that fails, tries the rule of the dotenv libraries, for which `\'`
+    /// inside single quotes is an escaped quote.
     fn read_quoted<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
         let result = self.read_as_shell(text);
         if result.is_ok() {
@@ -137,7 +138,8 @@ impl ValueReader<'_> {
         skip_comment(text, &inside[end + 1..]).or(result)
     }
 
-    /// A value in quotes may have several lines, and several parts as in `'it'\''s'`.
+    /// Reads a value in quotes by the rules of a shell. The value may have several lines, and several parts as in
+    /// `'it'\''s'`.
     fn read_as_shell<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
         let mut rest = text;
         loop {
@@ -158,7 +160,7 @@ impl ValueReader<'_> {
         skip_comment(text, rest)
     }
 
-    /// `text` follows the opening quote.
+    /// Reads a part in double quotes, and resolves its escapes. `text` begins after the opening quote.
     fn read_double_quoted<'a>(&mut self, text: &'a str) -> Result<&'a str, &'static str> {
         let mut rest = text;
         while let Some(position) = rest.find(['"', '\\']) {
@@ -186,7 +188,8 @@ impl ValueReader<'_> {
     }
 }
 
-/// `text` begins with a value in quotes, and `rest` follows its closing quote. Returns the next lines.
+/// Checks that at most a comment follows a quoted value in its line, and returns the text after that line. `text`
+/// begins with the value, and `rest` begins after its closing quote.
 fn skip_comment<'a>(text: &str, rest: &'a str) -> Result<&'a str, &'static str> {
     let written = &text[..text.len() - rest.len()];
     let has_lines = written.contains('\n');
@@ -205,7 +208,7 @@ fn skip_comment<'a>(text: &str, rest: &'a str) -> Result<&'a str, &'static str> 
     Err("has text after its closing quote; inside double quotes, write a double quote as \\\"")
 }
 
-/// `text` follows a backslash.
+/// Whether `text`, which follows a backslash, begins with an escape that is typical of Java's `.properties` files.
 fn is_java_escape(text: &str) -> bool {
     match text.as_bytes() {
         [b':' | b'=' | b'#' | b'!', ..] => true,

@@ -3,7 +3,7 @@
 /// Most keys of a file. Each takes some hundred bytes of memory, however short its line is.
 pub(super) const ENTRIES_MAX: usize = 1_000_000;
 
-/// Refuses a file that has at least this many keys, if they are too many.
+/// Fails if `count`, the number of keys read so far, exceeds `ENTRIES_MAX`.
 pub(super) fn check_count(count: usize) -> Result<(), String> {
     if count > ENTRIES_MAX {
         return Err(format!("it has more than {ENTRIES_MAX} keys; import one prefix at a time"));
@@ -11,15 +11,15 @@ pub(super) fn check_count(count: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// One key of the file.
+/// One key of the imported file, with its value.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) value: Vec<u8>,
     pub(super) expiry: Expiry,
-    /// Consul's flags are not zero. Keva has no place for them.
+    /// Whether the key had flags other than zero in Consul. Keva cannot store them.
     pub(super) has_flags: bool,
-    /// The value of a `.env` file has what a shell would replace, such as `$HOME`.
+    /// Whether the value still has something that a shell would replace, such as `$HOME`.
     pub(super) has_substitution: bool,
     pub(super) doubt: Option<Doubt>,
 }
@@ -39,7 +39,7 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    /// Follows a list of keys.
+    /// The text of the warning, which follows the list of the affected keys.
     pub(super) fn text(self) -> &'static str {
         match self {
             Doubt::ContinuedLine => {
@@ -68,13 +68,13 @@ impl Doubt {
     }
 }
 
-/// When a key would have been deleted where it comes from.
+/// When a key would have expired in the store from which it was exported.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(super) enum Expiry {
     #[default]
     Never,
-    /// After this many seconds.
+    /// The key expires after this many seconds.
     After(u64),
-    /// With a lease of etcd or a session of Consul. The file does not say how long that lasts.
+    /// The key expires with a lease of etcd or a session of Consul. The file does not say how long that lasts.
     Leased,
 }

@@ -11,13 +11,15 @@ use crate::cli::import::entry::{Entry, Expiry, check_count};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::NameList;
 
+/// A reply of version 2 of etcd's API, whose `node` is the top of the listed tree.
 #[derive(Deserialize)]
 struct ReplyJson<N> {
     action: String,
     node: N,
 }
 
-/// The fields that tell a node from settings with the same name. The root has no index.
+/// The fields that distinguish a node of etcd's tree from a user's setting that is named `node`. The root of the tree
+/// has no index.
 #[derive(Deserialize)]
 struct MarksJson {
     dir: Option<bool>,
@@ -25,17 +27,17 @@ struct MarksJson {
     modified_index: Option<IgnoredAny>,
 }
 
-/// A key or a directory. The parser of JSON limits their depth.
+/// A key or a directory in etcd's tree. The JSON parser limits the depth of nesting.
 #[derive(Deserialize)]
 struct NodeJson {
-    /// The root has none.
+    /// The full path of the key or directory. It is empty for the root.
     #[serde(default)]
     key: String,
     #[serde(default)]
     dir: bool,
     #[serde(default)]
     value: String,
-    /// The seconds that are left. A directory expires with all that is in it.
+    /// The remaining time to live, in seconds. A directory expires with all that is in it.
     ttl: Option<u64>,
     #[serde(default)]
     nodes: Vec<NodeJson>,
@@ -46,7 +48,7 @@ pub(super) fn is_listing(text: &str) -> bool {
     action == "get" && (node.dir == Some(true) || node.modified_index.is_some())
 }
 
-/// The keys in the order of the file.
+/// Parses a listing of etcd's version 2, and returns its keys in the order of the file.
 pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
     let reply: ReplyJson<NodeJson> = serde_json::from_str(text)
         .map_err(|error| format!("{error}; it must be one listing of version 2 of etcd's API"))?;

@@ -7,19 +7,20 @@ use crate::cli::import::entry::{Doubt, Entry};
 
 /// Most bytes that all replacements of a file insert. Each line can multiply the length of the one before.
 const INSERTED_BYTES_MAX: usize = 64 << 20;
-/// Longest `${...}`. This also bounds the depth of defaults within defaults.
+/// The maximum length of a `${...}` reference. This also bounds the depth of defaults within defaults.
 const REFERENCE_BYTES_MAX: usize = 1024;
 
-/// Which characters the names in `${...}` have.
+/// The syntax of the names in `${...}` references.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Names {
-    /// A dash begins a default.
+    /// Names as in a shell: a dash ends the name, and begins a default value.
     OfShell,
-    /// Dots and dashes are parts of a name, except for a dash after the name of a variable.
+    /// Names as in Java properties, which may have dots and dashes. A dash begins a default value only after a name
+    /// without lowercase letters, as in `${PORT-80}`.
     OfJava,
 }
 
-/// The variables of the lines so far.
+/// Replaces references such as `${NAME}` with the values that earlier lines of the file have defined.
 pub(super) struct Expander {
     is_on: bool,
     names: Names,
@@ -27,18 +28,19 @@ pub(super) struct Expander {
     inserted_bytes: usize,
 }
 
-/// A value while it is read.
+/// A value that is being built, with its references to variables replaced where possible.
 #[derive(Default)]
 pub(super) struct Expanded {
     pub(super) text: String,
-    /// It still has something that a shell would replace.
+    /// Whether the value still has something that a shell would replace.
     pub(super) has_substitution: bool,
-    /// It had something like `${client-id}`, which was read as a name and a default.
+    /// Whether the value had something like `${client-id}`, which was read as a name and a default.
     pub(super) may_have_cut_name: bool,
 }
 
 impl Expanded {
-    /// `doubt` is about the syntax of the line. A name that may have been cut matters more.
+    /// Turns the value into the entry for `key`. `doubt` is a warning about the syntax of the line. A warning about a
+    /// name that may have been cut at a dash replaces it, because that matters more.
     pub(super) fn into_entry(self, key: String, mut doubt: Option<Doubt>) -> Entry {
         let Expanded { text, has_substitution, may_have_cut_name } = self;
         if may_have_cut_name {
@@ -48,7 +50,7 @@ impl Expanded {
     }
 }
 
-/// Follows the words "the value of NAME".
+/// The end of an error message that begins with "the value of NAME".
 type Problem = &'static str;
 
 impl Expander {
@@ -62,7 +64,8 @@ impl Expander {
         }
     }
 
-    /// Appends `text` to `out`. What cannot be replaced stays as it is written.
+    /// Appends `text` to `out`, and with `--expand` replaces its references to variables. What cannot be replaced stays
+    /// as it is written.
     pub(super) fn append(&mut self, text: &str, out: &mut Expanded) -> Result<(), Problem> {
         let mut rest = text;
         while let Some(position) = rest.find(['$', '`']) {
@@ -89,7 +92,8 @@ impl Expander {
         Ok(())
     }
 
-    /// `reference` is `NAME`, `NAME:-default`, or `NAME-default`. Returns whether it has a value.
+    /// Appends the value of `reference` to `out`, and returns whether there was one. `reference` is `NAME`,
+    /// `NAME:-default`, or `NAME-default`.
     fn replace(&mut self, reference: &str, out: &mut Expanded) -> Result<bool, Problem> {
         let (name, operator) = self.split_operator(reference);
         let default = operator.strip_prefix(":-").or(operator.strip_prefix('-'));
@@ -118,7 +122,7 @@ impl Expander {
         Ok(true)
     }
 
-    /// The name in a reference, and what follows it.
+    /// Splits a reference such as `NAME:-default` into the name and what follows it.
     fn split_operator<'a>(&self, reference: &'a str) -> (&'a str, &'a str) {
         if self.values.contains_key(reference) {
             return (reference, "");
@@ -131,7 +135,7 @@ impl Expander {
     }
 }
 
-/// For a text that begins with `$NAME` or `${...}`: the name or what is in the braces, and the rest.
+/// Splits a leading `$NAME` or `${...}` off `text`. Returns the name or the content of the braces, and the rest.
 fn split_reference(text: &str) -> Option<(&str, &str)> {
     let Some(inside) = text.strip_prefix("${") else { return text.strip_prefix('$').map(split_name) };
     let mut depth = 0;
@@ -146,7 +150,7 @@ fn split_reference(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// The variables of shells have capitals.
+/// Whether the name looks like that of a shell variable, because it has no lowercase letters.
 fn is_variable(name: &str) -> bool {
     !name.contains(|character: char| character.is_ascii_lowercase())
 }

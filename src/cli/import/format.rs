@@ -22,7 +22,7 @@ enum Format {
     Json,
 }
 
-/// No encoding of text has so many zeros in a row.
+/// The bytes by which a binary file is recognized. No encoding of text has so many zeros in a row.
 const BINARY_MARK: [u8; 8] = [0; 8];
 
 /// The options that change how the file is read.
@@ -38,7 +38,7 @@ pub(super) struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// The keys in the order of the file.
+    /// Parses the file in the given or detected format, and returns its keys in order.
     pub(super) fn read(&self, path: &Path, bytes: &[u8], overwrites: bool) -> Result<Vec<Entry>, String> {
         let is_properties = match self.format {
             Some(format) => format == Format::Properties,
@@ -87,7 +87,8 @@ impl ReadOptions {
         let mut names = NameList::default();
         for entry in &entries {
             let has_small_letters = entry.key.contains(|character: char| character.is_ascii_lowercase());
-            // A regular job needs --overwrite. It hears only of names that are known to fail in capitals.
+            // A recurring job needs --overwrite, so with that option only names that are known to fail in capitals
+            // cause a warning.
             if has_small_letters && (!overwrites || entry.key.ends_with("_proxy")) {
                 names.add(&entry.key);
             }
@@ -122,7 +123,8 @@ fn decode_file(bytes: &[u8], is_properties: bool) -> Result<Cow<'_, str>, String
     }
 }
 
-/// Build scripts keep their variables in files that are named `.properties` too.
+/// Whether the line looks like a shell assignment, and not like a Java property. Build scripts keep their variables in
+/// files that are named `.properties` too.
 fn is_for_shell(line: &str) -> bool {
     let Some((name, value)) = line.trim_start().split_once('=') else { return false };
     let value = value.trim_start();

@@ -28,7 +28,7 @@ const CONSUL_LOCK_FLAGS: [u64; 2] = [0x2ddc_cbc0_58a5_0c18, 0xe0f6_9a2b_aa41_4de
 const EXPECTED: &str = "the output of keva get --prefix, consul kv export or etcdctl get -w json, or \
                         one JSON object of settings (--format json)";
 
-/// The program that has written an object.
+/// The program that has exported a JSON object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Source {
     Keva,
@@ -36,7 +36,8 @@ pub(super) enum Source {
     Etcd,
 }
 
-/// The fields of all objects. Names in upper case are those of Consul's HTTP API.
+/// Any JSON object in an export of Keva, Consul or etcd, with the fields of all three. Names in upper case are those of
+/// Consul's HTTP API.
 #[derive(Deserialize)]
 #[serde(expecting = "an object with a key and a value")]
 struct ObjectJson {
@@ -112,8 +113,8 @@ impl<'de> Visitor<'de> for DocumentVisitor {
     }
 }
 
-/// The keys in the order of the file. `source`: what the user says about the file. An error names the line or
-/// the key.
+/// Parses a JSON export, and returns its keys in order. `source` is the program that `--format` names, if any. An error
+/// names the line or the key.
 pub(super) fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     let mut documents = serde_json::Deserializer::from_str(text).into_iter::<Document>();
@@ -137,7 +138,8 @@ fn describe_syntax(error: &serde_json::Error) -> String {
     format!("{error}; it must be {EXPECTED}")
 }
 
-/// Adds the line of the object that follows the position `start`. Many objects in one line make that useless.
+/// Prefixes `problem` with the line number of the object after the offset `start`. An object at the very beginning gets
+/// none: it may hold the whole export in one line, so the number would be useless.
 fn at_line(text: &str, start: usize, problem: &str) -> String {
     let before = &text[..text.len() - text[start..].trim_start().len()];
     if before.is_empty() {
@@ -185,7 +187,8 @@ impl ObjectJson {
         }
     }
 
-    /// The keys of an object that is no key itself. `read_count` keys came before it.
+    /// Unpacks an object that is a listing and not a single key. Returns the objects of its keys, and the program that
+    /// wrote it. `read_count` is the number of keys that came before it.
     fn into_listing(self, read_count: usize) -> Result<(Vec<ObjectJson>, Source), String> {
         if self.keva_snapshot.is_some() {
             return Err("it is a backup; use keva restore".into());
@@ -226,7 +229,7 @@ impl ObjectJson {
         Ok(Entry { key, value, expiry, ..Entry::default() })
     }
 
-    /// The value of Consul or etcd. Both may omit an empty one.
+    /// Decodes the base64 value of a key from Consul or etcd. Both may omit an empty value.
     fn foreign_value(&self, key: &str) -> Result<Vec<u8>, String> {
         if self.value_base64.is_some() {
             return Err(format!(

@@ -10,10 +10,11 @@ use crate::cli::import::entry::{Doubt, ENTRIES_MAX, Entry, check_count};
 use crate::cli::terminal::table::quoted;
 use crate::limits::KEY_BYTES_MAX;
 
-/// Most objects within each other.
+/// The maximum depth of nested objects.
 const DEPTH_MAX: usize = 32;
 
-/// An object with all fields of one row is an export, or the error of a server that was asked for one.
+/// The sets of fields that show that a JSON object is not a file of settings. An object with all fields of one row is
+/// an export, or the error of a server that was asked for one.
 const EXPORT_FIELDS: &[&[&str]] = &[
     &["key", "value"],
     &["key", "value_base64"],
@@ -32,7 +33,7 @@ const EXPORT_FIELDS: &[&[&str]] = &[
     &["errors"],
 ];
 
-/// The fields in their order, even repeated ones. The values stay text, so that `1.10` is not rounded.
+/// The fields of a JSON object in their order, even repeated ones. The values stay text, so that `1.10` is not rounded.
 struct Fields<'a>(Vec<(String, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Fields<'de> {
@@ -71,7 +72,7 @@ pub(super) fn is_settings(text: &str) -> bool {
     !is_bare_listing && !EXPORT_FIELDS.iter().any(|row| row.iter().all(has))
 }
 
-/// The keys in the order of the file.
+/// Flattens a JSON object of settings into keys, in the order of the file.
 pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
     add_object(text, "", 1, &mut entries)?;

@@ -1,7 +1,7 @@
 //! `keva import`: writes the keys of a file from Keva, Consul or etcd, or of a file of settings.
 //!
-//! `format` has the whole file read, and `plan` checks all its keys. Then the cluster is asked whether
-//! it takes them. Only then are they written, by the batches of `keva restore`.
+//! `format` parses the whole file, and `plan` checks all its keys. Then the cluster is asked whether it takes them.
+//! Only then are they written, by the batches of `keva restore`.
 
 mod dotenv;
 mod entry;
@@ -36,7 +36,7 @@ use crate::client::{Client, Refusal};
 use crate::config::pattern_hint;
 use crate::config::units::show_bytes;
 
-/// Largest file. All its keys are in memory, because a pipe cannot be read a second time.
+/// The maximum size of an imported file. All its keys are in memory, because a pipe cannot be read a second time.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 fn help() -> String {
@@ -134,7 +134,8 @@ impl Import {
         }
     }
 
-    /// `keva env` and `keva pull` add that slash to their prefix, so they would not find these keys.
+    /// Warns if `--prefix` lacks its final slash. `keva env` and `keva pull` add that slash to their prefix, so they
+    /// would not find these keys.
     fn warn_of_missing_slash(&self, plan: &Plan) {
         let prefix = &self.plan.prefix;
         let folder = format!("{prefix}/");
@@ -171,7 +172,8 @@ impl Import {
         self.reading.read(&self.file, &bytes, self.overwrite).map_err(|problem| self.refusal(problem))
     }
 
-    /// Such a file usually comes from a mistake in the command that has written it.
+    /// Refuses a file without keys, or with only empty values, unless `--allow-empty` is given. Such a file usually
+    /// comes from a mistake in the command that has written it.
     fn refuse_empty(&self, entries: &[Entry]) -> Result<(), Failure> {
         if self.allow_empty || entries.iter().any(|entry| !entry.value.is_empty()) {
             return Ok(());
@@ -190,7 +192,8 @@ impl Import {
         Failure::usage(format!("cannot import {name}: {problem}"))
     }
 
-    /// Finds out before the first write whether the cluster takes the keys. Returns `None` if it has no keys.
+    /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there, or `None` if
+    /// the cluster or the plan has no keys.
     fn check_cluster(&self, client: &mut Client, plan: &Plan) -> Result<Option<InUse>, Failure> {
         let Some((key, largest)) = plan.writes.iter().max_by_key(|(_, write)| write.value.len()) else {
             return Ok(None);

@@ -46,7 +46,7 @@ pub(super) struct Write {
 #[derive(Default, Debug)]
 pub(super) struct Plan {
     pub(super) writes: BTreeMap<String, Write>,
-    /// A key of Keva had a time to live, so it may be a lock.
+    /// Whether any key had a time to live in the export, and so may be a lock.
     pub(super) has_exported_ttl: bool,
     leased: NameList,
     with_flags: NameList,
@@ -58,7 +58,7 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// An error names the first key that cannot be written.
+    /// Plans the writes for the entries of a file. An error names the first key that cannot be written.
     pub(super) fn new(entries: Vec<Entry>, options: &PlanOptions) -> Result<Plan, String> {
         let mut plan = Plan::default();
         for entry in entries {
@@ -127,7 +127,7 @@ impl Plan {
         }
     }
 
-    /// What the file says and the cluster does not get. One line for each kind.
+    /// The warnings about what the import loses or may have misread, one line for each kind.
     pub(super) fn warnings(&self, options: &PlanOptions) -> Vec<String> {
         let leased = if options.skip_leased {
             "had a lease or a session: left out"
@@ -160,7 +160,7 @@ impl Plan {
         warnings
     }
 
-    /// The longest prefix of all keys.
+    /// The longest common prefix of all keys to write.
     pub(super) fn common_prefix(&self) -> &str {
         let Some(first) = self.writes.keys().next() else { return "" };
         let last = self.writes.keys().next_back().expect("there is a first key");
@@ -170,7 +170,8 @@ impl Plan {
     }
 }
 
-/// `key` is the name of the entry in the cluster.
+/// Checks that the key is not empty, and that the key and the value fit Keva's size limits. `key` is the name of the
+/// entry in the cluster.
 fn check_limits(key: &str, entry: &Entry) -> Result<(), String> {
     if key.is_empty() {
         return Err(format!("the key {:?} would have an empty name; add --prefix", entry.key));

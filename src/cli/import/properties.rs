@@ -8,7 +8,7 @@ const SEPARATORS: [char; 2] = ['=', ':'];
 const BAD_ESCAPE: &str =
     "\\u must be followed by the four hexadecimal digits of a character; write a backslash as \\\\";
 
-/// The properties in the order of the file. An error begins with the line.
+/// Parses a `.properties` file, and returns its properties in order. An error begins with the line number.
 pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
     let text = text.replace("\r\n", "\n");
     let mut expander = Expander::new(expands, Names::OfJava);

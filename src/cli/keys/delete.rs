@@ -90,7 +90,7 @@ impl Delete {
         print_line(count)
     }
 
-    /// The dry run for one key.
+    /// Prints what the deletion of one key would do, for `--dry-run`.
     fn show_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
         let revision = client.call().get(key)?.map(|item| item.revision);
         if let Some(required) = self.if_rev
@@ -117,7 +117,7 @@ fn explain(error: Error) -> Failure {
     error.into()
 }
 
-/// The dry run for a prefix.
+/// Prints the keys that the deletion of a prefix would remove, for `--dry-run`.
 fn show_prefix(client: &mut Client, prefix: &str) -> Result<(), Failure> {
     let mut count = 0;
     client.call().each_key(Listing::of(prefix), |listed| {

@@ -1,4 +1,4 @@
-//! Warns if `keva delete` takes more or less than the user probably means.
+//! Warns if `keva delete` removes more or fewer keys than the user probably means.
 
 use crate::cli::failure::Failure;
 use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after, look_before};
@@ -9,7 +9,8 @@ use crate::client::Client;
 use crate::client::history::Scope;
 use crate::client::listing::Listing;
 
-/// For `rm app`, `rm app/` and `rm 'app/*'`, none of which deletes the keys in `app/`.
+/// Warns if the deleted key names a folder that still has keys. None of `rm app`, `rm app/` and `rm 'app/*'` deletes
+/// the keys in `app/`.
 pub(super) fn warn_of_remaining_keys(client: &mut Client, key: &str) {
     let prefix =
         if key.ends_with(['*', '/']) { key.trim_end_matches('*').to_owned() } else { format!("{key}/") };
@@ -25,7 +26,8 @@ pub(super) fn warn_of_remaining_keys(client: &mut Client, key: &str) {
     }
 }
 
-/// For `--prefix app` beside `app-prod/`. Without any folder, as for `job1` and `job2`, it is probably meant.
+/// Warns if a prefix without a final slash also selects keys outside its folder, as `app` selects `app-prod/db`. If no
+/// folder is involved, as with `job` for `job1` and `job2`, the prefix is probably intended.
 pub(crate) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<(), Failure> {
     if !ends_in_word(prefix) {
         return Ok(());
@@ -48,7 +50,8 @@ pub(crate) fn warn_of_other_keys(client: &mut Client, prefix: &str) -> Result<()
     Ok(())
 }
 
-/// For a typo with `--forget`, after which the user would believe that a secret is gone.
+/// Warns if `--forget` names a key or prefix that neither exists nor has a history. After such a typo, the user would
+/// believe that a secret is gone.
 pub(super) fn warn_unless_known(client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
     let (Scope::Key(name) | Scope::Prefix(name)) = scope else { return Ok(()) };
     let is_prefix = matches!(scope, Scope::Prefix(_));

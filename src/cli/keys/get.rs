@@ -91,7 +91,7 @@ impl Get {
     }
 }
 
-/// Each key as a line of JSON.
+/// The output format that prints each key as a line of JSON.
 struct JsonLines;
 
 impl Format for JsonLines {

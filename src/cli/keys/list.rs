@@ -44,18 +44,19 @@ pub struct Keys {
     json: bool,
 }
 
-/// A line for each key.
+/// The output format that prints a line of text for each key.
 struct Lines<'a> {
     options: &'a Keys,
-    /// A key may contain terminal escape sequences.
+    /// Whether the output is a terminal. Control characters are then replaced, because a key may contain escape
+    /// sequences.
     is_terminal: bool,
     /// The number of keys that contain the separator. A script would read each of them as two keys.
     left_out: u64,
 }
 
-/// All keys as one JSON object. It has the revision of the first keys, so a watch from there misses no
-/// change. After a failure the object stays open, so that a part of the keys cannot be mistaken for all of
-/// them.
+/// The output format that prints all keys as one JSON object. It has the revision of the first keys, so a watch from
+/// there misses no change. After a failure the object stays open, so that a part of the keys cannot be mistaken for all
+/// of them.
 #[derive(Default)]
 struct JsonObject {
     has_keys: bool,

@@ -10,13 +10,15 @@ pub(super) trait Format {
     /// Appends what comes before the keys. `revision` is that of the first keys.
     fn begin(&mut self, _revision: u64, _out: &mut Vec<u8>) {}
 
-    /// Appends a key. `json` is the object that `fields` come from. A value is its last field.
+    /// Appends the output for one key. `json` is the object that `fields` were parsed from. If it has the key's value,
+    /// that is its last field.
     fn key(&mut self, fields: &ListedKey, json: &str, out: &mut Vec<u8>);
 
     /// Prints what was appended.
     fn print(&mut self, out: &[u8]) -> Result<(), Failure>;
 }
 
+/// Receives the keys of a streamed listing, and prints them in a `Format`.
 struct Printer<'a, F> {
     format: &'a mut F,
     /// The output that is not printed yet.

@@ -15,7 +15,8 @@ use crate::cli::slips::names::warn_of_pattern;
 use crate::client::watch::{KeySet, Update, Values};
 use crate::client::{Client, Error};
 
-/// The default of `--settle`. Twice this time is less than a second.
+/// The default of `--settle`, the quiet time that ends a burst of changes. A burst lasts at most twice this time, which
+/// is less than a second.
 pub(crate) const SETTLE_DEFAULT: &str = "400ms";
 /// The help of `--settle`.
 pub(crate) const SETTLE_HELP: &str =
@@ -23,33 +24,36 @@ pub(crate) const SETTLE_HELP: &str =
 /// Pause before a watch that has failed starts again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
-/// The main thread's end of the copy.
+/// The main thread's handle to a local copy of the keys with a prefix. A worker thread keeps the copy current.
 pub(crate) struct Mirror {
     worker: Worker<MirrorState>,
-    /// The set that was handed out last.
+    /// The keys and values that the caller got last.
     last: Option<Values>,
 }
 
+/// The state that the watching thread shares with the main thread.
 #[derive(Default)]
 struct MirrorState {
-    /// `None` until the first listing is complete.
+    /// The current keys and values. `None` until the first listing is complete.
     set: Option<KeySet>,
-    /// Set while changes wait to be handed out.
+    /// The burst of changes that the caller has not got yet, if any.
     burst: Option<Burst>,
     failure: Option<Failure>,
-    /// The watch has failed, and has brought nothing since.
+    /// Whether the watch has failed, and has delivered no update since.
     is_refused: bool,
 }
 
+/// A series of changes in quick succession, which the caller gets as one update when it ends.
 #[derive(Clone, Copy)]
 struct Burst {
     ends_at: BootTime,
-    /// The command must run even if the keys keep changing.
+    /// When the burst ends even if the keys keep changing, so that the user's command still runs.
     ends_at_latest: BootTime,
 }
 
 impl Mirror {
-    /// The watch outlasts every outage. It interrupts the pause of `signals` when there is news.
+    /// Starts the thread that watches the prefix, and that keeps retrying through every outage. The thread wakes the
+    /// main thread through `signals` when there is a change or a failure.
     pub(crate) fn start(
         client: Client,
         prefix: String,
@@ -64,7 +68,7 @@ impl Mirror {
         })
     }
 
-    /// Waits for the next set.
+    /// Waits until the keys have changed and settled, and returns them. The first listing is returned at once.
     pub(crate) fn next(&mut self, signals: &Signals) -> Result<KeySet, Failure> {
         loop {
             if let Some(set) = self.take()? {
@@ -74,8 +78,8 @@ impl Mirror {
         }
     }
 
-    /// The current set, if a burst has ended and the set differs from the last one. A failure means that a
-    /// node has refused the watch. It is tried again, so the caller may go on.
+    /// Returns the current keys without waiting, if a burst of changes has ended and they differ from the last ones
+    /// returned. A failure means that a node has refused the watch. The watch is retried, so the caller may go on.
     pub(crate) fn take(&mut self) -> Result<Option<KeySet>, Failure> {
         let mut state = self.worker.shared.lock();
         if let Some(failure) = state.failure.take() {
@@ -94,7 +98,7 @@ impl Mirror {
         Ok(Some(set.clone()))
     }
 
-    /// The caller has these keys from elsewhere.
+    /// Records that the caller has these keys already, so that `take` does not return the same ones.
     pub(crate) fn skip(&mut self, set: &KeySet) {
         self.last = Some(set.values.clone());
     }
@@ -110,7 +114,7 @@ impl Mirror {
 }
 
 impl MirrorState {
-    /// Returns whether a burst has begun.
+    /// Applies an update from the watch to the local copy. Returns whether it has begun a new burst of changes.
     fn apply(&mut self, update: Update, settle: Duration, now: BootTime) -> Result<bool, Error> {
         // The first set is handed out at once, even if it is empty.
         let is_first = self.set.is_none();
@@ -176,7 +180,7 @@ mod tests {
         assert_eq!(due_times([(0, 0)].into_iter().chain(hundred_in_a_second)), [0, 1_800, 2_390]);
     }
 
-    /// Before `keva upgrade`, each renewal is such a write.
+    /// Before `keva upgrade`, each renewal is a write of the same value.
     #[test]
     fn a_write_of_the_same_value_neither_begins_nor_extends_a_burst() {
         assert_eq!(due_times([(0, 0), (1_000, 0), (2_000, 1), (2_300, 1)]), [0, 2_400]);

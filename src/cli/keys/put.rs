@@ -18,7 +18,7 @@ use crate::client::error::if_condition_met;
 use crate::client::keys::{self, Item, NewValue};
 use crate::limits::SLOTS_MAX;
 
-/// How often `--if-changed` compares, if other clients write the key each time.
+/// The maximum number of attempts of `--if-changed`, if other clients keep writing the key in between.
 const COMPARISONS_MAX: usize = 100;
 
 /// The arguments of `keva put`.
@@ -114,7 +114,8 @@ impl Put {
         Ok(())
     }
 
-    /// Returns whether it has written. A transaction could compare neither large values nor content types.
+    /// Writes the value unless the key has it already, and returns whether it has written. The client compares, because
+    /// a transaction could compare neither large values nor content types.
     fn put_if_changed(&self, client: &mut Client, value: &[u8]) -> Result<bool, Failure> {
         for _ in 0..COMPARISONS_MAX {
             let item = client.call().get(&self.key)?;
@@ -179,7 +180,7 @@ impl Put {
     }
 }
 
-/// Other tools read their input for these values.
+/// Advice for a value of `-` or `@FILE`. Keva stores these literally, but other tools read standard input or the file.
 fn advice_for_input(value: &str) -> Option<&'static str> {
     if value == "-" && has_piped_input() {
         return Some("the value is a dash; to store standard input, give no value");
@@ -190,7 +191,8 @@ fn advice_for_input(value: &str) -> Option<&'static str> {
     None
 }
 
-/// A put also removes the time to live and a stored content type.
+/// Whether a put of `value` would leave the key as it is. A put also removes the time to live and a stored content
+/// type.
 fn stays_the_same(item: &Item, value: &[u8]) -> bool {
     item.value == value
         && item.ttl.is_none()

@@ -77,7 +77,7 @@ impl Watch {
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         let has_command = !self.command.is_empty();
         if !has_command {
-            // Without a thread, the next change ends the process.
+            // If the thread cannot start, a closed output ends the process only at the next change.
             let _ = start_thread(exit_when_output_closes);
         }
         if self.all {
@@ -105,7 +105,8 @@ impl Watch {
         })
     }
 
-    /// Prints each set of keys, or runs the command for it.
+    /// Runs `keva watch --all`: after each burst of changes, prints all keys with the prefix, or runs the command for
+    /// them.
     fn follow_sets(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let prefix = self.prefix.clone().expect("--all requires --prefix");
         let mut mirror = Mirror::start(client, prefix.clone(), self.settle, signals)?;
@@ -124,9 +125,9 @@ impl Watch {
         }
     }
 
-    /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not
-    /// write an empty file. A node that lacks the history sends the value of the revision `last_handled`
-    /// again.
+    /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not write an
+    /// empty file. So is the value of the revision `last_handled`, which a node sends again if it cannot replay the
+    /// changes.
     fn handle(&self, change: WatchChange, last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
         if change.kind == EventKind::Sync {
             return Ok(());

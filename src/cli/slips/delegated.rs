@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::cli::terminal::output::{is_attended, warn};
 
-/// Each program, with the words that make it start something.
+/// The programs that ask a daemon to run a service, each with the subcommands that start one.
 const DELEGATING: [(&str, &[&str]); 3] = [
     ("docker", &["run", "start", "up"]),
     ("podman", &["run", "start", "up"]),

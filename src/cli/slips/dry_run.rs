@@ -5,7 +5,7 @@ use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::config::Rights;
 
-/// Collects the writes of a dry run.
+/// Collects the writes of a dry run, to warn if the nodes would refuse one for its size or for a missing right.
 pub(crate) struct WriteCheck {
     rights: Rights,
     first_forbidden: Option<String>,
@@ -17,7 +17,7 @@ impl WriteCheck {
     pub(crate) fn new(client: &mut Client) -> WriteCheck {
         let rights = match client.call().writable_prefixes() {
             Ok(write) => Rights { read: Vec::new(), write },
-            // An older node does not tell.
+            // An older node does not report the client's rights.
             Err(_) => Rights::all(),
         };
         WriteCheck { rights, first_forbidden: None, largest_key: String::new(), largest_bytes: 0 }

@@ -11,7 +11,7 @@ use crate::storage::names::is_node_file;
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
-/// A longer file is neither a secret nor an access file.
+/// The maximum size of a file that is examined for being a secret or an access file.
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
 /// The name that the manual gives the secret file.
 const SECRET_NAME: &str = "keva.secret";
@@ -114,8 +114,8 @@ impl CredentialFinder {
     }
 }
 
-/// Whether the file has the usual name, as `keva.secret.old` does too, or a `keva.toml` beside or above it
-/// names it.
+/// Whether the path is that of a cluster's secret file. Either its name contains `keva.secret`, or a `keva.toml` in its
+/// directory or above refers to it.
 pub(crate) fn is_secret_path(path: &Path) -> bool {
     if path.file_name().is_some_and(|name| name.to_string_lossy().contains(SECRET_NAME)) {
         return true;

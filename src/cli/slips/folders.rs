@@ -1,4 +1,4 @@
-//! A folder where `get` and `watch` expect one key.
+//! Notices when the user names a folder where `keva get` and `keva watch` expect one key.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
@@ -9,10 +9,10 @@ use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::listing::Listing;
 
-/// The node has just answered, and a hint is not worth a longer wait.
+/// The timeout of the lookup for a hint. The node has just answered, and a hint is not worth a longer wait.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The folder that `app/` and `app/*` name.
+/// The folder that the key is spelled like, if any: `app/` for both `app/` and `app/*`.
 fn written_folder(key: &str) -> Option<&str> {
     let folder = key.strip_suffix('*').unwrap_or(key);
     if folder.ends_with('/') { Some(folder) } else { None }
@@ -30,7 +30,8 @@ fn advice(command: &str, folder: &str) -> String {
     format!("; for the keys in that folder, use keva {command} --prefix {}", quoted(folder))
 }
 
-/// The end of the message that `get` has found no key, or nothing. A script sends no second request.
+/// The hint to append to the "no key" error of `keva get` if the key is a folder, or else an empty string. The cluster
+/// is asked only for a user at a terminal, so that a script sends no second request.
 pub(crate) fn folder_hint(client: &mut Client, key: &str) -> String {
     if let Some(folder) = written_folder(key) {
         return advice("get", folder);
@@ -43,7 +44,8 @@ pub(crate) fn folder_hint(client: &mut Client, key: &str) -> String {
     String::new()
 }
 
-/// Warns if a command waits for a key that is probably a folder. A thread looks, so the command starts at once.
+/// Warns if a command waits for a key that is probably a folder. The lookup runs in its own thread, so the command
+/// starts at once.
 pub(crate) fn warn_of_awaited_folder(client: &Client, command: &'static str, key: &str) {
     // A script may well wait for `user/1` beside `user/1/name`.
     if written_folder(key).is_none() && !is_attended() {
@@ -52,7 +54,7 @@ pub(crate) fn warn_of_awaited_folder(client: &Client, command: &'static str, key
 
     let mut client = client.another();
     let key = key.to_owned();
-    // Without a thread, only the warning is lost.
+    // If the thread cannot start, only the warning is lost.
     let _ = start_thread(move || {
         if let Some(folder) = folder_instead_of(&mut client, &key) {
             warn(&format!(
@@ -64,7 +66,8 @@ pub(crate) fn warn_of_awaited_folder(client: &Client, command: &'static str, key
     });
 }
 
-/// `None` if the key exists: its name may end with a slash.
+/// The folder that the user probably means by `key`. There is none if the key exists, because even the name of a real
+/// key may end with a slash.
 fn folder_instead_of(client: &mut Client, key: &str) -> Option<String> {
     let first = client.call().first_page(Listing::limited(key, 1)).ok()?;
     if first.iter().any(|listed| listed.key == key) {

@@ -1,4 +1,4 @@
-//! Reads keys in order to warn.
+//! The extra reads with which a command finds out whether to warn of a likely mistake.
 //!
 //! An error reply counts as no keys: the command's own request reports its cause.
 
@@ -8,7 +8,8 @@ use crate::client::{Call, Client, Error};
 /// Most keys that are searched for one that the user may have meant.
 pub(crate) const NEIGHBOURS_MAX: usize = 100;
 
-/// Before the command's write. Fails only if no node can answer, so that an outage costs one timeout.
+/// Lists one page of keys for a warning, before the command's write. Fails only if no node can answer, so that an
+/// outage costs one timeout.
 pub(crate) fn look_before(call: &mut Call<'_>, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {
     match call.first_page(listing) {
         Ok(keys) => Ok(keys),
@@ -17,13 +18,13 @@ pub(crate) fn look_before(call: &mut Call<'_>, listing: Listing<'_>) -> Result<V
     }
 }
 
-/// After the command's write, which has succeeded whatever happens here. The node has applied that write, so
-/// it need not ask the others.
+/// Lists one page of keys for a warning, after the command's write. Errors are ignored, because the write has
+/// succeeded. A stale read is enough, because the node has applied that write.
 pub(crate) fn look_after(client: &mut Client, listing: Listing<'_>) -> Vec<ListedKey> {
     client.call().single_round().first_page(Listing { is_stale: true, ..listing }).unwrap_or_default()
 }
 
-/// The key among `listed`, if it never expires.
+/// Finds `key` among `listed`, unless it has a time to live.
 pub(crate) fn find_permanent<'a>(listed: &'a [ListedKey], key: &str) -> Option<&'a ListedKey> {
     listed.iter().find(|listed| listed.key == key && listed.ttl.is_none())
 }

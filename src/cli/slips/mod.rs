@@ -1,4 +1,4 @@
-//! Notices slips: an empty variable, a typo, a missing slash, the wrong file or directory.
+//! Notices the user's mistakes: an empty variable, a typo, a missing slash, the wrong file or directory.
 //!
 //! A command refuses only what no working script can have meant. Otherwise it warns, names the likely
 //! meaning, and keeps its exit code. `tests/process/slips` has rows for every command.

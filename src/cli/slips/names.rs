@@ -1,4 +1,4 @@
-//! Slips in the names of keys, prefixes and tokens.
+//! Notices mistakes in the names of keys, prefixes and tokens.
 
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
@@ -16,7 +16,8 @@ pub(crate) fn is_similar(typed: &str, known: &str) -> bool {
     distance <= TYPO_DISTANCE_MAX && 3 * distance <= known.len()
 }
 
-/// The end of a message: `; did you mean web?`, or nothing if no name is similar.
+/// Suggests the known name that is closest to `typed`, as the end of a message: `; did you mean web?`. The text is
+/// empty if no name is similar.
 pub(crate) fn suggestion<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let similar = known.into_iter().filter(|name| is_similar(typed, name));
     match similar.min_by_key(|name| strsim::osa_distance(typed, name)) {
@@ -36,7 +37,8 @@ pub(crate) fn is_in_other_folder(key: &str, prefix: &str) -> bool {
     ends_in_word(prefix) && rest.contains('/') && !rest.starts_with('/') && !continues_date(prefix, rest)
 }
 
-/// As `-31` does for `log/2026-01`, which is meant to select all days of the month.
+/// Whether `rest` continues a date at the end of `prefix`, as `-31` does for `log/2026-01`. Such a prefix is meant to
+/// select all days of the month.
 fn continues_date(prefix: &str, rest: &str) -> bool {
     let Some(next) = rest.strip_prefix('-') else { return false };
     prefix.ends_with(char::is_numeric) && next.starts_with(char::is_numeric)
@@ -51,14 +53,14 @@ pub(crate) fn warn_of_missing_slash(prefix: &str, other_key: &str) {
     ));
 }
 
-/// For `jobs/$UNSET`.
+/// Warns if the key ends with a slash, as `jobs/$NAME` does if the variable is not set.
 pub(crate) fn warn_of_unfinished_key(key: &str) {
     if key.ends_with('/') {
         warn(&format!("the key {} ends with a slash; is a variable empty?", quoted(key)));
     }
 }
 
-/// For `$UNSET` and `$UNSET/`.
+/// Warns if the prefix is empty or only a slash, as `$NAME` and `$NAME/` are if the variable is not set.
 pub(crate) fn warn_of_empty_prefix(prefix: &str) {
     if prefix.is_empty() {
         warn("the prefix is empty, which is the same as no --prefix; is a variable empty?");
@@ -67,7 +69,7 @@ pub(crate) fn warn_of_empty_prefix(prefix: &str) {
     }
 }
 
-/// For `--prefix 'app/*'`.
+/// Warns if the prefix looks like a pattern, as in `--prefix 'app/*'`. Prefixes are taken literally.
 pub(crate) fn warn_of_pattern(prefix: &str) {
     if let Some(hint) = pattern_hint(prefix) {
         warn(&hint);

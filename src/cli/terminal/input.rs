@@ -17,7 +17,7 @@ use crate::os::files::create_scratch;
 
 /// How often to check whether a silent command has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// After the command has exited, its output is complete when the pipe is silent for this long.
+/// How long the pipe must be silent after the command has exited, until its output counts as complete.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// Reads a file. `None` and `-` mean standard input.
@@ -36,7 +36,7 @@ pub(crate) fn read_input(file: Option<&Path>) -> Result<Vec<u8>, Failure> {
     value.map_err(|error| Failure::usage(format!("cannot read standard input: {error}")))
 }
 
-/// Reads one byte more than the limit, so that the node reports the error.
+/// Reads a value, up to one byte more than the size limit. The node then reports a value that is too large.
 fn read_value(input: impl Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     input.take(VALUE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
@@ -55,8 +55,8 @@ pub(crate) fn refuse_empty(value: &[u8], key: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("the input is empty, so \"{key}\" was not changed; {advice}")))
 }
 
-/// A file without a name that has these bytes, as a command's standard input. Unlike a pipe, it never blocks the
-/// writer.
+/// Creates an anonymous file with these bytes, for use as a command's standard input. Unlike a pipe, it never blocks
+/// the writer.
 ///
 /// # Errors
 /// There is not enough memory.

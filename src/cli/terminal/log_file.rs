@@ -12,9 +12,9 @@ use rustix::fs::{FileType, fstat};
 
 use crate::logging::{IS_JOURNAL, write_warning};
 
-/// Further warnings are dropped while this many wait.
+/// The maximum number of queued warnings. Further ones are dropped.
 const QUEUED_MAX: usize = 64;
-/// How long a caller waits for its warning, so that it usually comes before the command's next output.
+/// How long a caller waits for its warning to be written, so that it usually comes before the command's next output.
 const WRITE_WAIT: Duration = Duration::from_millis(50);
 
 /// The warnings that are not written yet, including the one in progress.
@@ -22,8 +22,9 @@ static QUEUE: Mutex<VecDeque<String>> = Mutex::new(VecDeque::new());
 static QUEUE_CHANGED: Condvar = Condvar::new();
 static HAS_THREAD: OnceLock<bool> = OnceLock::new();
 
-/// Examines standard error once, ahead of the warnings: on a file server even `fstat` can hang. For a file, `start_thread`
-/// must run its argument, and return whether it can.
+/// Starts the thread that writes warnings, if standard error is a file. This is checked once, ahead of the warnings,
+/// because on a file server even `fstat` can hang. `start_thread` must run its argument in a new thread, and return
+/// whether that has started.
 pub(crate) fn prepare(start_thread: impl FnOnce(fn()) -> bool) {
     HAS_THREAD.get_or_init(|| {
         LazyLock::force(&IS_JOURNAL);

@@ -16,7 +16,7 @@ use crate::cli::failure::Failure;
 use crate::cli::terminal::log_file;
 use crate::logging::{IS_JOURNAL, try_write_warning, write_warning};
 
-/// A pipe that has space takes this many bytes without blocking.
+/// The number of bytes that a writable pipe is sure to take without blocking.
 const PIPE_WRITE_BYTES: usize = 512;
 const STALLED_AFTER: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
@@ -62,8 +62,8 @@ pub(crate) fn print_json(json: &[u8]) -> Result<(), Failure> {
     print(&escape_json(json))
 }
 
-/// JSON allows the control characters from U+007F on unescaped, but a terminal may obey them. In valid JSON
-/// they occur only in strings, and no other control character but whitespace occurs at all.
+/// Escapes the control characters in JSON text. JSON allows those from U+007F on unescaped, but a terminal may obey
+/// them. In valid JSON they occur only in strings, and no other control character but whitespace occurs at all.
 pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
     let mut escaped = String::with_capacity(json.len());
     for character in String::from_utf8_lossy(json).chars() {
@@ -116,7 +116,8 @@ thread_local! {
     static NON_BLOCKING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// While it exists, this thread drops a warning that no reader takes. It must stay in its thread.
+/// While this value exists, the current thread drops a warning instead of blocking on a slow reader. The value must
+/// stay in its thread.
 pub(crate) struct NonBlockingWarnings(PhantomData<*const ()>);
 
 impl NonBlockingWarnings {

@@ -1,6 +1,6 @@
 //! Shows an error of the command line's parser.
 
-/// The parser's message and its tips, joined. The parser offers them only as finished text.
+/// Joins the message and the tips of a `clap` error into one line. `clap` offers them only as finished text.
 pub(crate) fn one_line(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let mut parts = Vec::new();

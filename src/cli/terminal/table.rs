@@ -38,7 +38,7 @@ pub(crate) fn counted(number: u64, noun: &str) -> String {
     if number == 1 { format!("1 {noun}") } else { format!("{number} {noun}s") }
 }
 
-/// Some keys or files, for a message about them.
+/// Counts keys or files for a message, and keeps the names of the first few.
 #[derive(Default, Debug)]
 pub(crate) struct NameList {
     count: u64,
@@ -53,7 +53,7 @@ impl NameList {
         }
     }
 
-    /// As in `5 keys (a, b, c, ...)`. `None` without names.
+    /// Formats the list, as in `5 keys (a, b, c, ...)`. Returns `None` if it is empty.
     pub(crate) fn describe(&self, noun: &str) -> Option<String> {
         if self.count == 0 {
             return None;
