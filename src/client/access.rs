@@ -1,4 +1,4 @@
-//! The tokens that the cluster stores, and what the nodes allow this client.
+//! The calls that manage the cluster's access tokens, and that find out what this client may do.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -18,12 +18,12 @@ const ACCESS_PATH: &str = "/v1/access";
 #[derive(Deserialize)]
 pub(crate) struct TokenList {
     pub(crate) tokens: Vec<KnownToken>,
-    /// The same, as the node has sent them.
+    /// The same list as raw JSON, as the node sent it.
     #[serde(skip)]
     pub(crate) json: Vec<u8>,
 }
 
-/// A token that the cluster knows.
+/// An access token that the cluster knows, with the key prefixes that it may read and write.
 #[derive(Deserialize)]
 pub(crate) struct KnownToken {
     pub(crate) name: String,
@@ -45,11 +45,13 @@ pub(crate) struct NewToken<'a> {
     pub(crate) read: &'a [String],
     pub(crate) sha256: String,
     pub(crate) write: &'a [String],
-    /// Another token with its name stops working. Without this, the write is refused if there is one.
+    /// Whether to replace an existing token of the same name, which then stops working. If false, such a token makes
+    /// the cluster refuse the write.
     #[serde(skip)]
     pub(crate) replaces: bool,
 }
 
+/// The reply to `/v1/whoami`: the prefixes that the caller may write.
 #[derive(Deserialize)]
 struct CallerJson {
     write: Vec<String>,
@@ -65,7 +67,7 @@ impl Call<'_> {
         Ok(TokenList { json: reply.body, ..list })
     }
 
-    /// The name must be valid, so that it needs no encoding.
+    /// Stores a token in the cluster. The name must be valid, so that it needs no encoding.
     pub(crate) fn put_token(&mut self, name: &str, token: &NewToken<'_>) -> Result<(), Error> {
         let body = serde_json::to_vec(token).expect("strings are JSON");
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
@@ -73,7 +75,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Fails if the token was removed. The name must be valid.
+    /// Replaces the prefixes that a stored token may read and write. Fails if the token was removed. The name must be
+    /// valid.
     pub(crate) fn set_rights(&mut self, name: &str, read: &[String], write: &[String]) -> Result<(), Error> {
         let body = json!({"read": read, "write": write}).to_string().into_bytes();
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
@@ -81,7 +84,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// The name must be valid.
+    /// Removes a stored token from the cluster. The name must be valid.
     pub(crate) fn remove_token(&mut self, name: &str) -> Result<(), Error> {
         self.apply(Request::delete(&format!("{ACCESS_PATH}/{name}")))?;
         Ok(())
@@ -106,8 +109,8 @@ impl Call<'_> {
         connection.offer(endpoint, request, timeout).is_ok_and(|head| head.status == 413)
     }
 
-    /// Like [`Call::execute_at_level_3`], for a request that only the root token may send. `subject` names
-    /// it in the error.
+    /// Like [`Call::execute_at_level_3`], for a request that needs the root token. `subject` names the operation in the
+    /// error message.
     pub(super) fn execute_as_root(&mut self, request: Request, subject: &str) -> Result<Reply, Error> {
         let reply = self.fetch(request)?;
         if reply.has_code("token-needed") || reply.has_code("https-needed") {

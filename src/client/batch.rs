@@ -1,7 +1,7 @@
 //! Writes many keys with few requests, and tells the outcome for each key.
 //!
-//! A batch is one transaction. If a condition is false, halving the batch finds its key. A value that is too
-//! large for a transaction is sent alone.
+//! A batch is one transaction. If a condition fails, the batch is halved and sent again until the key with that
+//! condition is found. A value that is too large for a transaction is sent alone.
 
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ const WRITE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 
 pub(crate) struct Write {
     pub(crate) operation: Operation,
     pub(crate) condition: Option<Condition>,
-    /// Another key, which must not exist.
+    /// The key of a lock that must be free (absent) for this write to be applied.
     pub(crate) lock: Option<String>,
 }
 
@@ -30,30 +30,31 @@ pub(crate) struct Write {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Outcome {
     Written {
-        /// `None`: the cluster has dropped the answer.
+        /// The revision of the write. `None` if the reply was lost and the cluster no longer stores the outcome.
         revision: Option<u64>,
     },
     ConditionFailed,
-    /// This lock is held.
+    /// The write was not applied, because the lock with this key is held.
     Locked(String),
 }
 
-/// The room that writes take in a transaction.
+/// How much one or more writes count towards the size limits of a transaction.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Size {
     bytes: usize,
-    /// The length of the longer list: conditions or operations.
+    /// The number of conditions or the number of operations, whichever is larger.
     elements: usize,
 }
 
 impl Size {
-    /// Of an operation without conditions.
+    /// The size of an operation without conditions.
     pub(crate) fn of(operation: &Operation) -> Size {
         Size { bytes: operation.json().len(), elements: 1 }
     }
 }
 
-/// Whether all nodes accept these writes as one transaction. That may be more than a batch.
+/// Whether writes of these sizes fit into one transaction that every node accepts. That limit is higher than the size
+/// of a batch.
 pub(crate) fn fit_one_transaction(sizes: impl Iterator<Item = Size>) -> bool {
     let mut bytes = transaction(Vec::new(), &[]).body.len();
     let mut elements = 0;
@@ -75,7 +76,7 @@ impl<T> Batcher<T> {
         Batcher { writes: Vec::new(), size: Size::default() }
     }
 
-    /// Returns the earlier writes as a batch if this one does not fit beside them.
+    /// Adds a write. If it does not fit into the current batch, returns that batch and starts a new one.
     pub(crate) fn push(&mut self, write: T, size: Size) -> Option<Vec<T>> {
         let has_room = self.size.elements + size.elements <= TRANSACTION_OPERATIONS_MAX
             && self.size.bytes + size.bytes <= BATCH_BYTES;
@@ -90,7 +91,7 @@ impl<T> Batcher<T> {
         full
     }
 
-    /// The last batch.
+    /// Returns the remaining writes as the last batch.
     pub(crate) fn finish(self) -> Vec<T> {
         self.writes
     }
@@ -127,11 +128,12 @@ impl Write {
         conditions
     }
 
-    /// The request for a large value. Raw bytes are much shorter than JSON.
+    /// Builds a plain `PUT` for a value that is too large for a transaction. Raw bytes are much shorter than JSON.
     fn to_put(&self) -> Result<Request, Error> {
         let PutFields { value, content_type, ttl } = self.operation.decode_put().map_err(Error::invalid)?;
         let mut put = Put::new(&self.operation.key, value);
-        // Older versions stored forms unparsed. Dropping the content type keeps their bytes unchanged.
+        // Older releases stored `multipart/form-data` bodies unparsed. Without the content type, the node does not
+        // parse such a value, so its bytes stay unchanged.
         if let Some(content_type) = &content_type
             && !content_type.to_ascii_lowercase().starts_with("multipart/form-data")
         {
@@ -147,8 +149,8 @@ impl Write {
 }
 
 impl Call<'_> {
-    /// Writes a batch, and appends the outcomes of its writes in their order. After an error, the last
-    /// writes have none. A batch without conditions takes one revision.
+    /// Writes a batch, and appends the outcome of each write to `outcomes`, in order. After an error, the remaining
+    /// writes have no outcome. A batch without conditions is applied at a single revision.
     pub(crate) fn write_batch(&mut self, batch: &[Write], outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
         let request = match batch {
             [] => return Ok(()),
@@ -195,7 +197,7 @@ impl Call<'_> {
         self.write_batch(back, outcomes)
     }
 
-    /// The write's lock, if it is held now.
+    /// Reads the lock that must be free for this write, and returns its key if the lock is held.
     fn held_lock(&mut self, write: &Write) -> Result<Option<String>, Error> {
         if let Some(lock) = &write.lock
             && self.get(lock)?.is_some()
@@ -239,7 +241,7 @@ mod tests {
         assert!(result.is_err_and(|error| error.is_refused(Refusal::Full)));
         let written = Outcome::Written { revision: Some(7) };
         assert_eq!(outcomes, [written, Outcome::ConditionFailed, Outcome::Locked("lock".into())]);
-        // Without it, a delayed duplicate would overwrite newer writes.
+        // Without an idempotency key, a delayed duplicate would overwrite newer writes.
         assert!(node.requests()[0].contains("Idempotency-Key"));
     }
 

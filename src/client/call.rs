@@ -1,4 +1,4 @@
-//! The client, and one use of it with its rules for retries.
+//! `Client`, which knows the nodes, and `Call`, which sends requests through a client under one retry policy.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,37 +13,37 @@ use crate::client::transport::retry::RetryPolicy;
 use crate::client::write_count::WriteCount;
 use crate::secrets::AccessFile;
 
-/// What the user has chosen.
+/// The user's settings for a client: nodes, credentials and timeout.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSetup {
-    /// These nodes and no others. If empty: those of the access file, or else the default node.
+    /// The only nodes to use. If empty, the client uses the nodes in the access file, or else the default address.
     pub endpoints: Vec<String>,
     pub access: Option<AccessFile>,
-    /// Where `access` is read again when it stops working.
+    /// The path of the access file. The client reads it again when the credentials or nodes in `access` stop working.
     pub access_path: Option<PathBuf>,
     /// How long a request is retried, unless its call says otherwise.
     pub timeout: Duration,
 }
 
-/// Knows the nodes, and which of them has answered last.
+/// A blocking client for one cluster. It knows the nodes, and remembers which of them answered last.
 #[derive(Debug)]
 pub struct Client {
     pub(super) host: Arc<dyn Host>,
     pub(super) nodes: Nodes,
     pub(super) observer: Arc<dyn Observer>,
-    /// Shared with all clients that are made from this one.
+    /// Counts the writes that may have changed the cluster. Shared with all clients that are derived from this one.
     pub(crate) writes: Arc<WriteCount>,
-    /// A node has accepted the token.
+    /// Whether a node has ever accepted this client's token.
     pub(super) was_accepted: bool,
     /// How many streams of a watch in a row have stalled in the middle of an event or a listing.
     pub(super) watch_stalls: u32,
-    /// Tells the user of a second cluster. Unlike the observer, all clients of a command have it.
+    /// Prints the warning that a second cluster was found. Unlike `observer`, every derived client inherits it.
     pub(crate) warn: fn(&str),
     timeout: Duration,
 }
 
 impl Client {
-    /// Sends no request. Fails if an endpoint is malformed.
+    /// Creates a client without sending a request. Fails if an endpoint is malformed.
     pub fn new(host: Arc<dyn Host>, setup: ClientSetup) -> Result<Client, Error> {
         let nodes = Nodes::new(&*host, &setup.endpoints, setup.access.as_ref(), setup.access_path)?;
         Ok(Client {
@@ -73,24 +73,28 @@ impl Client {
         &*self.host
     }
 
-    /// How often it has taken another cluster as a last resort. A revision means nothing after that.
+    /// How many times the client has switched to another cluster, as a last resort. Revisions from before a switch mean
+    /// nothing in the new cluster.
     #[must_use]
     pub fn cluster_switches(&self) -> u32 {
         self.nodes.cluster_switches()
     }
 
-    /// Whether the last call has failed although another cluster answers. A longer one would switch to that.
+    /// Whether the last call failed while another cluster was answering. A call with a longer timeout would switch to
+    /// that cluster.
     pub(crate) fn may_switch_soon(&self) -> bool {
         self.nodes.has_successor()
     }
 
-    /// Whether any client of this command was refused by a cluster that may have replaced its own.
+    /// Whether any client of this command has reached another cluster that may have replaced the expected one, as after
+    /// a restore.
     pub(crate) fn has_met_successor(&self) -> bool {
         self.nodes.has_met_successor()
     }
 
-    /// How long its cluster must fail before it takes another one. A shorter limit of a call does not shorten
-    /// this, or a monitor would lead its host to a copy during an election.
+    /// How long the client's cluster must be unavailable before the client switches to another cluster. A call with a
+    /// short timeout does not shorten this time. If it did, a monitoring check during an election could switch its host
+    /// to a restored copy of the cluster.
     pub(super) fn cluster_patience(&self) -> Duration {
         self.timeout / 2
     }
@@ -99,12 +103,12 @@ impl Client {
         self.observer = Arc::new(observer);
     }
 
-    /// An independent client for the same nodes, for requests on the side. It reports no waits.
+    /// Creates an independent client for the same nodes, for background requests. It does not report long waits.
     pub(crate) fn another(&self) -> Client {
         Client { observer: Arc::new(Silent), was_accepted: false, ..self.sibling() }
     }
 
-    /// A client for a share of the same work, with the same observer.
+    /// Creates a client for the same nodes with its own connection and the same observer, for parallel work.
     #[must_use]
     pub fn sibling(&self) -> Client {
         Client {
@@ -119,8 +123,8 @@ impl Client {
         }
     }
 
-    /// A client for one other node of the same cluster. Its certificate may have its `host_name`, or the name
-    /// of any node that this client knows.
+    /// Creates a client that asks only the node at `address`, in the same cluster. The node's certificate may also be
+    /// issued to `host_name`, or to any node that this client knows.
     pub(crate) fn for_node(&self, address: &str, host_name: Option<&str>) -> Result<Client, Error> {
         let mut endpoint = self.endpoint().for_node(address)?;
         endpoint.other_names = remote_hosts(self.nodes.endpoints());
@@ -128,12 +132,12 @@ impl Client {
         Ok(Client { nodes: self.nodes.only(endpoint), ..self.sibling() })
     }
 
-    /// Lets the certificate of a node on this host have one of these names. No public CA certifies 127.0.0.1.
+    /// Accepts these host names in the certificate of a local node, because no public CA certifies 127.0.0.1.
     pub(crate) fn accept_local_names(&mut self, names: &[String]) {
         self.nodes.accept_local_names(names);
     }
 
-    /// An independent client for each single node.
+    /// Creates one independent client per node, each of which asks only that node.
     pub(crate) fn for_each_node(&self) -> Vec<Client> {
         let for_one = |endpoint| Client { nodes: self.nodes.only(endpoint), ..self.another() };
         self.endpoints().into_iter().map(for_one).collect()
@@ -144,7 +148,7 @@ impl Client {
         self.nodes.current()
     }
 
-    /// Each node once.
+    /// The endpoints in use, with each node listed once.
     pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
         self.nodes.distinct()
     }
@@ -160,7 +164,7 @@ impl Client {
     }
 }
 
-/// A client with a retry policy and a way to cancel. They hold for each request that is sent through it.
+/// A borrowed client with a retry policy and a cancellation check. Both apply to each request sent through it.
 #[must_use]
 pub struct Call<'a> {
     pub(super) client: &'a mut Client,
@@ -187,19 +191,20 @@ impl<'a> Call<'a> {
         self
     }
 
-    /// Accepts only the cluster that has served this client's last request, even as a last resort.
+    /// Restricts the call to the cluster that served this client's last request. The call never switches to another
+    /// cluster, even as a last resort.
     pub(super) fn in_same_cluster(mut self) -> Call<'a> {
         self.policy.keeps_cluster = true;
         self
     }
 
-    /// Retries without a limit. After the timeout, the observer learns of the outage.
+    /// Retries without a time limit. Once the usual timeout has passed, the observer can report an outage.
     pub fn endless(mut self) -> Call<'a> {
         self.policy.outlast_outages(None);
         self
     }
 
-    /// Fails soon after `is_cancelled` becomes true.
+    /// Makes the call cancellable: it fails soon after `is_cancelled` returns true.
     pub fn unless(self, is_cancelled: &'a dyn Fn() -> bool) -> Call<'a> {
         Call { is_cancelled, ..self }
     }

@@ -10,7 +10,7 @@ use crate::client::error::Error;
 use crate::client::older::{older_release, recognize_problem, without_writers};
 use crate::client::transport::request::Request;
 
-/// A working node never pauses this long while it sends a snapshot.
+/// The read timeout for a snapshot download. A working node never pauses this long while it sends a snapshot.
 const SNAPSHOT_SILENCE: Duration = Duration::from_secs(30);
 
 /// The cluster as one node sees it. Releases differ in their fields, so only the summary is required.
@@ -23,7 +23,7 @@ pub(crate) struct ClusterView {
     /// Problems that need the operator's attention.
     #[serde(default)]
     pub(crate) problems: Vec<String>,
-    /// See [`ClusterView::coded_problems`].
+    /// The problems with their codes. Older releases do not send this field, so use [`ClusterView::coded_problems`].
     pub(crate) problem_details: Option<Vec<Problem>>,
     /// Information that needs no action.
     #[serde(default)]
@@ -31,7 +31,7 @@ pub(crate) struct ClusterView {
     /// The node whose view this is.
     #[serde(default)]
     pub(crate) node: String,
-    /// The ID. `None` while the node has no cluster.
+    /// The cluster's ID. `None` while the node has no cluster.
     pub(crate) cluster: Option<String>,
     pub(crate) leader: Option<String>,
     #[serde(default)]
@@ -46,12 +46,12 @@ pub(crate) struct ClusterView {
     pub(crate) failures_tolerated: usize,
     #[serde(default)]
     pub(crate) members: Vec<Member>,
-    /// All fields, as the node has sent them.
+    /// The whole status as raw JSON, as the node sent it.
     #[serde(skip)]
     pub(crate) json: Vec<u8>,
 }
 
-/// One member. Unknown values are `None`.
+/// One member in the cluster's status. Unknown values are `None`.
 #[derive(Deserialize, Debug, Default)]
 #[serde(default)]
 pub(crate) struct Member {
@@ -69,7 +69,7 @@ pub(crate) struct Member {
     pub(crate) version: Option<String>,
 }
 
-/// One problem. The code stays a string, because later versions add codes.
+/// A problem that the cluster's status reports. The code stays a string, because later versions add codes.
 #[derive(Deserialize, Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) code: String,
@@ -77,7 +77,7 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// Whether the cluster records writers and earlier values.
+/// Whether the cluster can record a history: who changed each key, and its earlier values.
 #[derive(Deserialize, Debug, Default)]
 #[serde(from = "Option<HistoryStatus>")]
 pub(crate) enum HistorySupport {
@@ -96,25 +96,26 @@ impl From<Option<HistoryStatus>> for HistorySupport {
     }
 }
 
-/// What the history holds.
+/// The size, limits and age of the cluster's history of changes.
 #[derive(Deserialize, Debug)]
 pub(crate) struct HistoryStatus {
     pub(crate) versions: u64,
     pub(crate) bytes: u64,
     pub(crate) keep: u64,
-    /// Less than `keep` while memory or disk space is short.
+    /// The bytes that the history may use now. Less than the configured `keep` while memory or disk space is short.
     pub(crate) budget: u64,
     pub(crate) oldest_revision: Option<u64>,
     pub(crate) oldest_written: Option<String>,
 }
 
+/// The reply to an upgrade: the cluster's format level after it.
 #[derive(Deserialize)]
 struct UpgradedJson {
     level: u16,
 }
 
 impl ClusterView {
-    /// The problems with their codes, even from a release that sends none.
+    /// The problems with their codes. If an older release sent no codes, they are derived from the texts.
     pub(crate) fn coded_problems(&self) -> Vec<Problem> {
         if let Some(details) = &self.problem_details {
             return details.clone();
@@ -139,7 +140,7 @@ impl Call<'_> {
         self.execute(Request::get("/livez"))?.date()
     }
 
-    /// Any node that runs can answer, even without a majority.
+    /// Fetches the cluster's status. Any node that runs can answer, even without a majority.
     pub(crate) fn cluster(&mut self) -> Result<ClusterView, Error> {
         let reply = self.execute(Request::get("/v1/cluster"))?;
         let view = reply.parse()?;
@@ -152,9 +153,10 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Fails if the cluster records no writers. A listing of `prefix` would only lack the fields.
+    /// Fails if the cluster is too old to record who wrote each key. A listing of `prefix` would not fail there: it
+    /// would silently lack those fields.
     pub(crate) fn check_writers_are_known(&mut self, prefix: &str) -> Result<(), Error> {
-        // After this read, the node has applied an upgrade that came before the call.
+        // This linearizable read ensures that the node has applied any upgrade that completed before the call.
         self.probe(prefix)?;
 
         match self.cluster() {
@@ -174,15 +176,15 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Raises the format level as far as all members support it, and returns it.
+    /// Raises the cluster's format level to the highest that all members support, and returns the new level.
     pub(crate) fn upgrade(&mut self) -> Result<u16, Error> {
-        // It needs no idempotency key, because a repetition changes nothing.
+        // The upgrade needs no idempotency key, because a repetition changes nothing.
         let request = Request::new("POST", "/v1/cluster/upgrade", Vec::new());
         let UpgradedJson { level } = self.execute_as_root(request, "the upgrade")?.parse()?;
         Ok(level)
     }
 
-    /// All keys in the format of a backup. The reader must verify that it is complete.
+    /// Opens a stream of all keys in the backup format. The caller must verify that the stream is complete.
     pub(crate) fn snapshot(&mut self, is_stale: bool) -> Result<impl Read + use<>, Error> {
         let (_, body) = self.open(Request::get("/v1/snapshot").consistency(is_stale), SNAPSHOT_SILENCE)?;
         Ok(body)

@@ -1,4 +1,4 @@
-//! Why a call has no result, and whether it had an effect.
+//! The client's errors. Each tells why a call failed, and whether its write may have been applied.
 
 /// The error of a call.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -9,13 +9,14 @@ pub struct Error {
     pub reason: String,
 }
 
+/// The class of an error, which tells whether the request may have had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErrorKind {
     /// No node has completed the request in time. It has changed no value, and never will.
     NotApplied,
     /// The write may have been applied, or may still be.
     Unknown,
-    /// The request had no effect.
+    /// The request was refused, and had no effect.
     Refused(Refusal),
     /// The cluster is too old for the request, which had no effect.
     NeedsUpgrade,
@@ -30,19 +31,19 @@ pub enum Refusal {
     Invalid,
     /// The token is missing or unknown.
     Unauthorized,
-    /// The client lacks the right.
+    /// The client has no permission for this request.
     Forbidden,
     ConditionFailed,
     /// The value is above the `max_value_size` of the nodes.
     ValueTooLarge,
     /// The request is too large in another way, for example for a proxy.
     TooLarge,
-    /// The history does not have the value.
+    /// The requested earlier value of the key is not in the cluster's history.
     VersionGone,
     /// The token, the member or the time to live does not exist.
     Missing,
     LineFull,
-    /// A full disk, or the limit of memory.
+    /// The cluster is out of space: a disk is full, or the memory limit is reached.
     Full,
     /// The node is not in the client's cluster.
     OtherCluster,
@@ -68,7 +69,8 @@ impl Error {
         Error::new(ErrorKind::Unknown, reason)
     }
 
-    /// This error knows only the last request of a call. An earlier one may have written the key.
+    /// Turns this error into `Unknown`, because an earlier request of the call may have written the key. The original
+    /// error describes only the last request.
     pub(super) fn after_possible_write(self) -> Error {
         if self.kind == ErrorKind::Unknown {
             return self;
@@ -95,7 +97,7 @@ impl Error {
     }
 }
 
-/// For a caller that expects false conditions: turns that error into `None`.
+/// Turns a `ConditionFailed` error into `Ok(None)`, for a caller that expects its condition to fail at times.
 pub fn if_condition_met<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Ok(value) => Ok(Some(value)),

@@ -18,17 +18,17 @@ pub(super) const B: &str = "192.0.2.2:80";
 pub(super) const C: &str = "192.0.2.3:80";
 pub(super) const HOUR: Duration = Duration::from_secs(3600);
 
-/// What happens on one connection.
+/// The scripted reply and delays of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Step {
-    /// With zero, the connection ends without a reply.
+    /// The HTTP status of the reply. With zero, the connection ends without a reply.
     pub(super) status: u16,
     pub(super) body: &'static str,
     pub(super) connect_after: Duration,
     pub(super) reply_after: Duration,
-    /// The same for a check of the node, or a read of its line.
+    /// Replaces `reply_after` for a health check, and for a read of a lock's queue.
     pub(super) check_after: Duration,
-    /// From the end of the reply until the connection ends.
+    /// The time from the end of the reply until the connection ends.
     pub(super) close_after: Duration,
     /// How long the host is suspended while it connects, and when it has sent the request.
     pub(super) sleep_before: Duration,
@@ -51,23 +51,25 @@ impl Step {
     }
 }
 
+/// The state of a `FakeHost`: what the test has scripted, and what the client has done.
 #[derive(Debug, Default)]
 pub(super) struct World {
     pub(super) now: BootTime,
     random: u128,
-    /// The next connections to the default node. After the last one, it refuses them.
+    /// The scripts for the next connections to the default node. Once they are used up, the node refuses connections.
     pub(super) steps: VecDeque<Step>,
     /// What the node at each address replies. All other hosts are switched off.
     pub(super) replies: BTreeMap<String, String>,
-    /// The nodes that refuse a request for another cluster: their ID, and the header lines of that refusal.
+    /// The nodes that refuse requests meant for another cluster, by address: each node's cluster ID, and the headers of
+    /// its refusal.
     pub(super) clusters: BTreeMap<&'static str, (u64, String)>,
-    /// The times of those nodes that are not prompt.
+    /// The delays of slow nodes, by address.
     pub(super) delays: BTreeMap<&'static str, Step>,
     /// Replaces the nodes' replies to `/readyz`.
     pub(super) check_reply: Option<&'static str>,
     /// The node at this address loses power at this time.
     pub(super) power_cut: Option<(&'static str, BootTime)>,
-    /// This node has another key, with a certificate that the system trusts.
+    /// The address of a node whose TLS key is not the pinned one, but whose certificate the system trusts.
     pub(super) stranger: &'static str,
     pub(super) names: BTreeMap<&'static str, &'static str>,
     /// The lookup of this name never ends.
@@ -80,6 +82,7 @@ pub(super) struct World {
     pub(super) requests: Vec<String>,
 }
 
+/// A `Host` for tests, with virtual time and scripted nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FakeHost(Arc<Mutex<World>>);
 
@@ -88,7 +91,7 @@ impl FakeHost {
         self.0.lock().expect("there is one thread")
     }
 
-    /// From now on only these nodes run.
+    /// Makes the `running` nodes answer with `reply`, and switches all others off.
     pub(crate) fn reply(&self, running: &[&str], reply: &str) {
         self.world().replies = running.iter().map(|node| (node.to_string(), reply.to_owned())).collect();
     }
@@ -221,6 +224,7 @@ impl Host for FakeHost {
     }
 }
 
+/// A connection to a scripted node of a `FakeHost`.
 #[derive(Debug)]
 struct FakeSocket {
     host: FakeHost,
@@ -230,7 +234,7 @@ struct FakeSocket {
     input: VecDeque<u8>,
     timeout: Duration,
     stays_open: bool,
-    /// When it is connected, when `input` arrives, or when it ends.
+    /// The time of the socket's next event: the connect completes, `input` arrives, or the connection ends.
     event_at: BootTime,
     silent_from: BootTime,
 }

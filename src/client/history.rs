@@ -9,7 +9,7 @@ use crate::client::transport::request::{KEYS_PATH, Request, key_path};
 use crate::client::value_json::decode_value;
 use crate::limits::PAGE_KEYS_DEFAULT;
 
-/// The keys whose changes are meant.
+/// The keys that a history query covers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scope<'a> {
     Key(&'a str),
@@ -30,12 +30,13 @@ pub(crate) struct HistoryChange {
     /// The value that this change wrote can still be read.
     #[serde(default)]
     pub(crate) kept: bool,
-    /// The key has not changed since.
+    /// Whether this is the key's most recent change.
     pub(crate) latest: bool,
     #[serde(default)]
     pub(crate) previous: Previous,
 }
 
+/// The kind of a change in the history.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Event {
@@ -60,14 +61,15 @@ pub(crate) enum Previous {
 /// A value that a change has replaced.
 #[derive(Debug)]
 pub(crate) struct OldValue {
-    /// The revision that wrote it.
+    /// The revision at which the value was written.
     pub(crate) revision: u64,
     pub(crate) size: u64,
     pub(crate) content_type: Option<String>,
-    /// `None` if the query did not ask for values.
+    /// The value itself. `None` if the query did not ask for values.
     pub(crate) bytes: Option<Vec<u8>>,
 }
 
+/// The wire format of `Previous`.
 #[derive(Deserialize)]
 struct PreviousJson {
     revision: u64,
@@ -94,20 +96,21 @@ impl<'de> Deserialize<'de> for Previous {
     }
 }
 
-/// Which changes to read.
+/// A query for changes in the cluster's history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Query<'a> {
     pub(crate) scope: Scope<'a>,
-    /// Only the changes of this write.
+    /// If set, selects only the changes made at this revision.
     pub(crate) revision: Option<u64>,
-    /// Only the newest ones.
+    /// If set, selects at most this many changes, the newest ones.
     pub(crate) limit: Option<usize>,
     pub(crate) with_values: bool,
 }
 
-/// Whether a change is wanted.
+/// A filter that returns true for the changes to keep.
 pub(crate) type Selector<'a, C> = &'a mut dyn FnMut(&C) -> bool;
 
+/// One page of the reply to a history query.
 #[derive(Deserialize)]
 struct PageJson<C> {
     changes: Vec<C>,
@@ -116,14 +119,16 @@ struct PageJson<C> {
     dropped: u64,
 }
 
-/// The answer to a query.
+/// The result of a history query.
 pub(crate) struct Changes {
-    /// Newest first.
+    /// The matching changes, newest first.
     pub(crate) changes: Vec<HistoryChange>,
-    /// For one write: how many of its changes the history no longer has, within the scope or not.
+    /// In a query for one revision, the number of its changes that the history no longer has. This includes changes
+    /// outside the query's scope.
     pub(crate) dropped: u64,
 }
 
+/// The reply to a change of the history's size limit: the new limit in bytes.
 #[derive(Deserialize)]
 struct KeepJson {
     keep: u64,
@@ -151,7 +156,7 @@ impl Call<'_> {
         Ok(!self.history(&query)?.changes.is_empty())
     }
 
-    /// Reads all pages. The cluster's budget for its history bounds their size.
+    /// Reads all changes that match the query into memory. The size limit of the cluster's history bounds the result.
     pub(crate) fn history(&mut self, query: &Query<'_>) -> Result<Changes, Error> {
         let mut changes = Vec::new();
         let dropped = self.each_history_page::<_, Error>(query, |_, page| {
@@ -170,7 +175,8 @@ impl Call<'_> {
         self.each_selected_page(query, None, take)
     }
 
-    /// Like [`Call::each_history_page`], with only the changes that `selector` accepts. The limit counts those.
+    /// Like [`Call::each_history_page`], with only the changes that `selector` accepts. The query's limit counts only
+    /// accepted changes.
     pub(crate) fn each_selected_page<C: DeserializeOwned, E: From<Error>>(
         &mut self,
         query: &Query<'_>,
@@ -204,20 +210,21 @@ impl Call<'_> {
         }
     }
 
-    /// How many changes of the write are gone, at least. Other writes may push the rest of it out between two
-    /// pages, and the empty page that follows does not say so.
+    /// Returns a lower bound on how many changes of the queried revision the history has dropped. Newer writes may
+    /// evict the remaining changes between two pages, and the empty page that follows does not report that.
     fn count_dropped(&mut self, query: &Query<'_>) -> Result<u64, Error> {
         let first_page = Query { with_values: false, ..*query }.request().parameter("limit", 1);
         let page: PageJson<HistoryChange> = self.execute_at_level_3(first_page)?.parse()?;
         if page.changes.is_empty() && page.next.is_none() {
-            // Even the count is gone, but the cursor has promised another change.
+            // The history has dropped the whole revision with its count. The previous page announced at least one more
+            // change.
             return Ok(1);
         }
         Ok(page.dropped)
     }
 
-    /// Sets how much history the cluster keeps, and returns that in bytes. `size` has a unit, as in `8MiB`: the
-    /// node quotes it if it refuses it.
+    /// Sets the size limit of the cluster's history, and returns the limit in bytes. `size` is sent with its unit, as
+    /// in `8MiB`, because the node quotes it in a refusal.
     pub(crate) fn set_history_size(&mut self, size: &str) -> Result<u64, Error> {
         let request = Request::write("POST", "/v1/cluster/history", Vec::new()).parameter("keep", size);
         let KeepJson { keep } = self.execute_as_root(request, "--keep")?.parse()?;

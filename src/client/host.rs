@@ -1,4 +1,4 @@
-//! All that the client needs from the machine that it runs on. The simulator supplies it from one seed.
+//! The client's interface to the machine that it runs on. The simulator implements it deterministically, from a seed.
 
 use std::any::Any;
 use std::fmt::Debug;
@@ -39,11 +39,11 @@ impl Add<Duration> for BootTime {
 pub struct NodeIdentity<'a> {
     /// The name or the address that the client has dialled.
     pub name: &'a str,
-    /// The node must have one of these keys. Without pins, a trusted CA must have certified the name.
+    /// The pinned public keys, of which the node must have one. If empty, a trusted CA must have certified `name`.
     pub pins: &'a [Pin],
 }
 
-/// How far a new connection is.
+/// The handshake that a new connection is in, or `Connected` once all are complete.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectStage {
     Tcp,
@@ -53,34 +53,36 @@ pub enum ConnectStage {
 
 /// A connection. A read or a write that times out fails with `WouldBlock`. Dropping it closes it.
 pub trait Socket: Read + Write + Send + Debug + Any {
-    /// Does not wait. A node that cannot prove its identity gives `InvalidData`. No other method may be called
-    /// before the socket is connected.
+    /// Advances the TCP and TLS handshakes without blocking. Fails with `InvalidData` if the node cannot prove its
+    /// identity. No other method may be called before the socket is connected.
     fn advance_connect(&mut self) -> io::Result<ConnectStage>;
 
-    /// Limits each later read and write. With zero, they do not wait at all.
+    /// Sets the timeout of each later read and write. Zero makes them non-blocking.
     fn set_timeout(&mut self, timeout: Duration) -> io::Result<()>;
 }
 
-/// Time, randomness and connections. Timeouts may stand still while the host is suspended.
+/// The machine that the client runs on: its clock, randomness, network and files. Timeouts may not count the time in
+/// which the machine is suspended.
 pub trait Host: Send + Sync + Debug {
     fn now(&self) -> BootTime;
 
-    /// For a time that later commands read. It can jump.
+    /// The wall-clock time in Unix milliseconds, for timestamps that later processes read. This clock can jump.
     fn unix_millis(&self) -> Option<u64> {
         None
     }
 
-    /// A number that no other call returns, on any host.
+    /// A random number that no other call returns, on any host.
     fn random(&self) -> u128;
 
     fn name(&self) -> String;
 
     fn process_id(&self) -> u32;
 
-    /// The addresses of a host name, or of an IP address as text.
+    /// Resolves a host name, or an IP address given as text, to socket addresses.
     fn look_up(&self, name: &str, port: u16, timeout: Duration) -> io::Result<Vec<SocketAddr>>;
 
-    /// Begins a lookup, or joins the one in progress. Returns whether [`Host::look_up`] need not wait any more.
+    /// Starts a name lookup, or joins the one in progress, and waits for it up to the timeout. Returns whether it has
+    /// finished, so that [`Host::look_up`] will not block.
     fn await_lookup(&self, _name: &str, _port: u16, _timeout: Duration) -> bool {
         true
     }
@@ -104,7 +106,7 @@ pub trait Host: Send + Sync + Debug {
 
     fn sleep(&self, time: Duration);
 
-    /// `None` if the file cannot be read now.
+    /// Reads the access file, which has the client's credentials. `None` if the file cannot be read now.
     fn read_access_file(&self, path: &Path) -> Option<AccessFile>;
 
     /// What [`Host::write_cache`] has last stored under this name, in any process of the user.
@@ -112,7 +114,8 @@ pub trait Host: Send + Sync + Debug {
         None
     }
 
-    /// The text may be lost, and a host need not have a cache at all.
+    /// Stores `text` under `name` for later processes of this user. This is best effort: the text may be lost, and a
+    /// host need not have a cache at all.
     fn write_cache(&self, _name: &str, _text: &str) {}
 }
 
@@ -145,7 +148,7 @@ impl dyn Host + '_ {
     }
 }
 
-/// A socket that is not connected yet. Each stage has the whole timeout.
+/// A socket that is not connected yet. The TCP handshake and the TLS handshake each get the whole timeout.
 #[derive(Debug)]
 pub(crate) struct Connecting {
     pub(crate) socket: Box<dyn Socket>,
@@ -159,7 +162,7 @@ impl Connecting {
         Connecting { socket, ends_at: now + timeout, stage: ConnectStage::Tcp, timeout }
     }
 
-    /// Returns whether it is connected.
+    /// Advances the handshakes without blocking, and returns whether the socket is connected.
     pub(crate) fn advance(&mut self, now: BootTime) -> io::Result<bool> {
         let stage = self.socket.advance_connect()?;
         if stage != self.stage {

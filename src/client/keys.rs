@@ -13,20 +13,20 @@ use crate::client::transport::line::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
 
-/// A grant that comes sooner is not confirmed. Otherwise a key with a tiny TTL would be written again and
-/// again, and expire before each renewal.
+/// A queued write that is granted within this time needs no renewal to confirm that its key still exists. Without this
+/// minimum, a key with a tiny TTL would expire before each confirmation, and be written again and again.
 const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
 /// No key ever has this revision.
 const UNREACHED_REVISION: u64 = i64::MAX as u64;
 
-/// A key that exists.
+/// The value and metadata of a key, as a read returns them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Item {
     pub value: Vec<u8>,
     pub revision: u64,
-    /// The node guesses one if the value was stored without.
+    /// The value's content type. The node guesses one if the value was stored without it.
     pub content_type: Option<String>,
-    /// The time that the key has left, in whole seconds.
+    /// The key's remaining time to live, in whole seconds.
     pub ttl: Option<Duration>,
 }
 
@@ -47,7 +47,8 @@ pub struct Put<'a> {
     pub ttl: Option<Duration>,
     pub if_revision: Option<u64>,
     pub if_absent: bool,
-    /// Write only if the key exists, or if its folder has fewer keys than this.
+    /// Makes the key's folder a semaphore with this many slots: the write succeeds only if the key exists already, or
+    /// if the folder has fewer keys than this.
     pub slots: Option<u32>,
 }
 
@@ -55,7 +56,7 @@ pub struct Put<'a> {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Written {
     pub revision: u64,
-    /// After [`NewValue::Add`]: the sum, as text.
+    /// The new value after [`NewValue::Add`], as text.
     pub sum: Vec<u8>,
 }
 
@@ -71,27 +72,30 @@ pub enum Versions {
 pub struct Transacted {
     /// The conditions were true.
     pub succeeded: bool,
-    /// The results, as the node has sent them. `None`: the cluster has dropped them.
+    /// The results as raw JSON. `None` if the reply was lost and the cluster no longer stores the outcome.
     pub json: Option<Vec<u8>>,
 }
 
+/// The reply to a delete by prefix: the number of deleted keys.
 #[derive(Deserialize)]
 struct DeletedJson {
     deleted: u64,
 }
 
+/// The reply to a renewal by prefix: the number of renewed keys.
 #[derive(Deserialize)]
 struct RenewedJson {
     renewed: u64,
 }
 
+/// The part of a transaction's reply that tells whether its conditions were true.
 #[derive(Deserialize)]
 struct TransactedJson {
     succeeded: bool,
 }
 
 impl<'a> Put<'a> {
-    /// Sets the value permanently, without a condition.
+    /// Creates a write that sets the value, with no TTL and no condition.
     pub fn new(key: &'a str, value: impl Into<Vec<u8>>) -> Put<'a> {
         let value = NewValue::Set(value.into());
         Put { key, value, content_type: None, ttl: None, if_revision: None, if_absent: false, slots: None }
@@ -132,7 +136,7 @@ impl Item {
     }
 }
 
-/// The result of a read of one key.
+/// Converts the reply to a read of one key into its item, or `None` if the key does not exist.
 fn found(reply: Reply) -> Result<Option<Item>, Error> {
     match reply.head.status {
         200 => Ok(Some(Item::of(reply))),
@@ -142,7 +146,7 @@ fn found(reply: Reply) -> Result<Option<Item>, Error> {
 }
 
 impl Call<'_> {
-    /// `None` if the key does not exist.
+    /// Reads a key linearizably. `None` if the key does not exist.
     pub fn get(&mut self, key: &str) -> Result<Option<Item>, Error> {
         found(self.fetch(Request::get(&key_path(key)))?)
     }
@@ -152,12 +156,12 @@ impl Call<'_> {
         found(self.fetch(Request::get(&key_path(key)).heartbeat())?)
     }
 
-    /// Like [`Call::get`], from one node that does not ask the others.
+    /// Like [`Call::get`], but a node answers from its local state, which may be stale.
     pub fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
         found(self.fetch(Request::get(&key_path(key)).consistency(true))?)
     }
 
-    /// What the key was at a revision.
+    /// Reads the value that the key had at `revision`.
     pub fn get_at(&mut self, key: &str, revision: u64, is_stale: bool) -> Result<Item, Error> {
         let request = Request::get(&key_path(key)).consistency(is_stale).parameter("rev", revision);
         self.execute_at_level_3(request).map(Item::of)
@@ -168,7 +172,7 @@ impl Call<'_> {
         found(self.poll(&Request::get(&key_path(key)), 204, self.now() + wait)?)
     }
 
-    /// Returns whether the key has gone by the time `until`.
+    /// Waits until the key no longer exists, at most until `until`. Returns whether the key is gone.
     pub(super) fn wait_until_gone(&mut self, key: &str, until: BootTime) -> Result<bool, Error> {
         let reply = self.poll(&Request::get(&key_path(key)).flag("if_absent"), 304, until)?;
         match reply.head.status {
@@ -186,8 +190,8 @@ impl Call<'_> {
         Ok(Written::of(reply))
     }
 
-    /// Like [`Call::put`], for a caller that needs neither the revision nor the sum. So it succeeds even if the cluster
-    /// has dropped the answer.
+    /// Like [`Call::put`], but returns no result. So it succeeds even if the reply was lost and the cluster remembers
+    /// only that the write was applied.
     pub fn store(&mut self, put: Put<'_>) -> Result<(), Error> {
         match put.slots {
             Some(_) => self.apply_at_level_3(put.into_request())?,
@@ -196,12 +200,13 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Like [`Call::put`], but waits in line until the key or a slot is free.
+    /// Like [`Call::put`], but waits in the cluster's queue for up to `wait`, until the key or a semaphore slot is
+    /// free.
     pub fn put_in_line(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
         let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait), has_unique_value: false };
         loop {
             match self.put_in_line_once(put, &waiter) {
-                // The place or the key was lost, for example while this host was suspended.
+                // The place in the queue or the granted key was lost, for example while this host was suspended.
                 Err(error)
                     if error.is_refused(Refusal::ConditionFailed) && !self.is_overdue(waiter.deadline) => {}
                 result => return result,
@@ -228,32 +233,33 @@ impl Call<'_> {
 
     fn confirm_grant(&mut self, key: &str, ttl: Duration, revision: u64) -> Result<(), Error> {
         match self.renew(key, ttl, Some(revision)) {
-            // A cluster without renewals has no lines either, so this was a plain write.
+            // A cluster without renewals has no queues either, so this was a plain write.
             Err(error) if error.kind == ErrorKind::NeedsUpgrade => Ok(()),
             Err(error) if !error.is_refused(Refusal::ConditionFailed) => Err(error.after_possible_write()),
             result => result,
         }
     }
 
-    /// Whether a renewal must confirm a grant. Its TTL may have begun long before its reply was read.
+    /// Whether a queued write was granted so long after `sent_at` that a renewal must confirm that the key still
+    /// exists. The key's TTL may have begun long before the client read the reply.
     pub(super) fn is_grant_late(&self, sent_at: BootTime, allowed: Duration) -> bool {
         self.now().since(sent_at) >= CONFIRM_AFTER_MIN.max(allowed)
     }
 
-    /// Fails if the nodes would refuse this write. Only they know their limits and the token's rights, so they
-    /// get it with a condition that is never true.
+    /// Checks that the nodes would accept this write, without changing the key. Only the nodes know their limits and
+    /// the token's rights, so the write is sent with a condition that is never true.
     pub fn check_write(&mut self, put: Put<'_>) -> Result<(), Error> {
         if_condition_met(self.put(Put { if_revision: Some(UNREACHED_REVISION), ..put }))?;
         Ok(())
     }
 
-    /// Restarts the time to live. A key that is gone counts as a false condition.
+    /// Restarts a key's time to live. Fails with `ConditionFailed` if the key no longer exists.
     pub fn renew(&mut self, key: &str, ttl: Duration, if_revision: Option<u64>) -> Result<(), Error> {
         self.execute_at_level_3(Request::renew(&key_path(key), ttl).maybe_parameter("if_rev", if_revision))?;
         Ok(())
     }
 
-    /// Returns the number of keys that were renewed.
+    /// Restarts the time to live of the keys with a prefix, and returns how many were renewed.
     pub fn renew_prefix(&mut self, prefix: &str, ttl: Duration) -> Result<u64, Error> {
         let request = Request::renew(KEYS_PATH, ttl).parameter("prefix", prefix);
         let RenewedJson { renewed } = self.execute_at_level_3(request)?.parse()?;
@@ -265,7 +271,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Returns the number of keys that were deleted, unless the cluster has dropped the answer.
+    /// Deletes all keys with a prefix, and returns how many there were. `None` if the delete was applied, but the reply
+    /// was lost and the cluster no longer stores the outcome.
     pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<Option<u64>, Error> {
         let request = Request::delete(KEYS_PATH).parameter("prefix", prefix);
         let Some(reply) = self.apply_delete(request, versions)? else { return Ok(None) };

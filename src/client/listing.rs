@@ -14,16 +14,16 @@ use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 #[derive(Clone, Default, Debug)]
 pub struct Listing<'a> {
     pub(crate) prefix: &'a str,
-    /// The first key.
+    /// The inclusive lower bound of the keys to list.
     pub(crate) start: Option<String>,
-    /// Only later keys.
+    /// The exclusive lower bound of the keys to list.
     pub(crate) after: Option<String>,
-    /// Only earlier keys.
+    /// The exclusive upper bound of the keys to list.
     pub(crate) end: Option<String>,
     /// Most keys in a page. `None`: the node's default.
     pub(crate) limit: Option<usize>,
     pub with_values: bool,
-    /// The node need not ask the others.
+    /// Allows a stale read: the node answers from its local state.
     pub(crate) is_stale: bool,
 }
 
@@ -41,7 +41,7 @@ pub struct ListedKey {
     pub(crate) renewed: bool,
 }
 
-/// A key with the signs of its use.
+/// A listed key with hints at what it is used for: the start of its value, and whether clients wait for it.
 #[derive(Deserialize, Debug)]
 pub(crate) struct Preview {
     #[serde(flatten)]
@@ -49,18 +49,19 @@ pub(crate) struct Preview {
     /// At least the beginning of the value, if it is text.
     #[serde(rename = "preview", alias = "value")]
     pub(crate) text: Option<String>,
-    /// Clients wait in line for the key, or for a slot in its folder.
+    /// Whether clients are queued for the key as a lock, or for a semaphore slot in its folder.
     #[serde(skip)]
     pub(crate) is_awaited: bool,
 }
 
-/// A look at a prefix.
+/// The result of checking whether any key has a given prefix.
 pub(crate) struct Probe {
     pub(crate) has_keys: bool,
     /// The revision of the cluster.
     pub(crate) revision: u64,
 }
 
+/// One page of a listing, as the node sends it.
 #[derive(Deserialize)]
 pub(super) struct PageJson<K> {
     pub(super) revision: u64,
@@ -69,15 +70,17 @@ pub(super) struct PageJson<K> {
     next: Option<String>,
 }
 
+/// One page of the list of lock queues below a prefix.
 #[derive(Deserialize)]
 struct LinesJson {
     lines: Vec<LineJson>,
     next: Option<String>,
 }
 
+/// One entry in the list of lock queues.
 #[derive(Deserialize)]
 struct LineJson {
-    /// A key, or the prefix of slots.
+    /// What the queue waits for: the key of a lock, or the prefix of a semaphore's slots.
     line: String,
 }
 
@@ -91,20 +94,20 @@ impl<'a> Listing<'a> {
         Listing { limit: Some(limit), ..Listing::of(prefix) }
     }
 
-    /// From the first of these keys to the last. `None` without keys.
+    /// Creates a listing of the range from the first of `keys` to the last, inclusive. `None` if `keys` is empty.
     pub(crate) fn spanning(prefix: &'a str, keys: &BTreeSet<&str>) -> Option<Listing<'a>> {
         let first = *keys.first()?;
         let last = *keys.last()?;
         let mut listing =
             Listing { start: Some(first.to_owned()), ..Listing::limited(prefix, PAGE_KEYS_MAX) };
-        // The end may be no longer than a key.
+        // The `end` parameter must not be longer than the longest allowed key.
         if last.len() < KEY_BYTES_MAX {
             listing.end = Some(format!("{last} "));
         }
         Some(listing)
     }
 
-    /// Without `after`, which changes from page to page.
+    /// Builds the listing's request, without the parameter `after`, which changes from page to page.
     pub(super) fn request(&self) -> Request {
         Request::get(KEYS_PATH)
             .parameter("prefix", self.prefix)
@@ -132,7 +135,7 @@ impl Call<'_> {
         })
     }
 
-    /// Like [`Call::each_key`], with the signs of each key's use.
+    /// Like [`Call::each_key`], but adds the start of each key's value, and whether clients are queued for the key.
     pub(crate) fn each_preview(
         &mut self,
         listing: Listing<'_>,
@@ -140,7 +143,7 @@ impl Call<'_> {
     ) -> Result<(), Error> {
         let (lines, request) = match self.line_names(listing.prefix) {
             Ok(lines) => (lines, listing.request().flag("preview")),
-            // A cluster without lines may have nodes that know no previews.
+            // A cluster that is too old for queues may have nodes that do not support `preview`.
             Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
                 (BTreeSet::new(), listing.request().flag("values"))
             }
@@ -175,7 +178,7 @@ impl Call<'_> {
         }
     }
 
-    /// The number of keys with a prefix, as the node has written it: a line of text, or JSON.
+    /// Counts the keys with a prefix. Returns the node's raw reply: a line of text, or JSON.
     pub(crate) fn count(&mut self, prefix: &str, is_json: bool) -> Result<Vec<u8>, Error> {
         let mut request = Listing::of(prefix).request().flag("count");
         if is_json {

@@ -1,7 +1,7 @@
 //! Lists keys as one stream, with the node's JSON for each.
 //!
-//! A stream shows one revision, and costs one round trip. Pages take over if the node cannot send a stream,
-//! or if it ends early. They continue after the last key that has arrived.
+//! A stream shows one revision, and costs one round trip. The client falls back to pages if the node cannot send a
+//! stream, or if the stream ends early. The pages continue after the last key that has arrived.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::client::transport::connection::Connection;
 use crate::client::transport::fetch::Opened;
 use crate::client::value_json::LINE_BYTES_MAX;
 
-/// Longest pause in a stream. A node sends the next keys as soon as the last ones were read.
+/// The read timeout of a streamed listing. A node sends the next keys as soon as the last ones were read.
 const SILENCE: Duration = Duration::from_secs(5);
 /// Most bytes of a stream that are read at once.
 const READ_BYTES: usize = 64 << 10;
@@ -26,23 +26,24 @@ const READ_BYTES: usize = 64 << 10;
 pub trait ListingSink {
     type Error: From<Error>;
 
-    /// Comes once, before the keys. `revision` is that of the first keys.
+    /// Called once, before any key. `revision` is the revision at which the first keys were read.
     fn begin(&mut self, revision: u64);
 
-    /// `json` is the object that `listed` comes from. A value is its last field.
+    /// Called for each key. `json` is the JSON object that `listed` was parsed from. If it has a value, that is its
+    /// last field.
     fn key(&mut self, listed: &ListedKey, json: &str);
 
-    /// Comes after each page or piece of the stream. An error ends the listing.
+    /// Called after each page or piece of the stream. An error ends the listing.
     fn flush(&mut self) -> Result<(), Self::Error>;
 }
 
-/// The last line of a stream.
+/// The last line of a streamed listing: the number of keys sent.
 #[derive(Deserialize)]
 struct EndJson {
     count: u64,
 }
 
-/// A listing while it is read.
+/// Passes the keys of a listing to a sink, and remembers the last key so that the listing can resume.
 struct Reader<'a, S> {
     sink: &'a mut S,
     has_begun: bool,
@@ -74,7 +75,7 @@ impl Call<'_> {
                     }
                 }
             }
-            // Any other mistake shows again in the first page.
+            // Fall back to pages. If the refusal had another cause, the first page fails in the same way.
             Opened::Refused(reply) if may_lack_streams(&reply) || reply.is_out_of_listings() => {}
             Opened::Refused(reply) => return Err(reply.into_error().into()),
         }
@@ -90,7 +91,7 @@ impl<S: ListingSink> Reader<'_, S> {
         }
     }
 
-    /// Returns whether the stream was complete.
+    /// Passes the keys of a stream to the sink, and returns whether the stream was complete.
     fn read_stream(&mut self, connection: Connection) -> Result<bool, S::Error> {
         let mut input = BufReader::with_capacity(READ_BYTES, connection);
         let mut line = String::new();
@@ -132,7 +133,8 @@ impl<S: ListingSink> Reader<'_, S> {
     }
 }
 
-/// A key of a page as a stream has it. The value is the last field, because scripts cut it out with `sed`.
+/// Formats a key from a page like a line of a stream. The value is the last field, because scripts cut it out with
+/// `sed`.
 fn with_value_last(mut fields: Map<String, Value>) -> String {
     let name = if fields.contains_key("value") { "value" } else { "value_base64" };
     let value = fields.remove(name);
@@ -176,7 +178,8 @@ mod tests {
         }
     }
 
-    /// The output, and the query of each request without its prefix and timeout.
+    /// Lists keys from a node with these replies. Returns the output, and the query of each request without its prefix
+    /// and timeout.
     fn list(replies: &[&str]) -> (Result<String, Error>, Vec<String>) {
         let node = FakeNode::start(replies);
         let mut client = client_of(&[node.address().to_owned()], 60_000);

@@ -1,4 +1,4 @@
-//! The typed, blocking client. The commands use it, and the simulator runs it.
+//! The typed, blocking client. The `keva` commands use it, and the simulator runs it.
 //!
 //! ```text
 //! let found = client.call().within(timeout).unless(&is_cancelled).get("key")?;

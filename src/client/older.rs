@@ -1,7 +1,8 @@
 //! Recognizes a cluster that is too old for a request.
 //!
-//! History, renewals and lines need format level 3. A node of this release says so. A node of an older release
-//! does not know the request at all. Callers see [`ErrorKind::NeedsUpgrade`] in both cases.
+//! History, renewals and lock queues need format level 3. A node of this release refuses them with `upgrade-needed`
+//! below that level. A node of an older release does not know the request at all. Callers see
+//! [`ErrorKind::NeedsUpgrade`] in both cases.
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
@@ -22,13 +23,13 @@ pub(super) fn without_writers() -> Error {
     )
 }
 
-/// Whether a listing may have been refused because the node knows only numbers as a limit.
+/// Whether a streamed listing may have been refused because the node is too old to know `limit=all`.
 pub(super) fn may_lack_streams(reply: &Reply) -> bool {
     reply.head.status == 400
 }
 
-/// The code of a problem, and the node if it is down. The releases without codes send only sentences. Those
-/// can no longer change, so they can be recognized.
+/// Derives a problem's code from its text, for older releases that send no codes. For a node that is down, also returns
+/// its name. Matching on the text is safe, because those releases no longer change.
 pub(super) fn recognize_problem(text: &str) -> (&'static str, Option<&str>) {
     const PHRASES: [(&str, &str); 4] = [
         (" vote yet", "no-vote-yet"),
@@ -66,7 +67,7 @@ impl Call<'_> {
         success_at_level_3(self.fetch(request)?)
     }
 
-    /// The same for [`Call::apply`].
+    /// Like [`Call::apply`], for a write that needs format level 3.
     pub(super) fn apply_at_level_3(&mut self, write: Request) -> Result<Option<Reply>, Error> {
         self.fetch_unless_gone(write)?.map(success_at_level_3).transpose()
     }

@@ -1,7 +1,8 @@
-//! How a command ends: SIGTERM once, a grace, and then SIGKILL. The caller sends the signals.
+//! The sans-I/O state machine that ends the user's command: one SIGTERM, a grace period, and then SIGKILL. The caller
+//! sends the signals.
 //!
-//! The exit of the command is no stage, because its children can outlive it. A start script exits at once, while its
-//! program still cleans up.
+//! The exit of the command's own process is not a stage, because its children can outlive it. For example, a start
+//! script exits at once, while its program still cleans up.
 
 use std::time::Duration;
 
@@ -9,20 +10,22 @@ use crate::client::host::BootTime;
 
 /// How long children may keep running after the command, unless they are handling a request to stop.
 pub const CHILD_GRACE: Duration = Duration::from_secs(5);
-/// A command that runs this long after SIGINT or SIGQUIT has survived it. It is the time that systemd gives a stop.
+/// A command that still runs this long after SIGINT or SIGQUIT counts as having survived the signal. This is systemd's
+/// default stop timeout.
 pub const SURVIVAL_TIME: Duration = Duration::from_secs(90);
 /// Processes that outlive SIGKILL for this long are stuck in the kernel, as on a hanging disk.
 pub const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// The stage of a command with all its descendants.
+/// How far the shutdown of a command and all its descendants has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CommandStage {
     Running,
-    /// It has got SIGINT or SIGQUIT. Some programs survive those, so this may last for ever.
+    /// The command has received SIGINT or SIGQUIT. Some programs survive those, so this stage may never end.
     Asked {
         at: BootTime,
     },
-    /// Many programs skip their cleanup on a second SIGTERM, and the processes of the cleanup must get none.
+    /// The command has received SIGTERM, and gets no second one. Many programs skip their cleanup on a second SIGTERM,
+    /// and the processes that the cleanup starts must not get one at all.
     Terminated {
         at: BootTime,
     },
@@ -44,25 +47,25 @@ pub enum ExitSignal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExitCause {
     Itself,
-    /// It has died from a signal that was passed on to it.
+    /// The process died from a signal that `keva` forwarded to it.
     ForwardedSignal,
     Kill,
-    /// Another signal was involved, so it may have left its children unattended.
+    /// Some other signal was involved in the exit, so the process may not have stopped its children.
     OtherSignal,
 }
 
-/// What is left of the command.
+/// The state of the command's processes that still exist.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Remains {
     Nothing,
-    /// One of its processes has got a signal to stop, and does not ignore it.
+    /// At least one process has received a signal to stop, and does not ignore it.
     Stopping,
-    /// Every process has got SIGKILL, so none can run its program again.
+    /// Every process has received SIGKILL, so none can execute any more of its code.
     Killed,
     Running,
 }
 
-/// What the caller must do now.
+/// The action that the caller must take next to shut the command down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ShutdownStep {
     /// Send SIGTERM to all processes.
@@ -78,11 +81,12 @@ pub enum ShutdownStep {
 #[derive(Clone, Copy, Debug)]
 struct Orphans {
     kill_at: BootTime,
-    /// The exit was requested, so `kill_at` moves while one of them is stopping.
+    /// Whether the children get time to clean up, because the exit was requested. `kill_at` is then postponed while one
+    /// of them is handling a signal to stop.
     may_clean_up: bool,
 }
 
-/// See the module documentation.
+/// The state machine that decides when a command's processes get SIGTERM and SIGKILL. The caller sends the signals.
 #[derive(Clone, Copy, Debug)]
 pub struct Shutdown {
     stage: CommandStage,
@@ -91,12 +95,12 @@ pub struct Shutdown {
     /// Whether children may outlive a command that exits by itself.
     pub may_detach: bool,
     must_terminate: bool,
-    /// See [`Shutdown::stop`].
+    /// The deadline for SIGKILL, if [`Shutdown::stop`] has set one.
     kill_at: Option<BootTime>,
     orphans: Option<Orphans>,
     last_signal: Option<ExitSignal>,
     was_killed: bool,
-    /// Since when the remains have been [`Remains::Killed`].
+    /// The time since which all remaining processes have had SIGKILL ([`Remains::Killed`]).
     all_killed_at: Option<BootTime>,
     is_stuck: bool,
 }
@@ -118,12 +122,12 @@ impl Shutdown {
         }
     }
 
-    /// The signal was passed on to the command.
+    /// Records that `signal` was forwarded to the command.
     pub fn on_asked(&mut self, now: BootTime, signal: ExitSignal) {
         if self.was_asked()
             && let Some(orphans) = &mut self.orphans
         {
-            // The user does not want to wait any longer.
+            // A second signal means that the user does not want to wait for the cleanup.
             orphans.may_clean_up = false;
             self.must_terminate = true;
         }
@@ -149,7 +153,8 @@ impl Shutdown {
         }
     }
 
-    /// Makes SIGTERM due, unless the processes have it already.
+    /// Schedules SIGTERM, unless the processes have received it already. `default_grace` applies if no grace period is
+    /// set yet.
     pub fn terminate(&mut self, default_grace: Option<Duration>) {
         self.must_terminate = true;
         self.grace = self.grace.or(default_grace);
@@ -158,7 +163,7 @@ impl Shutdown {
         }
     }
 
-    /// Like [`Shutdown::terminate`], with SIGKILL at `kill_at`. The earliest time wins.
+    /// Like [`Shutdown::terminate`], with SIGKILL at `kill_at`. After several calls, the earliest time applies.
     pub fn stop(&mut self, kill_at: BootTime) {
         self.terminate(None);
         self.kill_at = Some(kill_at.min(self.kill_at.unwrap_or(BootTime::NEVER)));
@@ -220,14 +225,14 @@ impl Shutdown {
         self.stage
     }
 
-    /// Set by [`Shutdown::stop`].
+    /// The deadline for SIGKILL, if [`Shutdown::stop`] has set one.
     #[must_use]
     pub fn kill_at(&self) -> Option<BootTime> {
         self.kill_at
     }
 
-    /// Whether signals are passed on. After [`Shutdown::stop`] they stay pending: an outer lock that is lost in the same
-    /// outage must not cause a second SIGTERM.
+    /// Whether signals to `keva` are forwarded to the command. After [`Shutdown::stop`] they stay pending, because an
+    /// enclosing `keva lock` that loses its lock in the same outage must not cause a second SIGTERM.
     #[must_use]
     pub fn takes_signals(&self) -> bool {
         self.kill_at.is_none() && self.stage != CommandStage::Killing && !self.is_over()
@@ -238,7 +243,7 @@ impl Shutdown {
         self.grace.unwrap_or(CHILD_GRACE)
     }
 
-    /// Whether the children that are stopping get all the time that they need.
+    /// Whether the command has exited on request, and its children get extra time for as long as they are cleaning up.
     #[must_use]
     pub fn awaits_cleanup(&self) -> bool {
         self.kill_at.is_none() && self.orphans.is_some_and(|orphans| orphans.may_clean_up)
@@ -250,20 +255,20 @@ impl Shutdown {
         self.orphans.is_some()
     }
 
-    /// Whether the command has exited, or is certain to be asked with SIGTERM.
+    /// Whether the command has exited, has received SIGTERM, or is about to receive it.
     #[must_use]
     pub fn is_ending(&self) -> bool {
         self.has_exited() || self.must_terminate || !self.lacks_sigterm()
     }
 
-    /// Whether no process needs to be waited for.
+    /// Whether the shutdown is complete: all processes are gone, or may keep running.
     #[must_use]
     pub fn is_over(&self) -> bool {
         matches!(self.stage, CommandStage::Detached | CommandStage::Gone)
     }
 
-    /// Until then, the command may be about to exit, so it is neither checked nor restarted. After its grace, it has
-    /// survived SIGINT or SIGQUIT.
+    /// The time until which the command is neither health-checked nor restarted, because it may be about to exit. After
+    /// SIGINT or SIGQUIT this is the end of the grace period: a command that still runs then has survived the signal.
     #[must_use]
     pub fn undisturbed_until(&self, default_grace: Duration) -> BootTime {
         match self.stage {
@@ -273,7 +278,7 @@ impl Shutdown {
         }
     }
 
-    /// See [`Shutdown::on_asked`].
+    /// The last signal that was forwarded to the command, as recorded by [`Shutdown::on_asked`].
     #[must_use]
     pub fn last_signal(&self) -> Option<ExitSignal> {
         self.last_signal
@@ -284,7 +289,7 @@ impl Shutdown {
         self.last_signal.is_some()
     }
 
-    /// Whether its end was demanded here, as by [`Shutdown::terminate`].
+    /// Whether `keva` itself has decided to end the command, for example through [`Shutdown::terminate`].
     #[must_use]
     pub fn was_stopped(&self) -> bool {
         self.must_terminate

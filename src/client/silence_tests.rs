@@ -1,4 +1,4 @@
-//! The client leaves a silent node soon, and stays with a slow one. The time is virtual.
+//! Tests that the client leaves a silent node soon, and stays with a slow one. The time is virtual.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -47,7 +47,8 @@ fn silent_nodes_cost_less_than_a_quarter_second() {
     }
 }
 
-/// The first node still answers checks, so only its share of the timeout moves the client on.
+/// The first node still passes health checks, so the client tries the next node only when the first has used up its
+/// share of the timeout.
 #[test]
 fn a_silent_node_leaves_time_for_the_next_even_with_a_short_timeout() {
     let host = cluster([Step { reply_after: HOUR, ..PROMPT }, PROMPT, PROMPT], DONE);
@@ -55,7 +56,7 @@ fn a_silent_node_leaves_time_for_the_next_even_with_a_short_timeout() {
     client.call().within(Duration::from_secs(1)).put(Put::new("k", "v")).expect("the second node works");
 }
 
-/// With multicast DNS, a host answers for its own name.
+/// With multicast DNS, a host answers lookups of its own name, so a lookup hangs while the host is down.
 #[test]
 fn a_name_that_hangs_costs_as_little() {
     let host = cluster([PROMPT; 3], DONE);
@@ -100,7 +101,8 @@ fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
     assert_eq!(requests(&host, "PUT").len(), 3);
 }
 
-/// A lock waits at A, whose list shows it at `listed_node`. Any other node grants it at once.
+/// Takes a lock by waiting at node A, whose queue lists the waiter as connected to `listed_node`. Any other node grants
+/// the lock at once.
 fn wait_at_a(endpoints: &[&str], listed_node: &str, prepare: impl FnOnce(&mut World)) -> FakeHost {
     let line = format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
     let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &line);
@@ -158,7 +160,8 @@ fn a_node_that_has_failed_once_can_take_over() {
     assert_eq!(requests(&host, "GET /v1").iter().filter(|read| read.contains(A)).count(), 2);
 }
 
-/// Runs for ten seconds. When A has lost power, the next renewal at another node waits for a slow election.
+/// A lock holder that runs for ten seconds. When A has lost power, the next renewal at another node waits for a slow
+/// election.
 struct Command(FakeHost);
 
 impl Holder for Command {

@@ -1,4 +1,4 @@
-//! The real host. No other file of the client calls the operating system.
+//! The `Host` implementation for the real machine. No other file of the client calls the operating system.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -26,20 +26,20 @@ use crate::util::lookup::socket_addresses;
 use crate::util::socket_error::connection_error_or;
 use crate::util::uptime::uptime;
 
-/// The result of a lookup that came too late serves the next call within this time.
+/// How long the result of a name lookup that finished after its caller's timeout stays usable for the next call.
 const LOOKUP_FRESH_FOR: Duration = Duration::from_secs(2);
 
-/// What is known of one name and port.
+/// The state of the name lookups for one host name and port.
 #[derive(Debug, Default)]
 struct Lookup {
     is_running: bool,
-    /// A result that no call has used yet, and its time.
+    /// The finish time and result of a lookup that no call has used yet.
     unused: Option<(Duration, io::Result<()>)>,
-    /// From the last successful lookup.
+    /// The addresses from the last successful lookup.
     addresses: Option<Vec<SocketAddr>>,
 }
 
-/// The C library has no timeout for a lookup, so threads ask it.
+/// The name lookups of a `System`. Each runs in a thread, because the C library's resolver takes no timeout.
 #[derive(Debug, Default)]
 struct Lookups {
     by_name: Mutex<BTreeMap<(String, u16), Lookup>>,
@@ -62,6 +62,7 @@ impl Lookups {
     }
 }
 
+/// The `Host` that uses the real operating system.
 #[derive(Debug, Default)]
 pub struct System {
     lookups: Arc<Lookups>,
@@ -154,7 +155,7 @@ impl Host for System {
             sources.push(PollFd::new(socket.tcp(), event));
         }
         let timeout = Timespec::try_from(timeout).expect("the wait is short");
-        // After an error, such as an interruption, the caller comes back.
+        // Errors such as an interruption are ignored, because the caller waits in a loop.
         let _ = poll(&mut sources, Some(&timeout));
     }
 
@@ -190,9 +191,9 @@ fn dial_tcp(address: SocketAddr) -> io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// Replaces a file in one step. It is not synced, because a renewal may be waiting.
+/// Replaces a cache file atomically. The file is not synced, because that could delay the renewal of a lock.
 fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
-    // Under sudo, the home may be that of a user who could not replace root's files.
+    // Under sudo, the home directory may belong to another user, who could not replace root's files later.
     let nearest = folder.ancestors().find_map(|path| path.metadata().ok());
     if geteuid().is_root() && nearest.is_some_and(|metadata| metadata.uid() != 0) {
         return Err(ErrorKind::PermissionDenied.into());
@@ -208,6 +209,7 @@ fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
     written
 }
 
+/// A TCP connection, with or without TLS.
 #[derive(Debug)]
 enum Stream {
     Plain(TcpStream),
@@ -215,7 +217,7 @@ enum Stream {
     Encrypted(Box<ClientStream>, Vec<crate::secrets::Pin>),
 }
 
-/// A connection with its current options, so that only a change costs a system call.
+/// A real socket. It remembers its current options, so that only changing one costs a system call.
 #[derive(Debug)]
 struct SystemSocket {
     stream: Stream,

@@ -1,4 +1,4 @@
-//! What calls report after a certain order of replies and delays. The time is virtual.
+//! Tests what calls report after a certain order of replies and delays. The time is virtual.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -45,7 +45,7 @@ fn take_lock(client: &mut Client, slots: Option<u32>) -> Result<bool, Error> {
     lock.take(&mut client.call(), Some(Duration::ZERO), &mut |_| {})
 }
 
-/// The cluster has forgotten the idempotency key, and would apply the write again.
+/// After the suspend, the cluster has forgotten the idempotency key, and would apply the write again.
 #[test]
 fn a_write_is_not_retried_after_a_long_suspend() {
     for first in [BROKEN, Step { reply_after: HOUR, ..BROKEN }] {
@@ -58,7 +58,7 @@ fn a_write_is_not_retried_after_a_long_suspend() {
 #[test]
 fn a_list_from_before_a_long_suspend_allows_no_repetition() {
     let (host, mut client) = start(&[Step { reply_after: TTL, ..BROKEN }, LISTED, DONE]);
-    // The host falls asleep between the read of the line and its reply.
+    // The host is suspended between the read of the queue and its reply.
     let has_slept = Cell::new(false);
     let sleep_once = || {
         if host.world().requests.len() == 2 && !has_slept.replace(true) {
@@ -115,7 +115,8 @@ fn half_of_the_nodes_cannot_refuse_a_token() {
     assert!(host.now().0 > Duration::from_secs(10), "it asks until its timeout");
 }
 
-/// That node may be behind, or the earlier attempt may arrive after an upgrade.
+/// The node that asks for an upgrade may lag behind, or the earlier attempt may arrive after an upgrade. So the write's
+/// outcome stays unknown.
 #[test]
 fn a_missing_upgrade_settles_no_doubt() {
     let (_, mut client) = start(&[BROKEN, TOO_OLD]);
@@ -146,7 +147,7 @@ fn a_refusal_settles_no_doubt_of_a_held_key() {
     }
 }
 
-/// The first attempt may still be on its way.
+/// The outcome stays unknown although a retry was seen in the queue, because the first attempt may still arrive.
 #[test]
 fn a_place_in_line_settles_no_doubt() {
     let lost_place = Step { reply_after: TTL / 3, ..Step::reply(503, r#"{"code":"lost-place"}"#) };
@@ -172,7 +173,8 @@ fn a_free_key_needs_one_connection_on_a_slow_link() {
     assert_eq!(host.world().requests.len(), 1);
 }
 
-/// The first write of the key has no reply, and the host is suspended while it connects for the repetition.
+/// Sets up a held key whose write has an unknown outcome. The first write of the key has no reply, and the host is
+/// suspended while it connects for the repetition.
 fn lose_track_of_held_key() -> (FakeHost, Client, HeldKey) {
     let (host, mut client) = start(&[]);
     let mut key = HeldKey::new("k", "v", TTL);

@@ -22,16 +22,18 @@ pub(crate) struct Operation {
 pub(crate) struct PutFields {
     pub(crate) value: Vec<u8>,
     pub(crate) content_type: Option<String>,
-    /// With its unit, as in `1500ms`.
+    /// The time to live with its unit, as in `1500ms`.
     pub(crate) ttl: Option<String>,
 }
 
+/// The key and TTL of a `put` operation, parsed without its value.
 #[derive(Deserialize)]
 struct NameJson {
     put: String,
     ttl: Option<String>,
 }
 
+/// The value and metadata of a `put` operation.
 #[derive(Deserialize)]
 struct ValueJson {
     value: Option<String>,
@@ -65,7 +67,7 @@ impl Operation {
         }
     }
 
-    /// Reads a line of a backup.
+    /// Parses a line of a backup as a `put` operation.
     pub(crate) fn parse_put(json: Vec<u8>) -> Result<Operation, String> {
         let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
         Ok(Operation { key: put, has_ttl: ttl.is_some(), json })
@@ -83,7 +85,7 @@ impl Operation {
     }
 }
 
-/// What a key must be for a write to take place.
+/// The state that a key must be in for a write to be applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Condition {
     Absent,
@@ -99,7 +101,7 @@ impl Condition {
     }
 }
 
-/// A transaction that takes effect once.
+/// Builds the request for a transaction. An idempotency key ensures that it is applied at most once.
 pub(super) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> Request {
     let operations: Vec<&[u8]> = operations.iter().map(|operation| operation.json.trim_ascii_end()).collect();
     let mut body = format!("{{\"if\":{},\"then\":[", Value::Array(conditions)).into_bytes();
@@ -108,6 +110,7 @@ pub(super) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> 
     Request::write("POST", TXN_PATH, body)
 }
 
+/// The `then` and `else` branches of a user's transaction.
 #[derive(Deserialize)]
 struct BranchesJson {
     then: Vec<OperationJson>,
@@ -115,13 +118,14 @@ struct BranchesJson {
     otherwise: Option<IgnoredAny>,
 }
 
+/// An operation of a user's transaction, parsed only far enough to recognize a put or a delete.
 #[derive(Deserialize)]
 struct OperationJson {
     put: Option<IgnoredAny>,
     delete: Option<IgnoredAny>,
 }
 
-/// Whether a transaction has no `else`, and asks for no value or sum.
+/// Whether a transaction has only puts and deletes, and no `else` branch. Its caller then needs no results.
 pub(super) fn only_puts_and_deletes(json: &[u8]) -> bool {
     let Ok(BranchesJson { then, otherwise: None }) = serde_json::from_slice(json) else { return false };
     then.iter().all(|operation| operation.put.is_some() || operation.delete.is_some())

@@ -1,16 +1,16 @@
-//! Tells whether any of many requests may have changed the cluster. An error speaks only for its own request.
+//! Tells whether any of many requests may have changed the cluster. An `Error` tells that only for its own request.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::client::transport::reply::{Reply, RetryClass};
 use crate::client::transport::request::Request;
 
-/// The attempts to write or renew that were sent, and not refused.
+/// Counts the attempts to write or renew that were sent and not refused, and so may have changed the cluster.
 #[derive(Debug, Default)]
 pub(crate) struct WriteCount(AtomicU64);
 
 impl WriteCount {
-    /// Comes before the first byte of an attempt.
+    /// Counts an attempt, unless it is a read. Must be called before the first byte is sent.
     pub(crate) fn on_send(&self, request: &Request) {
         if request.method != "GET" {
             self.0.fetch_add(1, Ordering::SeqCst);
@@ -18,7 +18,8 @@ impl WriteCount {
     }
 
     pub(crate) fn on_reply(&self, request: &Request, reply: &Reply) {
-        // Proxies have statuses of their own for a request that they have passed on, such as 524.
+        // Only known statuses count as refusals. A proxy may send others, such as 524, after it has forwarded the
+        // request.
         let is_refused = matches!(reply.head.status, 400..=451 | 501 | 505 | 507)
             || reply.retry_class() == RetryClass::NotDone;
         if request.method != "GET" && is_refused {

@@ -10,22 +10,23 @@ use crate::client::transport::reply::Reply;
 
 /// Largest reply kept in memory, in bytes. The largest transaction result fits, even in base64.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
-/// Longest single wait. Then the caller looks for signals, and at a clock that counts suspended time.
+/// The longest time that the client blocks in one wait. After it, the caller checks for signals, and reads a clock that
+/// includes time spent suspended.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One address of one endpoint.
+/// Identifies a node by two indexes: into the client's endpoints, and into that endpoint's IP addresses.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct NodePosition {
     pub(crate) endpoint: usize,
     pub(crate) address: usize,
 }
 
-/// A request to one node.
+/// One try of a request at one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Attempt {
     pub(crate) node: NodePosition,
     pub(crate) begun: BootTime,
-    /// It uses the connection of an earlier request, which the node may just have closed.
+    /// Whether the attempt reuses the connection of an earlier request, which the node may just have closed.
     pub(crate) is_reused: bool,
 }
 
@@ -38,7 +39,7 @@ pub(crate) enum AttemptError {
     Unknown(io::Error),
 }
 
-/// What ends the next wait: input on one of the sockets, or the earliest of the times.
+/// The events that end the client's next wait: input on one of the sockets, or the earliest deadline.
 #[derive(Default)]
 pub(super) struct Wakeups<'a> {
     sockets: Vec<&'a dyn Socket>,
@@ -60,8 +61,8 @@ impl<'a> Wakeups<'a> {
     }
 }
 
-/// Reads a reply that has begun, and fails otherwise. With `is_stream`, the body of a successful reply is left
-/// unread.
+/// Reads a reply. Fails with `WouldBlock` if none of it has arrived yet. With `is_stream`, the body of a successful
+/// reply is left unread.
 pub(crate) fn receive(
     connection: &mut Connection,
     endpoints: &[Endpoint],

@@ -1,4 +1,4 @@
-//! What follows the end of an attempt: a final reply, a wider search for a node, or the request's error.
+//! Handles the end of an attempt: the retry loop returns a final reply, tries more nodes, or fails the request.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -83,12 +83,14 @@ impl Call<'_> {
         None
     }
 
-    /// After a failure at this endpoint: the node may have moved, or the learned members may be wrong.
+    /// Makes more nodes eligible after a failure at this endpoint, because the node may have moved, or the known
+    /// members may be wrong. Looks up the node's host name. If the failures last, also allows former members and other
+    /// clusters.
     pub(super) fn widen_search(&mut self, retry: &mut RetryState, endpoint: usize, may_have_moved: bool) {
         if may_have_moved {
             self.client.nodes.look_up_name_of(&*self.client.host, endpoint);
         }
-        // A short outage must not lead to a restored copy.
+        // A short outage must not make the client switch to a restored copy of the cluster.
         let is_refused = retry.reaches_only_other_clusters(self.client.nodes.count());
         let now = self.now();
         if is_refused || retry.is_half_over(now) {
@@ -119,8 +121,8 @@ impl Call<'_> {
         }
     }
 
-    /// Whether the nodes have refused the request. A token that has worked may have been replaced, and its
-    /// new file gets the timeout to arrive.
+    /// Whether the request must end because the nodes have refused it. If they refuse a token that worked before, it
+    /// may have been rotated, so the client first waits up to its timeout for a new access file.
     pub(super) fn check_refusal(&self, exchange: &mut Exchange<'_>) -> bool {
         let refusal = exchange.retry.final_refusal(self.client.nodes.count(), exchange.has_open());
         let Some(refusal) = refusal else { return false };
@@ -133,13 +135,13 @@ impl Call<'_> {
         self.now().since(*refused_at) >= exchange.retry.timeout
     }
 
-    /// The result of a request that no node has done: their refusal, or else an error.
+    /// Ends a request that no node has completed. Returns the nodes' refusal if it is final, or else an error.
     pub(super) fn give_up(&mut self, exchange: &mut Exchange<'_>) -> Result<Reply, Error> {
         let has_open = exchange.has_open();
         if let Some(refusal) = exchange.retry.final_refusal(self.client.nodes.count(), has_open) {
             exchange.observer.on_reply();
             if let Some(node) = exchange.retry.refusing_node {
-                // As a last resort, another cluster may have refused.
+                // The refusal may come from another cluster, which the client has tried as a last resort.
                 self.client.nodes.move_to(node);
                 self.learn_from(refusal);
             }

@@ -13,18 +13,19 @@ use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
 use crate::client::transport::retry::AttemptTimes;
 
-/// A lookup has no socket to wait for, so the client waits for it in pieces of this length.
+/// The polling interval for a name lookup, which has no socket that the client could wait on.
 const LOOKUP_SLICE: Duration = Duration::from_millis(5);
 
-/// After an error it is closed, and the next use connects again.
+/// A non-blocking connection to one node. It is closed after an error, and the next use connects again.
 #[derive(Debug)]
 pub(super) struct Channel {
     pub(super) node: NodePosition,
     stage: ChannelStage,
-    /// The name is not looked up again.
+    /// Whether to use the addresses of the last name lookup instead of resolving the name again.
     trusts_lookup: bool,
 }
 
+/// How far a `Channel` has come with connecting and with its request.
 #[derive(Debug, Default)]
 enum ChannelStage {
     #[default]
@@ -45,12 +46,14 @@ impl Channel {
         Channel { node, stage: ChannelStage::Closed, trusts_lookup: false }
     }
 
-    /// For the node of an open attempt. It uses the same address, even if the name server hangs.
+    /// Creates a second channel to the node of an attempt in progress. It skips the name lookup, so it reaches the same
+    /// address, even if the name server hangs.
     pub(super) fn beside(node: NodePosition) -> Channel {
         Channel { trusts_lookup: true, ..Channel::new(node) }
     }
 
-    /// Advances the connect, and gives the connection away once it is open. `timeout` is for each step.
+    /// Continues to connect, and returns the connection once it is open. `timeout` applies separately to the lookup and
+    /// to each handshake.
     pub(super) fn connect(
         &mut self,
         client: &mut Client,
@@ -91,7 +94,7 @@ impl Channel {
         }
     }
 
-    /// Advances a small read, and returns its reply once that has come.
+    /// Sends a small read request without blocking. Call it repeatedly: it returns `None` until the reply has arrived.
     pub(super) fn ask(
         &mut self,
         client: &mut Client,
@@ -118,14 +121,16 @@ impl Channel {
             return Err(ErrorKind::NotConnected.into());
         };
         let reply = receive(&mut connection, client.nodes.endpoints(), self.node, false)?;
-        // Only a node that confirms this lets the connection give way to other clients.
+        // Keep the connection only if the node confirms `Keva-Heartbeat`. Such a node closes the connection when it
+        // needs the capacity for other clients.
         if connection.is_reusable() && reply.head.header("keva-heartbeat").is_some() {
             self.stage = ChannelStage::Idle(connection);
         }
         Ok(reply)
     }
 
-    /// `due_at` is the time of its next use, which counts only while it has nothing to do.
+    /// Adds the events that this channel waits for to `wakeups`. A closed or idle channel waits until `due_at`, the
+    /// time of its next use.
     pub(super) fn add_wakeups<'a>(&'a self, due_at: BootTime, wakeups: &mut Wakeups<'a>) {
         match &self.stage {
             ChannelStage::Closed | ChannelStage::Idle(_) => wakeups.at(due_at),

@@ -21,9 +21,10 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ReplyHead {
     pub(crate) status: u16,
-    /// Names are in lower case.
+    /// The headers as names and values. Names are in lower case.
     headers: Vec<(String, String)>,
-    /// Its address has shown that Keva is behind it, although a proxy there removes Keva's headers.
+    /// Whether the response counts as Keva's even without `Keva-*` headers. The client has verified that Keva is behind
+    /// this address, where a proxy removes those headers.
     pub(super) is_trusted: bool,
 }
 
@@ -33,7 +34,7 @@ impl ReplyHead {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Every release sends one with each response but `401`.
+    /// Whether the response has any `Keva-*` header. Every release sends one with each response except `401`.
     pub(super) fn has_keva_header(&self) -> bool {
         self.headers.iter().any(|(name, _)| name.starts_with("keva-"))
     }
@@ -106,7 +107,7 @@ impl Connection {
         }
     }
 
-    /// The socket, to wait for it.
+    /// The underlying socket, so that the caller can wait for input on it.
     pub(super) fn socket(&self) -> &dyn Socket {
         self.stream.get_ref().as_ref()
     }
@@ -135,8 +136,8 @@ impl Connection {
         self.stream.get_mut().set_timeout(silence)
     }
 
-    /// Sends a request and reads the response head. The node is given `timeout`. `silence` is the socket's
-    /// timeout.
+    /// Sends a request and reads the response head. `timeout` is sent to the node as its time limit. `silence` is the
+    /// socket's timeout.
     pub(crate) fn exchange(
         &mut self,
         endpoint: &Endpoint,
@@ -148,7 +149,7 @@ impl Connection {
         self.receive_head(endpoint, endpoint.address_index)
     }
 
-    /// The first half of [`Connection::exchange`].
+    /// Sends a request without reading the response: the first half of [`Connection::exchange`].
     pub(crate) fn send(
         &mut self,
         endpoint: &Endpoint,
@@ -168,7 +169,8 @@ impl Connection {
         }
     }
 
-    /// The second half of [`Connection::exchange`]. The connection leads to this address of the endpoint.
+    /// Reads the response head: the second half of [`Connection::exchange`]. `address_index` tells which of the
+    /// endpoint's addresses the connection leads to.
     pub(super) fn receive_head(
         &mut self,
         endpoint: &Endpoint,
@@ -299,7 +301,7 @@ impl Read for Connection {
     }
 }
 
-/// The bytes of a request.
+/// Serializes a request as HTTP/1.1, with the endpoint's token and Keva's own headers.
 fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(512 + request.body.len());
 

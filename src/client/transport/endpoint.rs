@@ -15,49 +15,54 @@ use crate::util::loopback::is_localhost;
 /// The node to use if neither `--endpoint` nor the access file names any.
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";
 
-/// How the client knows of an endpoint.
+/// Where the client got an endpoint from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum EndpointSource {
-    /// From the user or the access file.
+    /// The user or the access file has named the endpoint.
     Listed,
-    /// From this cluster's list. The node must prove a key of the access file, and still be in that cluster.
+    /// The endpoint comes from the member list of this cluster. The node must prove a TLS key that the access file
+    /// pins, and must still be in that cluster.
     Learned { cluster: u64 },
-    /// The access file lists it, but the cluster no longer does. It is asked only after half of the timeout,
-    /// or when the members refuse, because a restored copy may run there.
+    /// The access file lists the endpoint, but the cluster no longer does. A restored copy of the cluster may run
+    /// there, so the client asks it only after half of the timeout, or when the members refuse.
     Former,
-    /// The access file does not list it, but something listens at the default address: a tunnel, or another cluster.
+    /// The default local address, which the access file does not list, but where something listens. That may be a
+    /// tunnel to the client's cluster, or another cluster.
     Guessed,
 }
 
-/// A host and its `user_port`. A name may have several addresses, and each may be another node.
+/// A host and its client port (`user_port`). A host name may have several addresses, each of which may be a different
+/// node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Endpoint {
     /// A host name or an IP address, without IPv6 brackets.
     host: String,
     port: u16,
-    /// The scheme that the user gave. `None`: use TLS if there is a token, even on this host, where another
-    /// user could listen on the port of a stopped node.
+    /// Whether the user gave `https://` rather than `http://`. `None`: use TLS if there is a token, even on this host,
+    /// where another user could listen on the port of a stopped node.
     is_encrypted: Option<bool>,
     /// The client's token and the nodes' pinned keys. Without pins, the node's certificate must be signed by
     /// a CA that the system trusts or that is in the file `SSL_CERT_FILE`.
     pub(crate) access: Option<AccessFile>,
-    /// Without pins: the hosts that the certificate may name instead of `host`. The client would send its token
-    /// to each of them anyway. An operator's certificate rarely has both the name and the address of a node.
+    /// The hosts that the node's certificate may name instead of `host`, if no keys are pinned. The client would send
+    /// its token to each of them anyway. An operator's certificate rarely has both the name and the address of a node.
     pub(crate) other_names: Vec<String>,
     /// Which of the host's addresses is tried next.
     pub(crate) address_index: usize,
     /// The result of the last successful name lookup.
     addresses: Vec<SocketAddr>,
     pub(super) source: EndpointSource,
-    /// Requests ask the node for the members.
+    /// Whether requests ask the node to add the cluster's member list to its reply.
     pub(super) asks_for_members: bool,
-    /// This is the name of the endpoint before it. It counts as a node only while it leads elsewhere.
+    /// Whether this endpoint is the host name of the previous endpoint in the client's list. It counts as a separate
+    /// node only while the name resolves to a different address.
     pub(super) is_alias: bool,
-    /// The cluster that requests name. `None`: any may answer.
+    /// The cluster ID that requests carry, so that other clusters refuse them. `None`: any cluster may answer.
     pub(super) expected_cluster: Option<u64>,
-    /// Its latest refusal as another cluster has listed a host of the access file.
+    /// Whether the other cluster that last refused a request here has a member on a host that the client knows, as from
+    /// its access file.
     pub(super) lists_known_host: bool,
-    /// Those of `addresses` whose replies count without Keva's headers.
+    /// The addresses whose replies count as Keva's even without `Keva-*` headers, because a proxy there removes them.
     trusted: Vec<SocketAddr>,
 }
 
@@ -96,7 +101,7 @@ impl Endpoint {
         })
     }
 
-    /// `None` before the first lookup.
+    /// The resolved address at this index, which wraps around. `None` before the first lookup.
     pub(crate) fn address(&self, address_index: usize) -> Option<SocketAddr> {
         let position = address_index.checked_rem(self.addresses.len())?;
         Some(self.addresses[position])
@@ -112,8 +117,9 @@ impl Endpoint {
         self.trusted.extend(address);
     }
 
-    /// Whether another cluster at this endpoint may have replaced the client's own. A backup that is only tried out
-    /// often runs on the default port.
+    /// Whether another cluster at this endpoint may have replaced the client's cluster, as after a restore. A cluster
+    /// at the guessed default address counts only if it lists a known host, because test restores often run on that
+    /// port.
     pub(super) fn may_be_successor(&self) -> bool {
         self.source != EndpointSource::Guessed || self.lists_known_host
     }
@@ -133,7 +139,8 @@ impl Endpoint {
         self.to_string() == other || self.addresses.iter().any(|address| address.to_string() == other)
     }
 
-    /// Whether `http://` was chosen for another host, although this program has TLS.
+    /// Whether traffic crosses the network in plaintext by choice: the user gave `http://` for a remote host, although
+    /// this build supports TLS.
     pub(crate) fn is_exposed(&self) -> bool {
         cfg!(feature = "tls") && self.is_plain() && !self.is_local()
     }
@@ -195,7 +202,7 @@ impl Endpoint {
         host.look_up(&self.host, self.port, timeout).unwrap_or_default()
     }
 
-    /// `None` without TLS.
+    /// The identity that the node must prove in the TLS handshake. `None` without TLS.
     fn identity(&self) -> Option<NodeIdentity<'_>> {
         let is_encrypted = cfg!(feature = "tls") && self.is_encrypted.unwrap_or(self.access.is_some());
         if !is_encrypted {
@@ -208,8 +215,8 @@ impl Endpoint {
         Some(NodeIdentity { name: &self.host, pins })
     }
 
-    /// Another node, with the same credentials and scheme. Exception: `http://` for a local node does not
-    /// carry over to a remote node.
+    /// Creates the endpoint of another node, with the same credentials and scheme. Exception: `http://` for a local
+    /// node does not carry over to a remote node.
     pub(crate) fn for_node(&self, address: &str) -> Result<Endpoint, Error> {
         let mut other = Endpoint::parse(address, self.access.clone())?;
         let leaves_host = self.is_local() && !other.is_local();
@@ -226,7 +233,7 @@ impl Endpoint {
         if self.is_alias { self.addresses.len() } else { self.addresses.len().max(1) }
     }
 
-    /// The same port and scheme at another host.
+    /// Creates an endpoint with the same port and scheme at another host, without credentials.
     pub(super) fn with_host(&self, host: &str) -> Result<Endpoint, Error> {
         let other = Endpoint::parse(&host_and_port(host, self.port), None)?;
         Ok(Endpoint { is_encrypted: self.is_encrypted, ..other })
@@ -248,7 +255,7 @@ impl Endpoint {
         self.host.parse().ok()
     }
 
-    /// Whether both are alike, except for their credentials and what was looked up.
+    /// Whether two endpoints are the same entry of a node list. Credentials and lookup results are ignored.
     pub(super) fn is_same_entry(&self, other: &Endpoint) -> bool {
         let entry = |node: &Endpoint| {
             (node.port, node.is_encrypted, node.source, node.asks_for_members, node.is_alias)
@@ -256,7 +263,8 @@ impl Endpoint {
         self.host == other.host && entry(self) == entry(other)
     }
 
-    /// Looks up an alias of the node at `ip`. It gets addresses only if the name no longer leads there.
+    /// Resolves this endpoint, which is the host name of the node at `ip`. The addresses are kept only if `ip` is not
+    /// among them, as when the node has moved.
     pub(super) fn look_up_alias(&mut self, host: &dyn Host, ip: IpAddr, timeout: Duration) {
         // The nodes may use names that this host does not know.
         let _ = self.look_up(host, timeout);
@@ -265,7 +273,8 @@ impl Endpoint {
         }
     }
 
-    /// Whether [`Endpoint::look_up`] need not wait any more.
+    /// Waits up to `timeout` for the name lookup. Returns whether it has finished, so that [`Endpoint::look_up`] will
+    /// not block.
     pub(super) fn await_lookup(&self, host: &dyn Host, timeout: Duration) -> bool {
         host.await_lookup(&self.host, self.port, timeout)
     }
@@ -289,8 +298,9 @@ impl Endpoint {
     }
 }
 
-/// The hosts of these endpoints, for [`Endpoint::other_names`]. `localhost` identifies no node on another host,
-/// and only a pin can verify a learned address.
+/// The hosts of these endpoints that a certificate may name, for [`Endpoint::other_names`]. Local hosts are left out,
+/// because `localhost` identifies no remote node. Addresses learned from the cluster are left out, because only a
+/// pinned key can verify them.
 pub(crate) fn remote_hosts<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>) -> Vec<String> {
     let remote = endpoints.into_iter().filter(|endpoint| {
         !endpoint.is_local() && !matches!(endpoint.source, EndpointSource::Learned { .. })
@@ -298,7 +308,8 @@ pub(crate) fn remote_hosts<'a>(endpoints: impl IntoIterator<Item = &'a Endpoint>
     remote.map(|endpoint| endpoint.host.clone()).collect()
 }
 
-/// Known addresses keep their order, so that each gets its turn even if a name server rotates them.
+/// Replaces `known` with the addresses `found` by a lookup. Known addresses keep their order, so that each is tried
+/// even if a name server rotates them.
 fn update_addresses(known: &mut Vec<SocketAddr>, found: Vec<SocketAddr>) {
     known.retain(|address| found.contains(address));
     for address in found {

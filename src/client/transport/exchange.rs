@@ -20,28 +20,28 @@ use crate::secrets::Token;
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 
-/// One request while its attempts go on.
+/// The state of the retry loop for one request, with all its attempts in progress.
 pub(super) struct Exchange<'a> {
     pub(super) prepared: &'a mut Prepared,
     pub(super) observer: Box<dyn WaitObserver>,
     pub(super) retry: RetryState,
     /// The attempts that wait for a reply.
     open: Vec<OpenAttempt>,
-    /// The latest attempt while it is open. Its end makes the next one due.
+    /// The most recent attempt, while it waits for its reply. If it fails, the next attempt becomes due.
     pub(super) latest: Option<Attempt>,
     /// The attempt that is connecting. No other one begins meanwhile.
     pub(super) connecting: Option<(Attempt, Channel)>,
-    /// Of that attempt, or else of the latest one.
+    /// The watchdog that looks for a better node, for the attempt that is connecting or else for the latest attempt.
     pub(super) watchdog: Option<Watchdog>,
     /// When the next attempt begins.
     pub(super) next_at: BootTime,
-    /// The first attempt has begun. It does so even if the timeout is zero.
+    /// Whether the first attempt has begun. One attempt is always made, even if the timeout is zero.
     has_begun: bool,
     /// The next attempt goes to the next node, not to the current one.
     pub(super) moves_on: bool,
     /// Since when the nodes refuse a token that has worked before.
     pub(super) token_refused_at: Option<BootTime>,
-    /// A connection has failed for another reason than a key that is not pinned.
+    /// Whether a node was unreachable. A node whose TLS key is not pinned does not count.
     pub(super) has_missed_node: bool,
 }
 
@@ -51,13 +51,14 @@ impl Exchange<'_> {
         !self.open.is_empty()
     }
 
-    /// Whether no attempt but one open one can have reached the cluster.
+    /// Whether exactly one attempt waits for its reply, and no earlier attempt can have taken effect.
     pub(super) fn is_only_attempt(&self) -> bool {
         self.open.len() == 1 && !self.prepared.is_in_doubt() && !self.retry.is_in_doubt(false)
     }
 
-    /// Whether this reply says all that the caller needs, although the answer is gone. Nodes compare only hashes of
-    /// idempotency keys, so it counts only if another attempt may have been applied.
+    /// Whether an `answer-gone` reply (the write was applied, but its outcome is no longer stored) counts as success.
+    /// The caller must not need the outcome. Another attempt must also have been able to take effect, because nodes
+    /// compare only hashes of idempotency keys, which can collide.
     pub(super) fn is_effect_confirmed_by(&self, reply: &Reply) -> bool {
         self.prepared.request.is_answer_optional
             && reply.is_answer_gone()
@@ -69,7 +70,7 @@ impl Exchange<'_> {
         self.next_at = self.next_at + pause;
     }
 
-    /// Gives the latest attempt its whole time again, counted from the end of `pause`.
+    /// Restarts the timeouts of the latest attempt, counted from the end of `pause`.
     pub(super) fn extend_latest(&mut self, pause: Duration, nodes: usize, now: BootTime) {
         let Some(open) = self.open.iter_mut().find(|open| Some(open.attempt) == self.latest) else { return };
         let times = self.retry.times(&self.prepared.request, nodes, now);
@@ -85,7 +86,8 @@ impl Exchange<'_> {
         self.next_at = BootTime::default();
     }
 
-    /// Fails if the cluster may have applied an earlier attempt, and forgotten its idempotency key.
+    /// Checks that a retry is still safe. Fails if the cluster may have applied an earlier attempt, and forgotten its
+    /// idempotency key.
     fn check_window(&mut self, token: Option<&Token>, now: BootTime) -> Result<(), AttemptError> {
         self.prepared.use_token(token, self.retry.is_in_doubt(self.has_open()), now);
         for open in &self.open {
@@ -99,7 +101,8 @@ impl Exchange<'_> {
         Ok(())
     }
 
-    /// Tells later calls that an attempt may have been applied, or may still be. Returns whether that is so.
+    /// Returns whether an attempt of the write may have been applied, or may still be. If so, records that in the
+    /// prepared request, for later calls that send it again.
     pub(super) fn record_doubt(&mut self) -> bool {
         for open in &self.open {
             self.retry.on_unknown(open.attempt);
@@ -111,9 +114,10 @@ impl Exchange<'_> {
         is_in_doubt
     }
 
-    /// The latest attempt was seen to wait in line, so none had been applied at `asked_at`.
+    /// Records that the latest attempt was seen in the lock's queue. This proves that no attempt had been applied at
+    /// `asked_at`, when the queue was requested.
     pub(super) fn on_listed(&mut self, asked_at: BootTime) {
-        // An earlier attempt may still arrive, after this one has lost its place.
+        // An earlier attempt may still arrive, after this one has lost its place in the queue.
         if self.prepared.is_in_doubt() || self.retry.is_in_doubt(false) {
             self.prepared.window_end = Some(asked_at + RETRY_WINDOW);
         }
@@ -128,7 +132,7 @@ impl Exchange<'_> {
 /// The state of an [`Exchange`] after one step of the retry loop.
 pub(super) enum ExchangeState {
     GoesOn,
-    /// It goes on, and another attempt of this write has a place in line.
+    /// The loop continues. An attempt has ended because another attempt of the same write took its place in the queue.
     TakenOver,
     Replied(Reply, Connection),
     /// The time is up, or the nodes have refused the request.
@@ -159,7 +163,7 @@ impl Call<'_> {
         Ok((refusal, None))
     }
 
-    /// `expected` is how long a healthy node may be silent.
+    /// Creates the state of the retry loop for a request. `expected` is how long a healthy node may be silent.
     pub(super) fn begin_exchange<'a>(
         &mut self,
         prepared: &'a mut Prepared,
@@ -206,7 +210,8 @@ impl Call<'_> {
         wakeups.wait(self.host());
     }
 
-    /// Ends an attempt, or begins one that is due. It does not wait for a reply.
+    /// Runs one step of the retry loop: handles an attempt that has ended, begins one that is due, or advances the
+    /// connect and the watchdog. It does not wait for a reply.
     pub(super) fn step(&mut self, exchange: &mut Exchange<'_>, is_stream: bool) -> ExchangeState {
         let next_at = self.next_attempt_at(exchange);
         let is_connecting = exchange.connecting.is_some();
@@ -247,9 +252,11 @@ impl Call<'_> {
         self.end_if_refused(exchange)
     }
 
-    /// Keeps what later requests need to know.
+    /// Records what later requests need from a final reply, such as the node that answered, its cluster and its
+    /// latency.
     fn on_final_reply(&mut self, exchange: &mut Exchange<'_>, attempt: Attempt, reply: &Reply) {
-        // The cluster may have dropped the answer to another attempt. Then this reply knows nothing about that one.
+        // Another attempt may have been applied, and the cluster may have dropped its stored outcome. This reply would
+        // not show that.
         exchange.record_doubt();
 
         self.client.nodes.move_to(attempt.node);
@@ -284,7 +291,7 @@ impl Call<'_> {
         None
     }
 
-    /// Takes what a reply of the current node says about its cluster.
+    /// Records the cluster ID and members from a reply of the current node, and warns the user of a second cluster.
     pub(super) fn learn_from(&mut self, reply: &Reply) {
         if let Some(warning) = self.client.nodes.learn_from(&*self.client.host, reply) {
             (self.client.warn)(&warning);
@@ -313,7 +320,7 @@ impl Call<'_> {
         }
         if exchange.moves_on {
             self.client.nodes.move_on();
-            // A rival has taken over before this node's turn, or before it was connected.
+            // Prefer a node that was skipped, because an alternate node took over before it was tried or connected.
             let next = self.client.nodes.position();
             if exchange.retry.has_tried(next)
                 && let Some(skipped) = self
@@ -355,7 +362,8 @@ impl Call<'_> {
         self.on_connected(exchange, attempt, connected);
     }
 
-    /// Sends the request to a rival, if one takes over.
+    /// Advances the watchdog's health checks, and sends the request to an alternate node if the watchdog has chosen
+    /// one.
     fn advance_watchdog(&mut self, exchange: &mut Exchange<'_>) {
         let Some(watchdog) = &mut exchange.watchdog else { return };
         let Some((rival, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
@@ -365,7 +373,8 @@ impl Call<'_> {
         }
     }
 
-    /// The silent attempt stays open, because its node may only be slow.
+    /// Sends a hedged request to the alternate node `rival`, if time is left. The silent attempt stays open, because
+    /// its node may only be slow.
     fn overtake_silent_attempt(
         &mut self,
         exchange: &mut Exchange<'_>,
@@ -381,7 +390,8 @@ impl Call<'_> {
         self.send_to_rival(exchange, rival, connection);
     }
 
-    /// The attempt that is connecting has sent nothing, so it is dropped.
+    /// Drops the attempt that is still connecting, which has sent nothing, and sends the request to the alternate node
+    /// `rival`. If the list of nodes has changed, begins a new attempt instead.
     fn replace_slow_connect(
         &mut self,
         exchange: &mut Exchange<'_>,
@@ -391,7 +401,7 @@ impl Call<'_> {
         let has_new_nodes =
             self.client.nodes.read_access_file_again(&*self.client.host, false, exchange.has_open());
         if has_new_nodes {
-            // The rival may no longer be among them.
+            // The alternate node may not be in the new list.
             exchange.retry.forget_refusals();
             self.begin_attempt(exchange);
         } else {
@@ -455,7 +465,7 @@ impl Call<'_> {
         let mut times =
             exchange.retry.times(&exchange.prepared.request, self.client.nodes.count(), self.now());
         if self.client.nodes.has_reserve() {
-            // Even the last node leaves time for its name, and for former members.
+            // Even the last node must leave time to try its host name, and the former members.
             times.connect = times.connect.min(times.reply / 2);
         }
         times

@@ -114,29 +114,29 @@ impl FakeNode {
         FakeNode { address, requests }
     }
 
-    /// Refuses every connection.
+    /// Creates a node that refuses every connection.
     pub(crate) fn absent() -> FakeNode {
         // A port that was free a moment ago could go to another test.
         FakeNode { address: String::from("127.0.0.1:1"), requests: Arc::default() }
     }
 
-    /// Its host and port.
+    /// The server's host and port.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Its address as an endpoint.
     pub(crate) fn endpoint(&self) -> Endpoint {
         Endpoint::parse(&self.address, None).expect("an address with a port")
     }
 
-    /// The heads of the requests that it received.
+    /// The heads of the requests that the server received.
     pub(crate) fn requests(&self) -> Vec<String> {
         self.requests.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Leaves out the checks and the unused connections of a client that finds this machine slow.
+/// Accepts connections until one carries a real request. Skips the health checks and unused connections that a client
+/// makes when this machine is slow.
 fn next_request(listener: &TcpListener) -> Option<(TcpStream, String)> {
     loop {
         let (mut stream, _) = listener.accept().ok()?;
@@ -147,7 +147,8 @@ fn next_request(listener: &TcpListener) -> Option<(TcpStream, String)> {
     }
 }
 
-/// The start of a TLS handshake counts as a head: a node without TLS answers it at once, too.
+/// Reads the head of a request. The start of a TLS handshake counts as a head: a node without TLS answers it at once,
+/// too.
 fn read_head(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     let mut buffer = [0; 4096];

@@ -15,7 +15,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The final reply to a request for a stream.
 pub(crate) enum Opened {
-    /// The body is read from the connection.
+    /// The request succeeded. The caller reads the body from the connection.
     Stream(ReplyHead, Connection),
     Refused(Reply),
 }
@@ -31,9 +31,9 @@ impl Call<'_> {
         self.fetch(request)?.success()
     }
 
-    /// Like [`Call::fetch`], for a write whose answer the caller can do without. `None`: it has taken effect, and the
-    /// cluster has dropped the answer. Nodes say so only of a write that has written, so its conditions were true,
-    /// unless it has an `else`.
+    /// Like [`Call::fetch`], for a write whose result the caller does not need. Returns `None` if an earlier attempt
+    /// was applied, and the cluster no longer stores its outcome. Nodes report that only for a request that has written
+    /// something, so its conditions were true, unless it is a transaction with an `else` branch.
     pub(in crate::client) fn fetch_unless_gone(
         &mut self,
         mut write: Request,
@@ -103,7 +103,7 @@ impl Call<'_> {
         Ok(Opened::Refused(reply))
     }
 
-    /// Ends early if the call is cancelled.
+    /// Sleeps until `time`, or until the call is cancelled.
     pub(in crate::client) fn pause_until(&self, time: BootTime) {
         while !self.is_cancelled() && !self.host().has_passed(time) {
             self.host().sleep(self.host().time_left(time).min(PAUSE));

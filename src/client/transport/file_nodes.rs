@@ -1,7 +1,8 @@
 //! The nodes that a client takes from its access file, if neither `--endpoint` nor `KEVA_ENDPOINT` names any.
 //!
-//! The file's list gets old, so the client also learns the members from each reply, and keeps them in the cache
-//! for later commands. Neither is trusted: a learned node must prove a key of the file before it gets the token.
+//! The file's list becomes outdated, so the client also learns the members from each reply, and keeps them in the cache
+//! for later commands. Neither replies nor the cache are trusted: a learned node must prove a TLS key that the file
+//! pins before it gets the token.
 
 use std::time::Duration;
 use std::{iter, mem};
@@ -13,16 +14,19 @@ use crate::client::transport::members::{ListedNode, Members, find, list_text};
 use crate::secrets::{AccessFile, Pin};
 use crate::util::hash::fnv1a_64;
 
-/// A connection within this host is accepted or refused at once, unless a firewall drops it.
+/// The timeout for checking whether anything listens at the default address. A connection within this host is accepted
+/// or refused at once, unless a firewall drops it.
 const LOCAL_CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// The nodes that the access file lists, together with the members learned from the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct FileNodes {
-    /// Empty if the file names none.
+    /// The nodes that the access file lists, if any.
     listed: Vec<ListedNode>,
-    /// What a learned node must prove. Empty: none is learned.
+    /// The pinned TLS keys, of which a node learned from the cluster must prove one. If empty, no nodes are learned.
     keys: Vec<Pin>,
-    /// Something listens at the default address, which the file does not name.
+    /// Whether to try the default address too, because something listens there although the access file does not list
+    /// it.
     adds_default: bool,
     learned: Option<Members>,
 }
@@ -55,12 +59,13 @@ impl FileNodes {
         self.listed.is_empty()
     }
 
-    /// The cluster whose members were learned.
+    /// The ID of the cluster whose member list the client has learned.
     pub(super) fn cluster(&self) -> Option<u64> {
         self.learned.as_ref().map(|learned| learned.cluster)
     }
 
-    /// Whether this list of members has a host of the file, or one that was learned.
+    /// Whether the member list in `text` includes a host that the client knows, from the access file or from its
+    /// cluster.
     pub(super) fn has_host_in(&self, text: &str) -> bool {
         let Some(sent) = Members::parse(text) else { return false };
         self.current().iter().any(|node| sent.has_host_of(node))
@@ -83,7 +88,8 @@ impl FileNodes {
         *self = new;
     }
 
-    /// Takes the list of members that the node at `answered` has sent.
+    /// Adopts and caches the member list that the node at `answered` has sent, unless the list is outdated or belongs
+    /// to an unrelated cluster.
     pub(super) fn learn(&mut self, host: &dyn Host, text: &str, answered: &Endpoint) {
         let Some(sent) = Members::parse(text) else { return };
         let before = self.learned.as_ref();
@@ -99,8 +105,9 @@ impl FileNodes {
         self.learned = Some(members);
     }
 
-    /// The cluster has been silent for `outage`. Returns how long that is together with earlier commands. Only the cache
-    /// counts, because any other client may have cleared the mark.
+    /// Records in the cache that the cluster has not replied for `outage`. Returns the length of the whole outage,
+    /// including the part that earlier commands have recorded. The start is always read from the cache, because any
+    /// other client may have cleared it.
     pub(super) fn mark_silence(&self, host: &dyn Host, outage: Duration) -> Option<Duration> {
         let now = host.unix_millis()?;
         let (_, members) = self.own_caches(host).next()?;
@@ -113,7 +120,8 @@ impl FileNodes {
         Some(Duration::from_millis(now - since))
     }
 
-    /// The cluster has replied. The cache is read only if it had a mark, or `may_have_new_mark`.
+    /// Removes the start of an outage from the cache, because the cluster has replied. The cache is read only if it had
+    /// such a mark when it was loaded, or if `may_have_new_mark` is set.
     pub(super) fn clear_silence(&mut self, host: &dyn Host, may_have_new_mark: bool) {
         let had_mark = self.learned.as_mut().is_some_and(|learned| learned.silent_since.take().is_some());
         if had_mark || may_have_new_mark {
@@ -129,14 +137,16 @@ impl FileNodes {
         }
     }
 
-    /// With their names. Another command may have learned newer members, or another cluster.
+    /// Reads the cached member lists of this client's cluster, each with its cache name. Another command may have
+    /// stored newer members there, or those of another cluster, which are skipped.
     fn own_caches(&self, host: &dyn Host) -> impl Iterator<Item = (String, Members)> {
         let found = self.cache_names().filter_map(|name| cached(host, &name).map(|members| (name, members)));
         found.filter(|(_, members)| Some(members.cluster) == self.cluster())
     }
 
-    /// Another cluster may have the same secret: a restored copy on a former member, or one behind a tunnel. And
-    /// if a file names only proxies, its client is not meant to reach the members.
+    /// Whether the member list `sent` belongs to the cluster that the access file describes. A valid TLS key does not
+    /// prove that, because another cluster may share the secret: a restored copy on a former member, or a cluster
+    /// behind a tunnel. Also, if the file names only proxies, the client is not meant to reach the members directly.
     fn is_own_cluster(&self, sent: &Members, answered: &Endpoint) -> bool {
         let current = self.current();
         let is_known = self.learned.as_ref().is_some_and(|learned| learned.cluster == sent.cluster);
@@ -203,8 +213,9 @@ impl FileNodes {
         }
     }
 
-    /// One name for each key, so that the list outlasts a rotation of the secret. A file with other nodes starts
-    /// from scratch: two clusters may share a secret.
+    /// The names under which the member list is cached. There is one for each pinned key, so that the list survives a
+    /// rotation of the cluster's secret. The names also depend on the nodes in the access file, because two clusters
+    /// may share a secret.
     fn cache_names(&self) -> impl Iterator<Item = String> {
         self.keys.iter().map(|key| {
             let subject = format!("{key} {}", list_text(&self.listed));
@@ -212,7 +223,7 @@ impl FileNodes {
         })
     }
 
-    /// A key that is new in the file gets a copy of the list.
+    /// Loads the newest cached member list. If a pinned key has no cache entry yet, copies the list to it.
     fn load_cache(&self, host: &dyn Host) -> Option<Members> {
         let found: Vec<Members> = self.cache_names().filter_map(|name| cached(host, &name)).collect();
         let newest = found.iter().find(|members| !found.iter().any(|other| members.is_older_than(other)))?;
@@ -236,7 +247,8 @@ fn cached(host: &dyn Host, name: &str) -> Option<Members> {
     Members::from_cache(&host.read_cache(name)?)
 }
 
-/// On most hosts nothing listens there. Such an entry would count as a node that is down.
+/// Whether anything listens at the default address. On most hosts nothing does, and an endpoint for that address would
+/// count as a node that is down.
 fn has_default_node(host: &dyn Host) -> bool {
     let address = ENDPOINT_DEFAULT.parse().expect("it is an address with a port");
     host.dial(address, None).and_then(|socket| host.finish_connect(socket, LOCAL_CONNECT_TIMEOUT)).is_ok()

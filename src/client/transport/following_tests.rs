@@ -1,4 +1,5 @@
-//! The client follows its cluster, on a host whose nodes, names and cache the test controls.
+//! Tests that the client follows changes of its cluster's members, on a host whose nodes, names and cache the test
+//! controls.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -36,7 +37,7 @@ impl FakeHost {
         self.reply(running, &format!("HTTP/1.1 200 OK\r\nKeva-Members: 7 {revision} {members}\r\n\r\n"));
     }
 
-    /// Reads a key in a new process, and returns what that has asked.
+    /// Reads a key with a new client. Returns the names that it looked up and the addresses that it dialled.
     #[track_caller]
     fn get(&self) -> Vec<String> {
         self.world().asked.clear();
@@ -151,7 +152,7 @@ fn a_name_is_looked_up_only_when_its_address_fails() {
     assert_eq!(host.get(), [C]);
 }
 
-/// A node that is down would make the client wait for it, because it may have space.
+/// If the name counted as a node that is down, the client would wait for it, because that node might have free space.
 #[test]
 fn a_name_that_does_not_resolve_is_no_node() {
     let host = FakeHost::listing(&[&named(A, "a")]);

@@ -13,7 +13,7 @@ use crate::client::host::BootTime;
 use crate::client::transport::connection::ReplyHead;
 use crate::client::transport::endpoint::Endpoint;
 
-/// The header `Keva-Cluster` of a reply.
+/// The header `Keva-Cluster` of a reply: the cluster's ID and, after a recovery, its previous ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct NamedCluster {
     id: u64,
@@ -21,7 +21,7 @@ struct NamedCluster {
 }
 
 impl NamedCluster {
-    /// `None` from an older release, and from a node without a cluster.
+    /// Parses the header. `None` if it is missing, as from an older release or from a node without a cluster.
     fn of(head: &ReplyHead) -> Option<NamedCluster> {
         let words = head.header("keva-cluster")?.split_ascii_whitespace();
         let mut ids = words.map_while(|word| u64::from_str_radix(word, 16).ok());
@@ -29,33 +29,40 @@ impl NamedCluster {
     }
 }
 
+/// The cluster that the clients of a command use, and what they have seen of other clusters.
 #[derive(Clone, Copy, Debug, Default)]
 struct Choice {
     id: Option<u64>,
-    /// How often another cluster was taken. A recovery is no switch, because its revisions go on.
+    /// How many times the command has switched to another cluster. A recovered cluster has a new ID but does not count,
+    /// because its revisions continue.
     switches: u32,
     /// The user has been told that there is a second cluster.
     has_warned: bool,
-    /// A possible successor has refused one of the clients.
+    /// Whether one of the clients was refused by another cluster that may have replaced the chosen one.
     has_met_successor: bool,
 }
 
-/// See the module documentation.
+/// Tracks which cluster a client belongs to, how long that cluster has been unavailable, and whether another cluster
+/// may have replaced it.
 #[derive(Debug, Default)]
 pub(super) struct KnownCluster {
-    /// The clients of one command switch together, and warn once.
+    /// The choice of cluster that all clients of one command share, so that they switch together and warn only once.
     shared: Arc<Mutex<Choice>>,
-    /// The choice at this client's last request. The holder of a lock stays with it.
+    /// This client's copy of `shared`, as of its last request. A lock holder keeps this cluster even if other clients
+    /// switch.
     own: Choice,
-    /// This client asks only one of the nodes, so it cannot tell whether its cluster is gone.
+    /// Whether this client only follows the other clients' choice of cluster. It asks a single node, so it cannot tell
+    /// whether its cluster is gone.
     is_follower: bool,
     /// The address that has last served this client, and when.
     last_served: Option<(SocketAddr, BootTime)>,
-    /// From the first to the latest attempt that has failed since. It spans calls, because many have a short limit.
+    /// The time from the first to the latest failed attempt since a request was last served. It spans calls, because
+    /// many calls have a short timeout.
     outage: Option<Range<BootTime>>,
-    /// An endpoint that has refused since as another cluster, and that the last resort would take.
+    /// An endpoint where another cluster has answered since a request was last served. The client would switch to that
+    /// cluster as a last resort.
     successor: Option<String>,
-    /// The own cluster has replied since, although it has served nothing.
+    /// Whether the client's cluster has sent any reply, even an error, since it last served a request.
     was_heard: bool,
 }
 
@@ -65,7 +72,7 @@ impl KnownCluster {
         KnownCluster { shared: Arc::new(Mutex::new(choice)), own: choice, ..KnownCluster::default() }
     }
 
-    /// For another client of the same command.
+    /// Creates the state for another client of the same command, which shares the choice of cluster.
     pub(super) fn sibling(&self) -> KnownCluster {
         let shared = Arc::clone(&self.shared);
         KnownCluster { shared, own: self.own, is_follower: self.is_follower, ..KnownCluster::default() }
@@ -87,7 +94,7 @@ impl KnownCluster {
         !self.is_follower
     }
 
-    /// Whether the own cluster fails, and another one could take its place.
+    /// Whether the client's cluster is failing, and another cluster has answered that could replace it.
     pub(super) fn has_successor(&self) -> bool {
         self.successor.is_some()
     }
@@ -97,7 +104,7 @@ impl KnownCluster {
         self.lock().has_met_successor
     }
 
-    /// Returns whether the reply is from the own cluster.
+    /// Returns whether a reply is from the client's cluster, and if so records that the cluster was heard.
     pub(super) fn on_reply(&mut self, head: &ReplyHead) -> bool {
         let is_own = NamedCluster::of(head).is_some_and(|named| Some(named.id) == self.own.id);
         if is_own {
@@ -110,31 +117,33 @@ impl KnownCluster {
         self.outage.is_some()
     }
 
-    /// Whether no node of the own cluster has replied in this outage.
+    /// Whether no node of the client's cluster has replied in this outage.
     pub(super) fn is_silent(&self) -> bool {
         !self.was_heard
     }
 
-    /// Takes the choice that another client of the command may have made.
+    /// Adopts the cluster that another client of the command may have switched to.
     pub(super) fn catch_up(&mut self) {
         let shared = *self.lock();
         self.own = shared;
     }
 
-    /// The cluster may have worked while this client asked nothing for `patience`.
+    /// Forgets an outage whose last failure is more than `patience` ago. The cluster may have worked while this client
+    /// was idle.
     pub(super) fn forget_old_outage(&mut self, now: BootTime, patience: Duration) {
         self.outage.take_if(|outage| now.since(outage.end) > patience);
     }
 
-    /// An attempt has failed, or is slow. Returns how long the cluster has not served this client.
+    /// Records a failed or slow attempt. Returns how long the cluster has not served this client.
     pub(super) fn on_failure(&mut self, now: BootTime) -> Duration {
         let outage = self.outage.get_or_insert(now..now);
         outage.end = now;
         now.since(outage.start)
     }
 
-    /// This address has refused as another cluster. Returns whether that has replaced the client's own, as other
-    /// clients will conclude: it is where the own one has served last, or that was `patience` ago.
+    /// Records that the node at this address belongs to another cluster. Returns whether that cluster has replaced the
+    /// client's, as other clients will conclude too. It has if it answers at the address that last served this client,
+    /// or if it is a possible successor and the client was last served at least `patience` ago.
     pub(super) fn on_other_cluster(
         &mut self,
         endpoint: &Endpoint,
@@ -151,7 +160,8 @@ impl KnownCluster {
         is_same_address || (endpoint.may_be_successor() && now.since(served_at) >= patience)
     }
 
-    /// The current address of this endpoint has served a request. Returns a warning if there are two clusters.
+    /// Records that the endpoint's current address has served a request, which ends any outage. Returns a warning for
+    /// the user if the client has switched clusters, or has seen a second one.
     pub(super) fn on_served(
         &mut self,
         endpoint: &Endpoint,
@@ -175,7 +185,7 @@ impl KnownCluster {
             ));
         }
 
-        // After a switch to a copy, nothing else would show that the real cluster is back.
+        // After a switch to a restored copy, nothing else would show that the real cluster is back.
         let passed_over = passed_over?;
         if !self.may_warn() {
             return None;
@@ -186,12 +196,12 @@ impl KnownCluster {
         ))
     }
 
-    /// True only once for all clients of a command.
+    /// Claims the right to warn of a second cluster. Returns true at most once across all clients of a command.
     pub(super) fn may_warn(&self) -> bool {
         !std::mem::replace(&mut self.lock().has_warned, true)
     }
 
-    /// Returns the cluster that the command leaves for this one.
+    /// Makes `named` the cluster of this command. If that is a switch, returns the ID of the previous cluster.
     fn adopt(&mut self, named: NamedCluster) -> Option<u64> {
         if self.own.id == Some(named.id) {
             return None;

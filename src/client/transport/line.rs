@@ -1,15 +1,17 @@
-//! A write that waits in line.
+//! Sends a write that waits in the cluster's queue for a lock or a semaphore slot.
 //!
-//! A node is silent while the write waits. The watchdog notices if the node has failed, but not if the write was lost
-//! on its way. So the client reads the line from time to time, on another connection to the same node. Each sign that
-//! the wait goes on restarts its time: it is in the list, the node refuses only the read, or one of its attempts has
-//! taken the place over from another. Otherwise the retry loop goes on as for any write: it sends the write to the
-//! next node, where the idempotency key takes over the place, or fetches the grant. A client that gets no
-//! second connection can show no place, and loses its own after about 4 minutes.
+//! A node sends nothing while the write waits. The watchdog notices if the node has failed, but not if the write was
+//! lost on its way. So the client reads the queue from time to time, on a second connection to the same node.
 //!
-//! The client leaves a frozen or cut-off node within about 2 seconds. It joins at the end of the line if
-//! `wait_time` is shorter, or if that node was the leader and one of its waiters is due for the lock
-//! meanwhile, with a TTL above 3 seconds.
+//! Three signs show that the write still waits, and each restarts its timeout: the queue lists the write, the node
+//! refuses only the read, or one attempt of the write has taken over the place of another. Without a sign, the retry
+//! loop sends the write to the next node, as for any write. Through its idempotency key, the retry takes over the place
+//! in the queue, or fetches the grant. A client that gets no second connection cannot show its place, and loses it
+//! after about 4 minutes.
+//!
+//! The client leaves a frozen or cut-off node within about 2 seconds. It must rejoin at the end of the queue in two
+//! cases. The first is that `wait_time` is shorter than that. The second is that the node was the leader, and one of
+//! its waiters with a TTL above 3 seconds became due for the lock meanwhile.
 
 use std::time::Duration;
 
@@ -25,31 +27,34 @@ use crate::client::transport::exchange::{Exchange, ExchangeState, PAUSE};
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, key_path};
 
-/// Pause before a read of the line, until the write shows there. Most waits are shorter.
+/// The pause before each read of the queue, until the write appears in it. Most waits end sooner than this.
 const FIRST_PROBE_PAUSE: Duration = Duration::from_millis(250);
-/// Longest pause between two reads that show the write.
+/// The longest pause between two reads of the queue, once the write has appeared in it.
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// Where a write may have to wait, and for how long.
+/// The key that a write may have to queue for, and how long it waits.
 pub(crate) struct Waiter<'a> {
     pub(crate) key: &'a str,
-    /// `None`: it waits without a limit.
+    /// When the write stops waiting. `None`: it waits without a limit.
     pub(crate) deadline: Option<BootTime>,
-    /// No other client writes this value. If the key has it, the wait ends.
+    /// Whether no other client writes the same value. If the key is then found with that value, the write was granted,
+    /// and the wait ends.
     pub(crate) has_unique_value: bool,
 }
 
+/// The queue for a key, as a node lists it.
 #[derive(Deserialize)]
 struct LineJson {
     waiters: Vec<WaiterJson>,
 }
 
+/// One waiting write in a node's list of a queue.
 #[derive(Deserialize)]
 struct WaiterJson {
     place: usize,
     key: String,
     node: Option<String>,
-    /// Missing if the value is not text.
+    /// The value that the waiter wants to write. Missing if it is not text.
     value: Option<String>,
 }
 
@@ -58,10 +63,10 @@ fn read_line(key: &str) -> Request {
 }
 
 impl Waiter<'_> {
-    /// The write of `value` in the reply to [`read_line`].
+    /// Finds this waiter, by key and `value`, in the queue that [`read_line`] has requested.
     ///
-    /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That
-    /// only prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
+    /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That only
+    /// prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
     fn find_in(&self, reply: &Reply, value: &[u8]) -> Option<WaiterJson> {
         let line: LineJson = reply.parse().ok()?;
         let value = str::from_utf8(value).ok();
@@ -69,31 +74,34 @@ impl Waiter<'_> {
     }
 }
 
-/// The reads of the line at the node of one attempt.
+/// Periodically reads the queue at the node of one attempt, to verify that the write still waits there.
 struct Probe {
     attempt: Attempt,
-    /// The next read begins then, or the one in progress has not begun earlier.
+    /// When the next read is due. While a read is in progress, this is a lower bound on when it began.
     due_at: BootTime,
-    /// The pause after a read that has shown nothing.
+    /// The pause after a read that gave no sign that the write still waits.
     short_pause: Duration,
     channel: Channel,
-    /// The nodes that the last read has shown behind the attempt's address.
+    /// The names of the nodes behind the attempt's address, as the last read showed them. Different names reveal a load
+    /// balancer.
     node_names: Vec<String>,
     holder_check: HolderCheck,
 }
 
-/// An earlier attempt may have got the key without a reply. If the cluster has dropped that answer, the write now waits
-/// behind its own key. So the probe reads the key once.
+/// The state of a one-time read that checks whether this client already holds the key. An earlier attempt may have been
+/// granted the key, and its reply lost. If the cluster no longer stores that outcome, the retry is queued behind the
+/// client's own key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HolderCheck {
     NotYet,
-    /// The next read is of the key, not of the line.
+    /// The next read is of the key, not of the queue.
     Due,
     Done,
 }
 
 impl Probe {
-    /// The probe for the latest attempt, if that is open. The next attempt leaves time for the first read.
+    /// Creates a probe for the latest attempt, if that still waits for its reply. Delays the next attempt, to leave
+    /// time for the first read of the queue.
     fn of_latest(exchange: &mut Exchange<'_>, call: &Call<'_>) -> Option<Probe> {
         let attempt = exchange.latest?;
         // Even a grant without a wait takes a round trip, as connecting did, and a commit.
@@ -111,8 +119,8 @@ impl Probe {
         })
     }
 
-    /// Sends a read if one is due. Once its reply has come, returns that with a time before the read: the reply may
-    /// have lain unread during a suspend.
+    /// Sends a read if one is due, and returns its reply once that has arrived. Also returns a time from before the
+    /// read was sent, because the reply may be old if the host was suspended.
     fn advance(
         &mut self,
         call: &mut Call<'_>,
@@ -130,7 +138,7 @@ impl Probe {
         let read = read.heartbeat_of(&exchange.prepared.request);
         let mut times = exchange.retry.times(&read, call.client.nodes.count(), call.now());
         if self.holder_check == HolderCheck::Due {
-            // The line must be read again before the next attempt is due.
+            // The queue must be read again before the next attempt is due.
             times.reply = times.patience;
         }
         let result = self.channel.ask(call.client, &read, &times).transpose()?;
@@ -143,8 +151,8 @@ impl Probe {
         Some((result.ok()?, asked_at))
     }
 
-    /// Behind a proxy, heartbeats may miss the write's node. The write then takes over its own place without
-    /// promising any.
+    /// Stops the waiter's heartbeats if a proxy sends them to a different node than the write. The write is then sent
+    /// again without promising heartbeats, and keeps its place in the queue.
     fn check_heartbeats(&self, exchange: &mut Exchange<'_>) {
         let checked = exchange.watchdog.as_ref().and_then(|watchdog| watchdog.checked_node.as_ref());
         let is_balanced = checked.is_some_and(|checked| self.node_names.iter().any(|name| name != checked));
@@ -155,15 +163,17 @@ impl Probe {
 }
 
 impl Call<'_> {
-    /// The values that wait in line for a key, as far as they are text.
+    /// Reads the values of the writes that are queued for a key. Values that are not text are left out.
     pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
         let line: LineJson = self.execute(read_line(key))?.parse()?;
         Ok(line.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
     }
 
-    /// Sends a write with its condition, and keeps its place in line until the deadline. `on_place` learns the
-    /// place from time to time. A `412` can also come before the deadline; then the caller needs a new
-    /// idempotency key. After a sign of the line, this call outlasts outages, even with its later requests.
+    /// Sends a conditional write, and keeps it in the key's queue until it is granted or the deadline passes.
+    /// `on_place` is called with its position from time to time.
+    ///
+    /// A `412` can come even before the deadline; the caller then needs a new idempotency key to try again. Once there
+    /// is a sign that the write is queued, this call retries through outages, even in its later requests.
     pub(crate) fn wait_in_line(
         &mut self,
         write: &mut Prepared,
@@ -173,7 +183,7 @@ impl Call<'_> {
         let mut exchange = self.begin_exchange(write, FIRST_PROBE_PAUSE);
         exchange.retry.in_line_until = Some(waiter.deadline.unwrap_or(BootTime::NEVER));
         let reply = self.keep_place(&mut exchange, waiter, on_place)?;
-        // This wait is over. Its open attempts stay until their outcome is known.
+        // The wait is over for the observer. Open attempts stay open until their outcome is known.
         exchange.observer = Box::new(Silent);
 
         if reply.is_success() {
@@ -190,7 +200,8 @@ impl Call<'_> {
             return Ok(reply);
         }
 
-        // This refusal knows nothing about an earlier attempt. The write without `wait` ends that attempt.
+        // This refusal does not tell whether an earlier attempt was applied. Sending the write again without `wait`
+        // ends that attempt.
         let outcome = self.send(exchange.prepared)?;
         if outcome.is_condition_failed() && !exchange.prepared.may_be_forgotten(self.now()) {
             exchange.prepared.window_end = None;
@@ -198,7 +209,7 @@ impl Call<'_> {
         Ok(if outcome.is_success() { outcome } else { reply })
     }
 
-    /// The retry loop, with the reads of the line between its steps.
+    /// Runs the retry loop for a queued write, and reads the queue between its steps.
     fn keep_place(
         &mut self,
         exchange: &mut Exchange<'_>,
@@ -242,7 +253,8 @@ impl Call<'_> {
         self.give_up(exchange)
     }
 
-    /// Returns the write's place, if a read of the line has just shown it.
+    /// Advances the probe's reads, and extends the timeouts if the write still waits. Returns the write's position, if
+    /// a read of the queue has just shown it.
     fn advance_probe(
         &mut self,
         probe: &mut Probe,
@@ -252,7 +264,7 @@ impl Call<'_> {
         if probe.holder_check == HolderCheck::Due {
             let (holder, _) = probe.advance(self, waiter, exchange)?;
             if holder.is_success() && holder.body == exchange.prepared.request.body {
-                // The write without `wait` gives its place up.
+                // The client holds the key already. Sending the write without `wait` removes it from the queue.
                 exchange.retry.in_line_until = Some(self.now());
                 exchange.overlap_latest();
             }
@@ -270,14 +282,14 @@ impl Call<'_> {
         };
 
         if line.needs_proof() {
-            // Only Keva can list the write.
+            // Only Keva can list the write, so this reply proves that Keva is behind the address.
             let node = probe.attempt.node;
             self.client.nodes.endpoint_mut(node).trust(node.address);
         }
         self.client.was_accepted = true;
         exchange.on_listed(asked_at);
         probe.node_names = Vec::from_iter(line.head.header("keva-node").map(String::from));
-        // Otherwise the list may still show an earlier attempt.
+        // After several attempts, the listed node may still be that of an earlier attempt.
         if exchange.is_only_attempt() {
             probe.node_names.extend(listed.node);
         }
@@ -291,7 +303,7 @@ impl Call<'_> {
         Some(listed.place)
     }
 
-    /// Restarts the time after a sign that the wait goes on. Returns when the next sign is needed.
+    /// Restarts the timeouts after a sign that the write is still queued. Returns when to read the queue again.
     fn prolong(&mut self, exchange: &mut Exchange<'_>, waiter: &Waiter<'_>) -> BootTime {
         let now = self.now();
         let left = waiter.deadline.unwrap_or(BootTime::NEVER).since(now);
@@ -304,7 +316,7 @@ impl Call<'_> {
 
         exchange.retry.extend(&self.policy, now + pause);
         exchange.extend_latest(pause, self.client.nodes.count(), now);
-        // The first connection stays open meanwhile: closing it would give the place up.
+        // The first connection stays open meanwhile: closing it would give up the place in the queue.
         if exchange.latest.is_some_and(|latest| now.since(latest.begun) >= self.policy.overlap_after) {
             exchange.overlap_latest();
         }
@@ -380,7 +392,8 @@ mod tests {
         assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
     }
 
-    /// A sign of life causes an overlapping request here. Without one, the read would be retried.
+    /// In this test, the client sends the write again as soon as the node counts as alive. If the node did not count as
+    /// alive, the client would retry the read instead.
     #[test]
     fn a_node_without_a_spare_connection_counts_as_alive() {
         let (node, waiting) = start(Duration::ZERO);
@@ -402,7 +415,8 @@ mod tests {
         let (read, ..) = next_request(&node, "GET");
         answer(first, 409, r#"{"code":"taken-over"}"#);
 
-        // A sign of the line causes an overlapping request here. Without one, the read would be retried.
+        // In this test, any sign that the write is queued makes the client send it again. Without a sign, the client
+        // would retry the read instead.
         drop(read);
         let (third, target, _) = next_request(&node, "");
         assert!(target.starts_with("PUT"), "{target}");
@@ -426,8 +440,8 @@ mod tests {
         assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
     }
 
-    /// Otherwise `keva lock` would wait for a node without lines to decide about an attempt that it never
-    /// saw.
+    /// An unknown outcome is resolved by a retry without `wait`. Without that, `keva lock` would wait for a node that
+    /// is too old for queues to decide about an attempt that it never saw.
     #[test]
     fn a_doubt_is_cleared_up_without_the_line() {
         for (outcome, status) in [(200, 200), (412, 400)] {

@@ -8,9 +8,9 @@ use crate::secrets::{split_name, with_name};
 /// A node in the list of an access file or of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct ListedNode {
-    /// Without credentials.
+    /// The node's address, as an endpoint without credentials.
     pub(super) address: Endpoint,
-    /// The same with the host's name, which outlasts the address.
+    /// The same endpoint by host name, which stays valid when the address changes.
     pub(super) name: Option<Endpoint>,
 }
 
@@ -19,7 +19,7 @@ impl ListedNode {
     pub(super) fn parse(text: &str) -> Result<ListedNode, Error> {
         let (address, name) = split_name(text);
         let address = Endpoint::parse(address, None)?;
-        // The address works without its name.
+        // An invalid name is ignored, because the address works without it.
         let name = name.and_then(|name| address.with_host(name).ok());
         Ok(ListedNode { address, name })
     }
@@ -28,7 +28,7 @@ impl ListedNode {
         with_name(&self.address.to_string(), self.name.as_ref().map(Endpoint::host))
     }
 
-    /// Whether this is its address or its name.
+    /// Whether `endpoint` is this node's address or its host name.
     pub(super) fn is_at(&self, endpoint: &Endpoint) -> bool {
         self.address.is_at(endpoint) || self.name.as_ref().is_some_and(|name| name.is_at(endpoint))
     }
@@ -43,17 +43,19 @@ pub(super) fn find<'a>(nodes: &'a [ListedNode], wanted: &ListedNode) -> Option<&
     nodes.iter().find(|node| node.address.is_at(&wanted.address))
 }
 
+/// The member list of one cluster at one revision, with the client's notes on former members and outages.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Members {
     pub(super) cluster: u64,
     /// The list was current at this revision.
     revision: u64,
     nodes: Vec<ListedNode>,
-    /// The nodes of the access file that were seen to move or to leave this cluster. Any other address of the file
-    /// may be a proxy, or the only way to the right cluster.
+    /// The nodes of the access file that were seen to move or to leave this cluster. The file's other addresses stay in
+    /// use, because each may be a proxy, or the only way to the right cluster.
     former: Vec<ListedNode>,
-    /// Since this Unix time in milliseconds, the cluster is silent while a possible successor refuses. A command that falls
-    /// back after seconds could never wait long enough by itself.
+    /// The start of an outage, in Unix milliseconds: since then, this cluster has not replied, while a cluster that may
+    /// have replaced it has. The time is cached across commands, because a command that gives up after seconds could
+    /// never wait long enough to switch clusters by itself.
     pub(super) silent_since: Option<u64>,
 }
 
@@ -78,19 +80,20 @@ impl Members {
         )
     }
 
-    /// A text that was cut off counts as none.
+    /// Parses a cache entry. `None` if it is truncated or malformed.
     pub(super) fn from_cache(text: &str) -> Option<Members> {
         let (list, former) = text.strip_suffix('\n')?.split_once('\n')?;
         let silent_since = list.split_ascii_whitespace().nth(3).and_then(|word| word.parse().ok());
         Some(Members { former: parse_list(former)?, silent_since, ..Members::parse(list)? })
     }
 
-    /// Whether more than the revision differs.
+    /// Whether the two lists differ in anything but their revision.
     pub(super) fn differs_from(&self, other: &Members) -> bool {
         Members { revision: other.revision, ..self.clone() }.to_cache() != other.to_cache()
     }
 
-    /// The revisions of a cluster that was restored or recovered cannot be compared with the earlier ones.
+    /// Whether this is an earlier list of the same cluster than `other`. The revisions of a cluster that was restored
+    /// or recovered cannot be compared with the earlier ones.
     pub(super) fn is_older_than(&self, other: &Members) -> bool {
         self.cluster == other.cluster && self.revision < other.revision
     }
@@ -103,8 +106,8 @@ impl Members {
         self.nodes.iter().any(|member| endpoint.leads_to(&member.address))
     }
 
-    /// Completes the list of the node that has `answered` with what this client knows. `None` if the client can
-    /// use no member.
+    /// Merges this list, which the node at `answered` has sent, with the nodes `listed` in the access file and the list
+    /// known `before`. `None` if the client can use none of the members.
     pub(super) fn merged(
         &self,
         answered: &Endpoint,
@@ -122,11 +125,11 @@ impl Members {
         // A loopback address would mean the client's host.
         nodes.retain(|node| answered.is_local() || !node.address.is_local());
         for node in &mut nodes {
-            // Another node may have known the name.
+            // An earlier list or the access file may have the host name that this list lacks.
             if node.name.is_none() {
                 node.name = find(&seen, node).or(find(listed, node)).and_then(|known| known.name.clone());
             }
-            // Only the name leads there from this host, as with address translation.
+            // This host reaches the node only by its name, not by its listed address, as behind NAT.
             if let Some(name) =
                 node.name.take_if(|name| name.is_at(answered) && !answered.leads_to(&node.address))
             {
@@ -144,7 +147,7 @@ impl Members {
         Some(Members { nodes, former, ..*self })
     }
 
-    /// The nodes to try: those of the file in their order, without former members, and then the other members.
+    /// The nodes to try: those of the access file in their order, without former members, and then the other members.
     pub(super) fn after(&self, listed: &[ListedNode]) -> Vec<ListedNode> {
         let mut nodes = Vec::new();
         let staying = listed.iter().filter(|node| find(&self.former, node).is_none());

@@ -13,7 +13,7 @@
 //!
 //! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
 //! of a host name counts as a node. `exchange` and `attempt_end` have this loop, and `line` extends it to a write
-//! that waits in line. The typed calls enter through `fetch`.
+//! that waits in a queue. The typed calls enter through `fetch`.
 
 mod attempt;
 mod attempt_end;

@@ -16,28 +16,32 @@ use crate::secrets::AccessFile;
 /// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
 /// would come.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Longest lookup of the name of a node that has failed. The other nodes wait meanwhile, and a later result
-/// serves the next round.
+/// The timeout for resolving the host name of a node that has failed. It is short because no other node is tried
+/// meanwhile. A result that comes later is used in the next round over the nodes.
 const ALIAS_LOOKUP_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// The failures of earlier commands count after this time. Otherwise an old mark and one election would lead to a copy.
+/// How long this client must see an outage itself before it adds the outage that earlier commands recorded in the
+/// cache. Without this minimum, an old record and one leader election could make the client switch to a restored copy
+/// of the cluster.
 const OWN_OUTAGE_MIN: Duration = Duration::from_millis(1_500);
 
+/// The nodes that a client knows, the one to try next, and the idle connection to it.
 #[derive(Debug)]
 pub(crate) struct Nodes {
-    /// There is at least one.
+    /// The known endpoints, in the order in which they are tried. Never empty.
     endpoints: Vec<Endpoint>,
     /// Index of the endpoint to try next.
     next: usize,
-    /// An open connection to that node, left from the last request.
+    /// An open connection to the endpoint at `next`, left from the last request.
     connection: Option<Connection>,
     /// `connection` may be reused until this time.
     pub(super) reuse_until: BootTime,
-    /// The access file, which is read again when it stops working.
+    /// The path of the access file, which is read again when its credentials or nodes stop working.
     access_path: Option<PathBuf>,
     /// The source of `endpoints`. `None`: the user has named them.
     file_nodes: Option<FileNodes>,
-    /// The members have failed in this request. Until then, a host that was removed and switched off costs no time.
+    /// Whether former members are tried too, because the current members have failed in this request. Until then they
+    /// are skipped, so that a host that was removed and switched off costs no time.
     pub(super) tries_former: bool,
     pub(super) cluster: KnownCluster,
     /// How long the last connect or reply took.
@@ -69,7 +73,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// For a client that asks only this node of the same cluster.
+    /// Creates the node list for a client that asks only `endpoint`, and expects the same cluster as this client.
     pub(crate) fn only(&self, endpoint: Endpoint) -> Nodes {
         Nodes { cluster: self.cluster.follower(), ..Nodes::fixed(vec![endpoint]) }
     }
@@ -88,7 +92,7 @@ impl Nodes {
         }
     }
 
-    /// A copy for another client.
+    /// Copies the node list for another client, without the open connection.
     pub(crate) fn without_connection(&self) -> Nodes {
         Nodes {
             next: self.next,
@@ -104,7 +108,7 @@ impl Nodes {
         &self.endpoints
     }
 
-    /// Lets the certificate of a node on this host have one of these names.
+    /// Accepts these host names in the certificate of a local node.
     pub(crate) fn accept_local_names(&mut self, names: &[String]) {
         for endpoint in self.endpoints.iter_mut().filter(|endpoint| endpoint.is_local()) {
             endpoint.other_names.extend_from_slice(names);
@@ -132,17 +136,18 @@ impl Nodes {
         endpoint.address_count() > 0 && (self.tries_former || endpoint.source != EndpointSource::Former)
     }
 
-    /// Whether a failure may bring further endpoints into use.
+    /// Whether some endpoints are tried only after a failure: former members, and the host names of nodes.
     pub(super) fn has_reserve(&self) -> bool {
         self.endpoints.iter().any(|endpoint| !self.is_in_use(endpoint))
     }
 
-    /// Each node once, for a caller with connections of its own.
+    /// The endpoints in use, with each node listed once, for a caller with connections of its own.
     pub(crate) fn distinct(&self) -> Vec<Endpoint> {
         self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint)).cloned().collect()
     }
 
-    /// Puts what was learned to use. The client stays with a former member that has answered.
+    /// Prepares for a new request: applies the members and the cluster ID learned so far. If a former member has
+    /// answered last, the client stays with it.
     pub(super) fn begin_request(&mut self) {
         self.update_endpoints();
         self.expect_cluster();
@@ -169,7 +174,8 @@ impl Nodes {
         }
     }
 
-    /// An attempt has failed, or is slow. Returns how long the cluster has not served this client, or earlier commands.
+    /// Records a failed or slow attempt. Returns the length of the cluster's outage, which may include the part that
+    /// earlier commands have recorded in the cache.
     pub(super) fn on_failure(&mut self, host: &dyn Host, now: BootTime) -> Duration {
         let outage = self.cluster.on_failure(now);
         if outage >= OWN_OUTAGE_MIN
@@ -189,7 +195,8 @@ impl Nodes {
         }
     }
 
-    /// The last resort: another cluster may answer. Returns whether a node that has refused may accept now.
+    /// Lets another cluster answer, as a last resort, by no longer sending the cluster ID to possible successors.
+    /// Returns whether a node that has refused may accept the request now.
     pub(super) fn accept_other_cluster(&mut self) -> bool {
         if !self.cluster.may_switch() {
             return false;
@@ -205,7 +212,8 @@ impl Nodes {
         has_changed
     }
 
-    /// Takes the refusal of a node in another cluster. Returns whether that has replaced the client's own.
+    /// Records that a node has refused because it is in another cluster. Returns whether that cluster has replaced the
+    /// client's.
     pub(super) fn on_other_cluster(
         &mut self,
         node: NodePosition,
@@ -222,7 +230,7 @@ impl Nodes {
         &mut self.endpoints[node.endpoint]
     }
 
-    /// The nodes that may take over from `node` before it has failed, in the order in which they are tried.
+    /// The alternate nodes that may get the request while `node` is slow, in the order in which they are tried.
     pub(super) fn rivals_of(&self, node: NodePosition) -> Vec<NodePosition> {
         let mut rivals = Vec::new();
         for (position, endpoint) in self.endpoints.iter().enumerate() {
@@ -239,7 +247,7 @@ impl Nodes {
         rivals
     }
 
-    /// Finds out whether the node of this endpoint has moved, if it has a name.
+    /// Resolves the host name of this endpoint's node, if it has one, to find out whether its IP address has changed.
     pub(super) fn look_up_name_of(&mut self, host: &dyn Host, endpoint: usize) {
         if let [node, name, ..] = &mut self.endpoints[endpoint..]
             && let Some(ip) = node.ip()
@@ -249,15 +257,15 @@ impl Nodes {
         }
     }
 
-    /// Takes the list of members that the current node has sent. It is used once no attempt is open.
+    /// Records the list of members that the current node has sent. The list is used once no attempt is in progress.
     pub(crate) fn learn(&mut self, host: &dyn Host, members: &str) {
         if let Some(nodes) = &mut self.file_nodes {
             nodes.learn(host, members, &self.endpoints[self.next]);
         }
     }
 
-    /// Takes what a reply of the current node says about its cluster, and so ends the last resort. Returns a warning
-    /// for the user.
+    /// Records the cluster ID and members from a reply of the current node. From then on, requests name that cluster,
+    /// even if any cluster was allowed before. Returns a warning for the user if there may be a second cluster.
     pub(super) fn learn_from(&mut self, host: &dyn Host, reply: &Reply) -> Option<String> {
         if !reply.shows_life() || reply.is_other_cluster() {
             return None;
@@ -272,7 +280,9 @@ impl Nodes {
         warning.or(doubt)
     }
 
-    /// Without a cache, nothing has kept a copy on the default port from answering. It would do so for each command.
+    /// Returns a warning if the client's first reply came from the guessed default address, and lists no host of the
+    /// access file. Without a cached cluster ID, nothing keeps a restored copy on that port from answering every
+    /// command.
     fn doubt_first_reply(&self, members: &str) -> Option<String> {
         let is_first_guess = self.cluster.id().is_none() && self.current().source == EndpointSource::Guessed;
         if !is_first_guess || self.has_host_in(members) || !self.cluster.may_warn() {
@@ -332,8 +342,8 @@ impl Nodes {
         self.connection = None;
     }
 
-    /// Reads the access file after a failed attempt. Returns whether the client has other credentials or
-    /// nodes now. A file that cannot be read may just be being replaced.
+    /// Reads the access file after a failed attempt. Returns whether the client has other credentials or nodes now. An
+    /// unreadable file is no error, because another program may be replacing it.
     pub(super) fn read_access_file_again(
         &mut self,
         host: &dyn Host,
@@ -361,8 +371,8 @@ impl Nodes {
         has_changed
     }
 
-    /// Replaces the endpoints if the file or the cluster names other nodes now. Returns whether it did. No
-    /// attempt may be open, because it knows its node by the position in the list.
+    /// Replaces the endpoints if the file or the cluster names other nodes now. Returns whether it did. No attempt may
+    /// be open, because an attempt identifies its node by an index in the list.
     fn update_endpoints(&mut self) -> bool {
         let Some(nodes) = &self.file_nodes else { return false };
         let mut endpoints = nodes.endpoints(self.current().access.as_ref());

@@ -11,13 +11,14 @@ use crate::client::transport::proof::{Proof, Proven};
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
 
+/// An attempt whose request was sent, and that waits for the reply.
 #[derive(Debug)]
 pub(super) struct OpenAttempt {
     pub(super) attempt: Attempt,
     pub(super) connection: Connection,
-    /// When the node counts as silent.
+    /// The deadline for the reply.
     pub(super) ends_at: BootTime,
-    /// A reply without Keva's headers, while the client asks whether Keva is behind its address.
+    /// A reply without `Keva-*` headers, held back while the client verifies that Keva is behind its address.
     unproven: Option<(Reply, Proof)>,
 }
 
@@ -26,8 +27,8 @@ impl OpenAttempt {
         OpenAttempt { attempt, connection, ends_at, unproven: None }
     }
 
-    /// Returns the result once a reply has come, or the time is up. With `is_stream`, the body of a successful reply
-    /// is left unread.
+    /// Polls for the reply. Returns the result once the reply has come, or the time is up. With `is_stream`, the body
+    /// of a successful reply is left unread.
     pub(super) fn advance(
         &mut self,
         client: &mut Client,

@@ -1,7 +1,7 @@
-//! Finds out whether Keva has made a successful reply that lacks Keva's headers. A proxy may have removed them.
+//! Finds out whether a successful reply without `Keva-*` headers comes from Keva. A proxy may have removed them.
 //!
-//! The client first asks for `/v1/cluster`. A proxy may pass only the paths of keys, so the client then asks for
-//! the request's own path, with a parameter that every node refuses.
+//! The client first asks for `/v1/cluster`. A proxy may pass only the paths of keys, so the client then asks for the
+//! request's own path, with a parameter that every node refuses.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::client::transport::connection::CONNECT_TIMEOUT;
 use crate::client::transport::request::Request;
 use crate::client::transport::retry::AttemptTimes;
 
-/// A node answers both probes without asking the others.
+/// The timeouts of a probe. They are short, because a node answers both probes without asking other nodes.
 const PROBE_TIMES: AttemptTimes = AttemptTimes {
     connect: CONNECT_TIMEOUT,
     silence: Duration::from_secs(1),
@@ -24,13 +24,13 @@ const PROBE_TIMES: AttemptTimes = AttemptTimes {
 /// A query parameter that no release knows.
 const UNKNOWN_PARAMETER: &str = "keva-probe";
 
-/// Which replies without Keva's headers count as Keva's.
+/// The result of the probes: which replies count as Keva's although they lack `Keva-*` headers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Proven {
     Nothing,
     /// Only this one reply counts as Keva's, because a web server may answer other paths with a success.
     ThisReply,
-    /// All replies from this address.
+    /// All replies from this address count as Keva's.
     Address,
 }
 
@@ -41,7 +41,7 @@ enum Probe {
     OwnPath { proves: Proven },
 }
 
-/// The probes for one reply, on a connection of their own.
+/// Verifies that a reply without `Keva-*` headers came from Keva, by sending probe requests on a separate connection.
 #[derive(Debug)]
 pub(super) struct Proof {
     channel: Channel,
@@ -53,7 +53,8 @@ impl Proof {
         Proof { channel: Channel::beside(node), probe: Probe::Cluster }
     }
 
-    /// Returns the result once it is known. `request` is the one whose reply needs the proof.
+    /// Advances the probes, and returns their result once it is known. `request` is the one whose reply needs the
+    /// proof.
     pub(super) fn advance(&mut self, client: &mut Client, request: &Request) -> Option<Proven> {
         match self.probe {
             Probe::Cluster => {

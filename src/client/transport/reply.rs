@@ -17,10 +17,11 @@ const TEXT_BYTES_MAX: usize = 500;
 /// Error codes for an unknown path, method or parameter. A node of the same version knows all that this
 /// client sends.
 const UNKNOWN: [&str; 3] = ["no-such-path", "method-not-allowed", "unknown-parameter"];
-/// Error codes that another node, or the same one a moment earlier, may not have given.
+/// Error codes that depend on the node or on the moment. Another attempt of the same request may have succeeded.
 const PASSING: [&str; 5] =
     ["is-needed", "upgrade-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
-/// Error codes for something that the cluster does not have. The status alone may come from another server.
+/// Error codes for a token, node or TTL that does not exist. The code is checked because the HTTP status alone may come
+/// from a server that is not Keva.
 const MISSING: [&str; 3] = ["no-such-token", "no-such-node", "no-ttl"];
 /// The status for a missing or unknown token.
 pub(crate) const UNAUTHORIZED: u16 = 401;
@@ -43,7 +44,8 @@ pub(crate) struct Reply {
 struct ProblemJson {
     detail: Option<String>,
     code: Option<String>,
-    /// Other servers use the fields above too, but not this one.
+    /// A field whose presence identifies the error as Keva's. Other servers send `detail` and `code` too, but not this
+    /// field.
     applied: Option<IgnoredAny>,
 }
 
@@ -62,7 +64,8 @@ impl Reply {
         self.head.status < 300 && !self.is_foreign()
     }
 
-    /// A proxy may remove Keva's headers. An error is then known by its body, and any other reply by its address.
+    /// Whether nothing shows that this reply comes from Keva. A proxy may remove the `Keva-*` headers. Keva's errors
+    /// are then recognized by their body, and its other replies by an address that the client has verified.
     pub(super) fn is_foreign(&self) -> bool {
         if self.head.has_keva_header() {
             return false;
@@ -70,24 +73,26 @@ impl Reply {
         if self.is_positive() { !self.head.is_trusted } else { !self.is_problem() }
     }
 
-    /// Whether it would count if Keva were proven to be behind its address: see `proof`.
+    /// Whether the reply looks successful, but counts only once the module `proof` has verified that it comes from
+    /// Keva.
     pub(super) fn needs_proof(&self) -> bool {
         self.is_positive() && self.is_foreign()
     }
 
-    /// Whether this reply to `/v1/cluster` is Keva's, and has lost its headers. If it has kept them, so would any
-    /// other reply of Keva. The client may lack the right to that path.
+    /// Whether this reply to `/v1/cluster` shows that a proxy removes Keva's headers: it has Keva's body without them.
+    /// If this reply kept its headers, every other reply from Keva would too. An error body counts as well, because the
+    /// client may lack the right to that path.
     pub(super) fn proves_removed_headers(&self) -> bool {
         let has_kevas_body = serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem();
         has_kevas_body && !self.head.has_keva_header()
     }
 
-    /// Whether this is an error of Keva that has lost its headers.
+    /// Whether this is an error from Keva whose `Keva-*` headers a proxy has removed.
     pub(super) fn is_problem_without_headers(&self) -> bool {
         self.is_problem() && !self.head.has_keva_header()
     }
 
-    /// Whether another server has refused the request, as a proxy does with a path that it does not pass.
+    /// Whether a server that is not Keva has refused the request, as a proxy does with a path that it does not pass.
     pub(super) fn is_foreign_refusal(&self) -> bool {
         self.is_foreign() && !self.is_positive()
     }
@@ -103,7 +108,7 @@ impl Reply {
         self.head.status >= 400 && has_kevas_fields
     }
 
-    /// Only a node can tell that a condition is false.
+    /// Whether the write's condition was false. A `412` counts only if it comes from Keva.
     pub(super) fn is_condition_failed(&self) -> bool {
         self.head.status == CONDITION_FAILED && !self.is_foreign()
     }
@@ -113,18 +118,20 @@ impl Reply {
         self.head.status == 421 && self.has_code("other-cluster")
     }
 
-    /// Whether a foreign refusal only shows that no node is there. A proxy's refusal of the token or of the request
-    /// itself is no outage.
+    /// Whether this reply from a server that is not Keva only shows that no node was reached. False if a proxy has
+    /// refused the token or the request itself, because that is not an outage.
     pub(super) fn finds_no_node(&self) -> bool {
         self.is_foreign() && self.refusal() == Refusal::Other
     }
 
-    /// Whether a foreign server finds the request malformed. It may be no proxy at all, so a node can still accept it.
+    /// Whether a server that is not Keva has refused the request as malformed. That server may be unrelated to the
+    /// cluster, so a real node may still accept the request.
     pub(super) fn is_foreign_bad_request(&self) -> bool {
         self.is_foreign() && self.refusal() == Refusal::Invalid
     }
 
-    /// Whether no node is there, and a proxy has not just failed to reach one.
+    /// Whether the reply comes from an unrelated web server, rather than from Keva or from a proxy that failed to reach
+    /// a node.
     pub(super) fn is_from_web_server(&self) -> bool {
         self.finds_no_node() && (self.head.status < 500 || self.head.status == 501)
     }
@@ -140,14 +147,14 @@ impl Reply {
             .map_err(|error| Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}")))
     }
 
-    /// The time since 1970 at the node, in whole seconds.
+    /// The node's wall-clock time from the `Date` header, in whole seconds since 1970.
     pub(crate) fn date(&self) -> Result<Duration, Error> {
         let date = self.head.header("date").unwrap_or_default();
         let time = httpdate::parse_http_date(date).map_err(Error::bad_reply)?;
         time.duration_since(UNIX_EPOCH).map_err(Error::bad_reply)
     }
 
-    /// The error for a reply that the caller has no use for.
+    /// Converts a failed or unexpected reply into an error.
     pub(crate) fn into_error(self) -> Error {
         let kind = match self.head.status {
             ..400 | 506 | 508.. => ErrorKind::BadReply,
@@ -180,12 +187,12 @@ impl Reply {
         UNKNOWN.iter().any(|code| self.has_code(code))
     }
 
-    /// Whether another attempt of the same write has the place in line now.
+    /// Whether another attempt of the same write has taken over this attempt's place in the queue.
     pub(super) fn is_taken_over(&self) -> bool {
         self.has_code("taken-over")
     }
 
-    /// Whether an earlier attempt has taken effect, and the cluster has dropped its answer.
+    /// Whether an earlier attempt has taken effect, and the cluster no longer stores its outcome.
     pub(super) fn is_answer_gone(&self) -> bool {
         self.head.status == 504 && self.has_code("answer-gone")
     }
@@ -195,7 +202,7 @@ impl Reply {
         self.has_code("too-many-connections")
     }
 
-    /// Whether it says nothing against the node's health, even if it refuses the request.
+    /// Whether the reply comes from a node that seems healthy, even if it refuses the request.
     pub(super) fn shows_life(&self) -> bool {
         (self.head.status < 500 || self.is_out_of_connections()) && !self.is_foreign()
     }
@@ -238,7 +245,7 @@ impl Reply {
         }
     }
 
-    /// Another server's codes mean nothing, even if they look like Keva's.
+    /// Keva's error code in the body. `None` for a reply from another server, even if its code looks like Keva's.
     fn code(&self) -> Option<String> {
         if self.is_foreign() {
             return None;
@@ -296,7 +303,8 @@ impl Reply {
 pub enum RetryClass {
     /// Every node would give this reply.
     Final,
-    /// Final, unless another attempt may have taken effect: this refusal knows nothing about that one.
+    /// A refusal that depends on the node or on the moment. It is final unless another attempt may have taken effect,
+    /// because it says nothing about that attempt.
     NotNow,
     /// This node refused the request and will refuse it again. Another node may accept it.
     NotHere,
@@ -307,7 +315,7 @@ pub enum RetryClass {
 }
 
 impl RetryClass {
-    /// What a status means, whatever the body says.
+    /// Classifies a reply by its HTTP status alone.
     #[must_use]
     pub fn of(status: u16) -> RetryClass {
         match status {

@@ -14,7 +14,7 @@ pub(crate) const TXN_PATH: &str = "/v1/storage/txn";
 /// A write with an unknown outcome is not retried after this time, because the cluster may have forgotten its
 /// idempotency key.
 pub(super) const RETRY_WINDOW: Duration = Duration::from_millis(IDEMPOTENCY_MS_MIN / 2);
-/// Nodes refuse a wait of zero.
+/// The shortest wait of a long poll, because nodes refuse a wait of zero.
 pub(super) const WAIT_MIN: Duration = Duration::from_millis(1);
 const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 
@@ -25,13 +25,13 @@ const IDEMPOTENCY_KEY: &str = "Idempotency-Key";
 pub(crate) struct Request {
     pub(crate) method: &'static str,
     path: String,
-    /// Each parameter is followed by `&`.
+    /// The query string. Each parameter is followed by `&`.
     query: String,
     pub(crate) headers: Vec<(&'static str, String)>,
     pub(crate) body: Vec<u8>,
     /// How long the node is asked to wait for a change. It extends the timeouts.
     pub(crate) wait: Duration,
-    /// The write asks to lose its place in line if its client sends no heartbeat for this long.
+    /// If set, asks the node to remove this write from a lock's queue when the client sends no heartbeat for this long.
     pub(crate) silence_max: Option<Duration>,
     is_renewal: bool,
     needs_idempotency_key: bool,
@@ -44,14 +44,14 @@ pub(crate) struct Request {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(super) request: Request,
-    /// No node has seen it before this time.
+    /// When the request was prepared. No node can have seen it earlier.
     pub(crate) created_at: BootTime,
-    /// `Some` once a call has not learned whether one of its attempts was applied: the end of the [`RETRY_WINDOW`].
-    /// A later refusal does not change that.
+    /// The end of the [`RETRY_WINDOW`], in which a retry is safe. It is set once a call ends without knowing whether
+    /// one of its attempts was applied. A later refusal does not clear it.
     pub(super) window_end: Option<BootTime>,
-    /// It has taken effect, but no retry can get its answer.
+    /// Whether the write was applied, but the cluster no longer stores its outcome, so that no retry can fetch it.
     pub(crate) is_answer_gone: bool,
-    /// Of its last attempt.
+    /// The access token that the last attempt was sent with.
     token: Option<Token>,
 }
 
@@ -60,13 +60,14 @@ impl Prepared {
         self.window_end.is_some()
     }
 
-    /// Whether the cluster may have applied it, and forgotten that before a repetition arrives.
+    /// Whether the cluster may have applied the write, and may forget its idempotency key before a retry arrives.
     pub(crate) fn may_be_forgotten(&self, now: BootTime) -> bool {
         self.window_end.is_some_and(|end| end <= now)
     }
 
-    /// The cluster rejects every further attempt with this idempotency key. So the write ends, or goes on as a new
-    /// one if that is harmless.
+    /// Handles the reply that the write was applied, but its outcome is no longer stored. The cluster rejects every
+    /// further attempt with this idempotency key. So the retries end, or continue with a new key if the write is
+    /// harmless to apply twice.
     pub(super) fn on_answer_gone(&mut self, host: &dyn Host) {
         if self.request.is_harmless_twice {
             self.request.headers.retain(|(name, _)| *name != IDEMPOTENCY_KEY);
@@ -77,8 +78,9 @@ impl Prepared {
         }
     }
 
-    /// An attempt is about to be sent. The cluster remembers an idempotency key under the name of the token, so with
-    /// another one it may have forgotten the write.
+    /// Records the access token for the next attempt. The cluster stores idempotency keys per token name, so it may not
+    /// recognize a retry with another token. A new token therefore ends the retries of a write that must apply once and
+    /// has an unknown outcome.
     pub(super) fn use_token(&mut self, token: Option<&Token>, is_in_doubt: bool, now: BootTime) {
         if self.token.as_ref() == token {
             return;
@@ -90,7 +92,7 @@ impl Prepared {
         self.token = token.cloned();
     }
 
-    /// No call sends it from this time on.
+    /// The time from which the request must not be sent again, because it might be applied twice.
     pub(crate) fn expires_at(&self) -> BootTime {
         match self.window_end {
             Some(end) if !self.request.is_harmless_twice => end,
@@ -100,7 +102,6 @@ impl Prepared {
 }
 
 impl Request {
-    /// A read.
     pub(crate) fn get(path: &str) -> Request {
         Request::new("GET", path, Vec::new())
     }
@@ -115,17 +116,19 @@ impl Request {
         Request { needs_idempotency_key: true, ..Request::new(method, path, body) }
     }
 
-    /// Lets a later call retry the write even if the cluster may have forgotten its idempotency key.
+    /// Marks the write as harmless to apply twice. A later call may then retry it even if the cluster may have
+    /// forgotten its idempotency key.
     pub(crate) fn harmless_twice(self) -> Request {
         Request { is_harmless_twice: true, ..self }
     }
 
-    /// Makes this request tell the node that the client of `waiting` is still there.
+    /// Makes this request a heartbeat for the queued write `waiting`: it tells the node that the client is still alive.
     pub(super) fn heartbeat_of(self, waiting: &Request) -> Request {
         self.maybe_header("Keva-Waiter", waiting.waiter_name())
     }
 
-    /// The name in the heartbeats of this write, if it has any.
+    /// The name by which heartbeats refer to this queued write: its idempotency key. `None` if it promises no
+    /// heartbeats.
     pub(super) fn waiter_name(&self) -> Option<&str> {
         self.silence_max?;
         self.headers.iter().find(|(name, _)| *name == IDEMPOTENCY_KEY).map(|(_, key)| key.as_str())
@@ -151,8 +154,8 @@ impl Request {
         request.flag("renew").parameter("ttl", in_millis(ttl)).heartbeat()
     }
 
-    /// Marks a request that is sent so often that its connection never seems idle. A full node may close
-    /// that connection between two requests.
+    /// Marks a request that is sent so often that its connection never seems idle. A node at its connection limit may
+    /// close that connection between two requests.
     pub(crate) fn heartbeat(self) -> Request {
         self.header("Keva-Heartbeat", "?1")
     }
@@ -204,17 +207,17 @@ impl Request {
         }
     }
 
-    /// With `is_stale`, the node may reply without asking the other nodes.
+    /// Allows a stale read if `is_stale` is set: the node may then reply without asking the other nodes.
     pub(crate) fn consistency(self, is_stale: bool) -> Request {
         if is_stale { self.parameter("consistency", "stale") } else { self }
     }
 
-    /// The request target, with the timeout that the node is given.
+    /// The path and query for the HTTP request line, with `timeout` as the node's time limit.
     pub(crate) fn target(&self, timeout: Duration) -> String {
         self.target_with_wait(timeout, Duration::ZERO)
     }
 
-    /// Like [`Request::target`], with time `left` to wait in line or for a change.
+    /// Like [`Request::target`], but also asks the node to wait up to `left`, in a lock's queue or for a change.
     pub(super) fn target_with_wait(&self, timeout: Duration, left: Duration) -> String {
         let mut target = format!("{}?{}", self.path, self.query);
         if !left.is_zero() {
@@ -225,8 +228,8 @@ impl Request {
         format!("{target}timeout={}", in_millis(timeout))
     }
 
-    /// Whether an attempt without a reply leaves a doubt. A renewal does not: it changes no value, and any
-    /// later reply tells all that matters.
+    /// Whether this is a write, whose outcome is unknown if a reply is lost. A renewal does not count: it changes no
+    /// value, and the reply to any retry tells the client all it needs.
     pub(super) fn is_write(&self) -> bool {
         self.method != "GET" && !self.is_renewal
     }

@@ -20,9 +20,10 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// Longest wait for the reply to a small request before the next node is asked too.
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
-/// A large body gets a second more for this many bytes. Each further attempt is copied to all nodes again.
+/// The assumed transfer rate of a large body. The client waits one second per this many bytes before it asks the next
+/// node too, because each further attempt is replicated to all nodes again.
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
-/// Most time for a reply to arrive after the node's timeout.
+/// The longest extra time that the client waits for a reply after the node's own timeout has passed.
 const GRACE_MAX: Duration = Duration::from_secs(2);
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
@@ -30,7 +31,7 @@ const LEADERLESS: [u16; 2] = [503, 504];
 /// How long the requests of one call are retried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryPolicy {
-    /// For each request.
+    /// How long each request is retried.
     pub(crate) timeout: Duration,
     /// Requests are retried until this time, even after their timeout.
     at_least_until: BootTime,
@@ -38,9 +39,10 @@ pub(crate) struct RetryPolicy {
     pub(crate) at_most_until: BootTime,
     /// Each node is asked only once.
     pub(crate) is_single_round: bool,
-    /// No other cluster may answer, because the call is about a lock in this one.
+    /// Forbids a switch to another cluster, because the call is about a lock in the current one.
     pub(crate) keeps_cluster: bool,
-    /// A node ends a wait in line after [`WAIT_MS_MAX`]. A second request takes over the place after this time.
+    /// The time after which a queued write is sent again, so that the new request takes over its place in the queue.
+    /// This is needed because a node ends each wait after [`WAIT_MS_MAX`].
     pub(super) overlap_after: Duration,
 }
 
@@ -56,8 +58,9 @@ impl RetryPolicy {
         }
     }
 
-    /// For a wait that ends at `deadline`, or never. Once a node has answered, the endpoints are right, and
-    /// an outage is only more time to wait.
+    /// Makes requests retry through outages until one timeout after `deadline`, or without a limit for `None`. This
+    /// suits long waits: once a node has answered, the endpoints are known to be right, and an outage only prolongs the
+    /// wait.
     pub(crate) fn outlast_outages(&mut self, deadline: Option<BootTime>) {
         self.at_least_until = deadline.map_or(BootTime::NEVER, |deadline| deadline + self.timeout);
     }
@@ -67,13 +70,13 @@ impl RetryPolicy {
         self.at_least_until.since(now) > self.timeout
     }
 
-    /// The timeout, if the call goes on after it without a limit.
+    /// The time after which a call that retries without a limit reports an outage. `None` for a call with a limit.
     pub(crate) fn outage_after(&self) -> Option<Duration> {
         if self.at_least_until == BootTime::NEVER { Some(self.timeout) } else { None }
     }
 }
 
-/// The times of one attempt.
+/// The timeouts of one attempt.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AttemptTimes {
     /// The limit for each step of connecting.
@@ -82,24 +85,24 @@ pub(crate) struct AttemptTimes {
     pub(crate) silence: Duration,
     /// The timeout that the node is given: nearly all the time that is left.
     pub(crate) node: Duration,
-    /// From the end of the request until the next node is asked too.
+    /// How long the client waits after sending the request before it also asks the next node (a hedged request).
     pub(crate) patience: Duration,
-    /// From the end of the request until the attempt is given up.
+    /// How long the client waits after sending the request before it abandons the attempt.
     pub(crate) reply: Duration,
 }
 
-/// What the latest attempt at a node has shown.
+/// The result of a request's latest attempt at one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verdict {
     /// The node refuses the request, with this status.
     Refuses(u16),
     OtherCluster,
     Unreachable,
-    /// The node may still do it.
+    /// The node may still complete the request.
     Undecided,
 }
 
-/// How much an error tells the user, least first.
+/// How informative an error is for the user, in ascending order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 enum Usefulness {
     #[default]
@@ -108,50 +111,51 @@ enum Usefulness {
     Reply,
 }
 
-/// The most useful recent error.
+/// The most informative recent error of a request, kept for the message to the user.
 #[derive(Debug, Default)]
 struct Reason {
     usefulness: Usefulness,
     endpoint: String,
     text: String,
-    /// Replaces `text` after an unknown outcome. A reply may say that nothing was changed, but it knows only
-    /// one attempt.
+    /// Replaces `text` while the write's outcome is unknown. `text` may say that nothing was changed, which is true
+    /// only of one attempt.
     text_in_doubt: String,
 }
 
-/// The state of the attempts to get one reply.
+/// The deadlines of one request, and the results of its attempts so far.
 #[derive(Debug, Default)]
 pub(crate) struct RetryState {
     is_write: bool,
-    /// The write waits in line until this time. Each attempt asks for what is left of it.
+    /// The time until which a write waits in a lock's queue. Each attempt asks the node to wait for the remaining time.
     pub(super) in_line_until: Option<BootTime>,
-    /// The same for a long poll.
+    /// The time until which a long poll waits for a change. Each attempt asks the node to wait for the remaining time.
     poll_until: Option<BootTime>,
     pub(super) timeout: Duration,
     deadline: BootTime,
     /// When half of the timeout has passed.
     half_time: BootTime,
-    /// The attempts that have begun.
+    /// The number of attempts that have begun.
     pub(crate) count: usize,
-    /// The longest wait for a reply so far. Once a node was slow, no other gets less.
+    /// The longest wait for a reply so far. Once a node was slow, the client waits as long for the next, up to
+    /// `PATIENCE_MAX`.
     slowest: Duration,
     /// When the first attempt of a write with an unknown outcome began.
     unknown_since: Option<BootTime>,
-    /// No attempt was applied before this time, however early it began.
+    /// The last time at which the write was known not to be applied, because it was seen in a lock's queue.
     unapplied_at: BootTime,
     verdicts: BTreeMap<NodePosition, Verdict>,
-    /// The nodes that were slow, or have taken over as a rival.
+    /// The nodes that may no longer be chosen as an alternate node, because they were slow or were chosen before.
     pub(super) spent_rivals: BTreeSet<NodePosition>,
-    /// The refusal that says most: see [`weight_of`].
+    /// The most informative refusal so far, as ranked by [`weight_of`].
     refusal: Option<Reply>,
     pub(super) refusing_node: Option<NodePosition>,
-    /// The refusals for lack of space.
+    /// The number of attempts that were refused because a node was out of space.
     full_count: usize,
     reason: Reason,
 }
 
-/// A node of the client's cluster says more than a proxy, and that more than another cluster. Among equals the higher
-/// status counts, so that a full disk is reported rather than an unknown path.
+/// Ranks a refusal by how informative it is. A node of the client's cluster ranks highest, then a proxy, then another
+/// cluster. Among equals the higher status wins, so that a full disk is reported rather than an unknown path.
 fn weight_of(refusal: &Reply) -> impl Ord + use<> {
     (!refusal.is_other_cluster(), !refusal.is_foreign(), refusal.head.status)
 }
@@ -171,7 +175,7 @@ impl RetryState {
         }
     }
 
-    /// How long an attempt that begins at `now` asks the node to wait, in line or for a change.
+    /// How long an attempt that begins at `now` asks the node to wait, in a lock's queue or for a change.
     pub(super) fn wait_left(&self, now: BootTime) -> Duration {
         match self.in_line_until {
             Some(until) => until.since(now),
@@ -189,8 +193,8 @@ impl RetryState {
         self.half_time = start + self.timeout / 2;
     }
 
-    /// Forgets the earlier attempts, because the latest one was seen to wait in line. So no attempt had been
-    /// applied when the list was asked for.
+    /// Forgets the earlier attempts, because the latest one was seen in the lock's queue. This proves that no attempt
+    /// had been applied at `asked_at`, when the queue was requested.
     pub(crate) fn on_listed(&mut self, asked_at: BootTime) {
         *self = RetryState {
             is_write: self.is_write,
@@ -204,8 +208,8 @@ impl RetryState {
         };
     }
 
-    /// The times for the next attempt. The next of the `nodes` is asked after half of this one's share of the
-    /// time.
+    /// Computes the timeouts for the next attempt. The remaining time is divided among the untried `nodes`, and the
+    /// next node is asked too after half of this node's share.
     pub(crate) fn times(&self, request: &Request, nodes: usize, now: BootTime) -> AttemptTimes {
         let left = self.deadline.since(now).min(self.timeout);
         let untried = u32::try_from(nodes - self.count % nodes).unwrap_or(u32::MAX);
@@ -228,7 +232,7 @@ impl RetryState {
 
     /// Records that a node has not replied within its share of the time.
     pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
-        // A longer time has passed in a suspend of this host.
+        // A wait above the timeout means that this host was suspended.
         self.slowest = self.slowest.max(waited).min(self.timeout);
         self.verdicts.insert(node, Verdict::Undecided);
         self.spent_rivals.insert(node);
@@ -238,7 +242,8 @@ impl RetryState {
         self.verdicts.contains_key(&node)
     }
 
-    /// A node takes over only once, so rivals add at most one retry for each node.
+    /// Whether `node` may be chosen as an alternate to a silent node. Each node is chosen at most once, so hedging adds
+    /// at most one retry per node.
     pub(super) fn may_take_over(&self, node: NodePosition) -> bool {
         let has_refused =
             matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_) | Verdict::OtherCluster));
@@ -270,7 +275,7 @@ impl RetryState {
         let verdict = match reply.retry_class() {
             RetryClass::Final => return Some(reply),
             RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
-            // Where there are no lines, the caller clears up the doubt with a request that the nodes know.
+            // If the cluster is too old for queues, the caller resolves the unknown outcome with a plain write.
             RetryClass::NotNow if self.in_line_until.is_some() => return Some(reply),
             RetryClass::NotHere if reply.is_other_cluster() => Verdict::OtherCluster,
             RetryClass::NotHere => Verdict::Refuses(status),
@@ -330,13 +335,14 @@ impl RetryState {
         }
     }
 
-    /// The client has other credentials or nodes now, so the nodes must be asked again.
+    /// Forgets all refusals, so that each node is asked again. Called when the client has new credentials or nodes.
     pub(crate) fn forget_refusals(&mut self) {
         self.verdicts.clear();
         self.refusal = None;
     }
 
-    /// The client accepts another cluster now, so those nodes must be asked again, even in a single round.
+    /// Forgets the refusals from other clusters, once the client is willing to switch clusters. Their nodes are then
+    /// asked again, even by a call that asks each node only once.
     pub(super) fn forget_other_clusters(&mut self) {
         self.count = self.count.saturating_sub(self.count_of(Verdict::OtherCluster));
         self.verdicts.retain(|_, verdict| *verdict != Verdict::OtherCluster);
@@ -347,8 +353,8 @@ impl RetryState {
         self.verdicts.values().filter(|verdict| **verdict == wanted).count()
     }
 
-    /// The refusal, if none of the `nodes` can be expected to do better. A refusal says that nothing was
-    /// changed, so it settles nothing while a write is in doubt.
+    /// The refusal that ends the request, if none of the `nodes` can be expected to accept it. Always `None` while a
+    /// write's outcome is unknown, because a refusal would claim that nothing was changed.
     pub(crate) fn final_refusal(&self, nodes: usize, has_open: bool) -> Option<&Reply> {
         let refusal = self.refusal.as_ref()?;
         if self.is_in_doubt(has_open) || self.verdicts.len() < nodes {
@@ -372,7 +378,8 @@ impl RetryState {
         Some(refusal)
     }
 
-    /// Whether a node has refused that is in the client's cluster. One that does not know the token may not be.
+    /// Whether a node of the client's own cluster has refused. A `401` does not count, because a node that does not
+    /// know the token may be in another cluster.
     fn has_own_refusal(&self) -> bool {
         let Some(refusal) = &self.refusal else { return false };
         !refusal.is_foreign() && !refusal.is_other_cluster() && refusal.head.status != UNAUTHORIZED
@@ -409,7 +416,7 @@ impl RetryState {
 
     /// Whether all `nodes` were tried, and each that has answered may belong to another cluster.
     pub(super) fn reaches_only_other_clusters(&self, nodes: usize) -> bool {
-        // A node whose connect was abandoned for a rival has no verdict.
+        // A node whose connect was abandoned for an alternate node has no verdict.
         if self.verdicts.len() < nodes {
             return false;
         }
@@ -484,7 +491,7 @@ mod tests {
     use crate::client::transport::fake_node::FakeNode;
     use crate::limits::IDEMPOTENCY_MS_MIN;
 
-    /// Otherwise the write could be applied twice.
+    /// A retry after the cluster has forgotten the idempotency key could apply the write twice.
     #[test]
     fn a_write_is_not_retried_when_it_may_be_forgotten() {
         let day = Duration::from_secs(86_400);
@@ -539,7 +546,7 @@ mod tests {
         assert_eq!(retry.reason(true), format!("{endpoint}: the node does not answer"));
     }
 
-    /// A slow cluster needs the time in one piece, however many nodes there are.
+    /// A slow cluster needs one long attempt, so a node's timeout is not divided by the number of nodes.
     #[test]
     fn the_first_node_gets_nearly_all_the_time() {
         let request = Request::write("POST", "/x", Vec::new());

@@ -1,4 +1,4 @@
-//! The client against servers that are not its cluster.
+//! Tests the client against servers that are not its cluster.
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -19,7 +19,7 @@ const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
 type Running<'a> = (&'static str, u64, &'a str);
 
 impl FakeHost {
-    /// Only these nodes run. A reply's body is its address.
+    /// Runs only these nodes. Each replies with its own address as the body.
     fn run_clusters(&self, nodes: &[Running<'_>]) {
         let mut world = self.world();
         world.replies.clear();
@@ -31,7 +31,7 @@ impl FakeHost {
         }
     }
 
-    /// The cache knows cluster 7, with the members A and B.
+    /// Creates a host whose cache lists cluster 7, with the members A and B.
     fn in_cluster_7() -> FakeHost {
         let host = FakeHost::default();
         host.world().file = format!("pinnedpubkey = \"{}\"\n# keva-nodes: {A},{B}\n", Pin::of(b"key"));
@@ -58,7 +58,7 @@ fn another_cluster_is_only_a_last_resort() {
         (&[(A, 8, A)], Ok((A, true)), 1),
         (&[(ENDPOINT_DEFAULT, 8, C), (B, 7, members)], Ok((B, false)), 0),
         (&[(ENDPOINT_DEFAULT, 8, C)], Err(ErrorKind::NotApplied), 0),
-        // Tunnels.
+        // The default address is a tunnel to the members.
         (&[(ENDPOINT_DEFAULT, 7, members)], Ok((ENDPOINT_DEFAULT, false)), 0),
         (&[(ENDPOINT_DEFAULT, 8, members)], Ok((ENDPOINT_DEFAULT, true)), 1),
     ];
@@ -78,7 +78,7 @@ fn another_cluster_is_only_a_last_resort() {
     }
 }
 
-/// A monitor and `keva hold` make such calls.
+/// Monitoring checks and `keva hold` make calls with short timeouts.
 #[test]
 fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
     let host = FakeHost::in_cluster_7();
@@ -95,7 +95,8 @@ fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
     assert!(host.now().since(begun) >= HALF_TIMEOUT);
 }
 
-/// As `keva env --cache` in a cron job. Each step is a command with this time, while B is off or replies so.
+/// Short commands add up their outages through the cache, as `keva env --cache` does in a cron job. Each step runs one
+/// command with the given timeout, while node B is off or sends the given reply.
 #[test]
 fn short_commands_take_another_cluster_together() {
     let unwell = "HTTP/1.1 503 x\r\nKeva-Node: b\r\nKeva-Cluster: 0000000000000007\r\n\r\n";
@@ -118,7 +119,8 @@ fn short_commands_take_another_cluster_together() {
     assert!(succeeds(3, None));
 }
 
-/// As the first read and the watch of `keva env --restart --cache`.
+/// One client records an outage in the cache, and another clears it, as the first read and the watch of
+/// `keva env --restart --cache` do.
 #[test]
 fn each_client_of_a_command_clears_the_mark_of_the_others() {
     let host = FakeHost::in_cluster_7();

@@ -1,4 +1,4 @@
-//! The client against servers that send prepared responses.
+//! Tests the client against servers that send prepared responses.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
@@ -348,7 +348,7 @@ fn a_connection_that_was_idle_for_long_is_replaced() {
     assert_eq!(last_read.expect("the client has closed it"), 0);
 }
 
-/// The nodes of the second call know nothing about the first.
+/// A refusal in a later call does not tell whether an earlier call has applied the write.
 #[test]
 fn a_write_stays_in_doubt_in_a_later_call() {
     let node = FakeNode::start(&[BUSY, LOST, BUSY]);

@@ -1,10 +1,11 @@
-//! Finds a better node for an attempt whose node is silent, without retrying the request.
+//! Decides when and where to send a hedged request if an attempt's node is silent.
 //!
-//! No timeout tells a silent node from a slow cluster, but a comparison does. While a reply is late, the client checks
-//! the attempt's node with `/readyz`, which needs a majority but no disk. If that is late too, it checks the other
-//! nodes: the *rivals*. One takes over when it has passed several checks while the attempt's node has passed none.
+//! No timeout can tell a silent node from a slow cluster, but comparing nodes can. While a reply is late, the client
+//! checks the attempt's node with `/readyz`, which needs a majority but no disk. If that check is late too, the client
+//! checks the other nodes: the *alternates*. An alternate gets the request only when it has passed several checks while
+//! the attempt's node has passed none.
 //!
-//! While the attempt is still connecting, it has sent nothing, so a rival only needs to connect first (RFC 8305).
+//! An attempt that is still connecting has sent nothing, so an alternate only needs to connect first (RFC 8305).
 //!
 //! With the times below, a silent node costs a request about 0.15 seconds.
 
@@ -19,23 +20,28 @@ use crate::client::transport::reply::UNAUTHORIZED;
 use crate::client::transport::request::Request;
 use crate::client::transport::retry::{AttemptTimes, RetryState};
 
-/// The first check comes after twice the usual time of a reply, within these limits.
+/// The limits for the delay before the first health check, which is twice the usual time of a reply.
 const FIRST_CHECK_MIN: Duration = Duration::from_millis(100);
 const FIRST_CHECK_MAX: Duration = Duration::from_secs(1);
-/// Time between two checks of a healthy node. A waiter must move before the leader drops it, by default after three
-/// seconds.
+/// The time between two health checks of a healthy node. A client that is queued for a lock must leave a failed node
+/// before the leader drops it from the queue, by default after three seconds.
 const CHECK_INTERVAL: Duration = Duration::from_millis(1250);
-/// Least time for such a later check. Many clients may wait at one node, and must not all leave it after one slow turn.
+/// The least time that a node gets for a health check after it has passed one. Many clients may wait at one node, and
+/// must not all leave it after one slow turn of its poll loop.
 const LATER_CHECK_PATIENCE: Duration = Duration::from_millis(300);
-/// Pause after a failed check.
+/// The pause after a failed health check.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
-/// Each rival begins this long after the one before it, so that the user's order counts.
+/// The delay between starting to check one alternate node and the next, so that nodes earlier in the user's list are
+/// preferred.
 const RIVAL_DELAY: Duration = Duration::from_millis(40);
-/// With four rivals, a cluster of nine voters that works has a healthy one.
+/// The most alternate nodes that are checked. If a cluster of nine voters has a majority, four alternates to a failed
+/// node include a healthy one.
 const RIVALS_MAX: usize = 4;
-/// A follower may need twice the leader's time for a check, so two would prove nothing.
+/// How many health checks in a row an alternate node must pass before it gets the request. Two would prove nothing,
+/// because a healthy follower may need twice the leader's time for a check.
 const CHECKS_TO_TAKE_OVER: u32 = 3;
-/// Each check is also a waiter's heartbeat, so neither a lost one nor an election may delay the next.
+/// The timeouts of a health check. Each check is also the heartbeat of a queued write, so neither a lost check nor an
+/// election may delay the next one.
 const CHECK_TIMES: AttemptTimes = AttemptTimes {
     connect: CONNECT_TIMEOUT,
     silence: Duration::from_millis(100),
@@ -44,21 +50,22 @@ const CHECK_TIMES: AttemptTimes = AttemptTimes {
     reply: CHECK_INTERVAL,
 };
 
-/// Looks after one attempt.
+/// Checks the health of an attempt's node while the reply is late, and picks an alternate node if it stays silent.
 #[derive(Debug)]
 pub(super) struct Watchdog {
     own: Checker,
     check: Request,
     /// The attempt has sent its request.
     is_sent: bool,
-    /// When the rivals begin, unless the attempt's node passes a check first.
+    /// When the checks of alternate nodes begin, unless the attempt's node passes a check first.
     rivals_at: BootTime,
     rivals: Vec<Checker>,
-    /// The name of the node that has answered the last check at the attempt's address. Empty if a proxy has.
+    /// The name of the node that has answered the last check at the attempt's address. Empty if a proxy has answered
+    /// instead.
     pub(super) checked_node: Option<String>,
 }
 
-/// The checks of one node.
+/// The state of the repeated health checks of one node.
 #[derive(Debug)]
 struct Checker {
     channel: Channel,
@@ -77,7 +84,7 @@ fn first_check_delay(client: &Client) -> Duration {
 }
 
 impl Watchdog {
-    /// For an attempt that begins to connect.
+    /// Creates the watchdog for an attempt that begins to connect.
     pub(super) fn of_connect(client: &Client, node: NodePosition) -> Watchdog {
         Watchdog {
             own: Checker::new(Channel::beside(node), BootTime::NEVER),
@@ -89,7 +96,7 @@ impl Watchdog {
         }
     }
 
-    /// For an attempt that has just been sent.
+    /// Creates the watchdog for an attempt that has just been sent.
     pub(super) fn of_request(client: &Client, node: NodePosition, request: &Request) -> Watchdog {
         let mut watchdog = Watchdog::of_connect(client, node);
         watchdog.is_sent = true;
@@ -102,7 +109,7 @@ impl Watchdog {
         watchdog
     }
 
-    /// Returns the rival that takes over, with a connection to it.
+    /// Advances the health checks. Once an alternate node should get the request, returns it with a connection to it.
     pub(super) fn advance(
         &mut self,
         client: &mut Client,
@@ -131,7 +138,7 @@ impl Watchdog {
             if must_prove_health && rival.passed < CHECKS_TO_TAKE_OVER {
                 match rival.channel.ask(client, &self.check, &CHECK_TIMES) {
                     Ok(None) => {}
-                    // After a refusal of the real request, the client looks for a new token.
+                    // A `401` passes too: once the real request is refused, the client looks for a new token.
                     Ok(Some(reply)) if reply.is_success() || reply.head.status == UNAUTHORIZED => {
                         rival.passed += 1;
                     }

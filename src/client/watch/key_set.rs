@@ -1,7 +1,7 @@
 //! All keys with a prefix and their values, at one revision.
 //!
-//! They are read from a watch. Unlike a listing, that shows one revision on nodes of every release, and can
-//! go on with the changes.
+//! The keys are read from a watch. Unlike a listing, a watch shows one revision on nodes of every release, and can
+//! continue with the later changes.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -18,34 +18,34 @@ use crate::client::watch::stream::{Event, WatchChange, Watched};
 
 /// Most bytes of keys and values in a set. A larger one means that the prefix or the directory is wrong.
 pub const SET_BYTES_MAX: usize = 1 << 30;
-/// Most full listings that may begin before one is complete.
+/// How many times the full listing at the start of a watch may begin without completing, before the client gives up.
 const LISTINGS_MAX: u32 = 10;
 
-/// The values are shared between the copies of a set.
+/// A map from keys to values. Clones of the map share the bytes of the values.
 pub type Values = BTreeMap<String, Arc<[u8]>>;
 
-/// The keys of one revision.
+/// All keys with a prefix and their values, at one revision.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
     pub revision: u64,
     pub values: Values,
-    /// The length of all keys and values.
+    /// The total size of all keys and values, in bytes.
     bytes: usize,
 }
 
-/// What turns a set into that of a later revision.
+/// The changes that bring a `KeySet` to a later revision.
 #[derive(Default)]
 pub struct Update {
     revision: u64,
-    /// The keys that are not named are gone.
+    /// Whether the update replaces the whole set, so that keys missing from `changes` are deleted.
     is_full: bool,
-    /// `None` for a key that is gone.
+    /// The new value of each changed key, or `None` for a deleted key.
     changes: BTreeMap<String, Option<Arc<[u8]>>>,
     bytes: usize,
 }
 
 impl KeySet {
-    /// Returns whether a key has come or gone, or has another value.
+    /// Applies an update. Returns whether any key was added, removed or given a different value.
     pub fn apply(&mut self, mut update: Update) -> Result<bool, Error> {
         if update.is_full {
             for key in self.values.keys() {
@@ -71,7 +71,7 @@ impl KeySet {
         Ok(has_changed)
     }
 
-    /// One line of JSON, with the names of a listing's fields.
+    /// Formats the set as one line of JSON, with the same field names as a listing.
     pub(crate) fn to_json(&self) -> Vec<u8> {
         let mut json = format!("{{\"revision\":{},\"keys\":[", self.revision).into_bytes();
         for (position, (key, value)) in self.values.iter().enumerate() {
@@ -90,7 +90,7 @@ impl Call<'_> {
         self.first_set(prefix, false)
     }
 
-    /// Like [`Call::read_set`], from one node that does not ask the others.
+    /// Like [`Call::read_set`], but a node answers from its local state, which may be stale.
     pub(crate) fn read_stale_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
         self.first_set(prefix, true)
     }
@@ -104,7 +104,8 @@ impl Call<'_> {
         Ok(set)
     }
 
-    /// Passes a full update to `take`, and then one for each later revision, until that breaks or fails.
+    /// Watches the keys with a prefix. Calls `take` with an update that has all keys, and then with one for each later
+    /// revision, until `take` returns `Break` or an error.
     pub fn watch_set(
         &mut self,
         prefix: &str,
@@ -125,7 +126,8 @@ impl Call<'_> {
             None => Ok(ControlFlow::Continue(())),
         };
         loop {
-            // Each stream begins with all keys. A revision means nothing to a cluster that was created again.
+            // Each stream begins with all keys instead of resuming, because the cluster may have been recreated with
+            // unrelated revisions.
             let mut progress = WatchProgress::new(Some(0));
             let flow = self.read_stream(Watched::Prefix(prefix), is_stale, &mut progress, &mut deliver)?;
             if flow.is_break() {
@@ -135,7 +137,7 @@ impl Call<'_> {
     }
 }
 
-/// Holds events back until their revision is complete.
+/// Collects watch events into an `Update` until their revision is complete.
 #[derive(Default)]
 struct Collector {
     update: Update,

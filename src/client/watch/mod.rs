@@ -1,4 +1,4 @@
-//! Follows changes, without a gap or a duplicate when a node fails.
+//! Watches: streams of changes that continue without a gap or a duplicate when a node fails.
 
 mod key_set;
 mod progress;

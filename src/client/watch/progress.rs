@@ -7,21 +7,22 @@
 
 use serde::Deserialize;
 
+/// The type of an event in a watch stream.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
 pub enum EventKind {
     Put,
     Delete,
     Expire,
-    /// All current keys follow.
+    /// Starts a full listing: all current keys follow.
     Reset,
-    /// The end of those keys.
+    /// Ends the full listing that `Reset` has started.
     Sync,
-    /// Only moves the position, and is not delivered.
+    /// Advances the revision from which the watch would resume. It is not delivered to the caller.
     Bookmark,
-    /// A new list of members, which is not delivered.
+    /// Carries a new list of the cluster's members. It is not delivered to the caller.
     Members,
-    /// From a later release.
+    /// An event type from a later release.
     #[serde(other)]
     Unknown,
 }
@@ -41,11 +42,11 @@ impl EventKind {
     }
 }
 
-/// The fields of an event that decide the position.
+/// The fields of a watch event that determine where the watch would resume.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct EventJson {
     pub(super) event: EventKind,
-    /// A list of members has none.
+    /// The event's revision. Zero for a `members` event, which has none.
     #[serde(default)]
     revision: u64,
     /// More events of the same revision follow.
@@ -53,7 +54,7 @@ pub(crate) struct EventJson {
     more: bool,
 }
 
-/// The position of a watch.
+/// How much of a watch was delivered, and so where its next stream must resume.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct WatchProgress {
     /// The next stream must start after this revision. `None`: it starts with the next change.
@@ -63,12 +64,12 @@ pub(crate) struct WatchProgress {
     /// The last revision that had lines delivered, and the number of those lines.
     revision: u64,
     delivered: usize,
-    /// Lines of that revision that have come on the current stream.
+    /// The number of lines of `revision` that have arrived on the current stream.
     seen: usize,
 }
 
 impl WatchProgress {
-    /// Nothing was delivered yet.
+    /// Creates the progress of a watch that starts after the revision `since`, and has delivered nothing yet.
     pub(crate) fn new(since: Option<u64>) -> WatchProgress {
         WatchProgress { since, ..WatchProgress::default() }
     }

@@ -13,13 +13,13 @@ use crate::client::value_json::{LINE_BYTES_MAX, decode_value};
 use crate::client::watch::progress::{EventJson, EventKind, WatchProgress};
 use crate::limits::WATCH_COMMENT_MS;
 
-/// A working node sends at least a bookmark within this time.
+/// The read timeout of a watch. A working node sends at least a `bookmark` event within this time.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
 
-/// The same for a node that has promised heartbeats. It leaves time for an election.
+/// The read timeout of a watch whose node has promised heartbeats. It leaves time for an election.
 const HEARTBEAT_SILENCE: Duration = Duration::from_secs(2);
 
-/// Why a stream was left.
+/// Why the client stopped reading a watch stream.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum StreamEnd {
     /// The caller wants no more events.
@@ -27,7 +27,7 @@ enum StreamEnd {
     Closed,
     /// The node went silent between two changes.
     Silent,
-    /// It went silent within an event or a listing, which the next stream must repeat.
+    /// The node went silent within an event or a listing, which the next stream must repeat.
     Stalled,
 }
 
@@ -44,18 +44,19 @@ pub struct Event<'a> {
     pub line: &'a [u8],
 }
 
-/// The fields of an [`Event`].
+/// A decoded watch [`Event`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WatchChange {
     pub kind: EventKind,
     pub revision: u64,
     pub key: Option<String>,
-    /// Only a `put` has one.
+    /// The key's new value. Only a `put` event has one.
     pub value: Option<Vec<u8>>,
     /// More events of the same revision, or of a full listing, follow.
     pub more: bool,
 }
 
+/// The wire format of `WatchChange`.
 #[derive(Deserialize)]
 struct ChangeJson {
     event: EventKind,
@@ -67,6 +68,7 @@ struct ChangeJson {
     more: bool,
 }
 
+/// A watch event that lists the cluster's members.
 #[derive(Deserialize)]
 struct MembersJson {
     members: String,
@@ -81,8 +83,9 @@ impl Event<'_> {
 }
 
 impl Call<'_> {
-    /// Passes each event after the revision `since` to `deliver`, until that breaks or fails. Without a revision,
-    /// it begins with the next change. A cancellation takes effect when a stream ends.
+    /// Watches keys, and passes each event after the revision `since` to `deliver`, until `deliver` returns `Break` or
+    /// an error. Without `since`, the watch begins with the next change. A cancellation takes effect only when a stream
+    /// ends.
     pub fn watch<E: From<Error>>(
         &mut self,
         watched: Watched<'_>,
@@ -120,7 +123,7 @@ impl Call<'_> {
         let (head, mut connection) =
             self.open(request.maybe_parameter("since", progress.since), SILENCE_MAX)?;
         if self.client.cluster_switches() != switches && progress.since.is_some_and(|since| since > 0) {
-            // That revision is one of the other cluster.
+            // `since` is a revision of the previous cluster, so start again with a full listing.
             *progress = WatchProgress::new(Some(0));
             return Ok(ControlFlow::Continue(()));
         }
@@ -133,7 +136,7 @@ impl Call<'_> {
 
         let mut silence = SILENCE_MAX;
         if head.header("keva-heartbeat").is_some() {
-            // On a link that loses packets, a long listing must still get through in the end.
+            // The timeout doubles after each stall, so that a long listing eventually completes on a lossy link.
             silence =
                 silence.min(HEARTBEAT_SILENCE.saturating_mul(2u32.saturating_pow(self.client.watch_stalls)));
             connection.set_silence(silence).map_err(Error::bad_reply)?;
@@ -147,7 +150,8 @@ impl Call<'_> {
         }
         client.watch_stalls = if end == StreamEnd::Stalled { client.watch_stalls + 1 } else { 0 };
         if end != StreamEnd::Closed && self.policy.outage_after().is_none() {
-            // A watch that notices an outage early must not give up earlier for that.
+            // Heartbeats reveal an outage sooner. Add the time saved to the retries, so that the watch does not give up
+            // sooner.
             self.policy.outlast_outages(Some(self.now() + SILENCE_MAX.saturating_sub(silence)));
         }
         self.fail_over();
