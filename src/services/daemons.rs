@@ -8,7 +8,7 @@ use crate::services::text::{describe, retirement_advice, rough_time};
 
 /// Failures of two hosts that are at most this far apart probably have the same cause.
 const SAME_CAUSE_S: u64 = 60;
-/// That cause is over when one of the hosts has been active for this long.
+/// How long a host must be active again before the common cause of several hosts' failures counts as over.
 const RECOVERY_S: u64 = 2 * 60;
 
 pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
@@ -23,12 +23,12 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
     let has_position = |position| folder.processes().any(|process| process.position == position);
     let is_served =
         verdict.hosts.iter().any(|host| matches!(host.state, HostState::Active | HostState::Outdated));
-    // Hosts in a crash loop report rarely, so their silence means nothing.
+    // Hosts in a crash loop report rarely, so a missing report does not prove that the service is down.
     let may_be_restarting = folder.hosts.values().any(|host| host.record.recent_failures(now) > 0);
     if flaps && (is_served || may_be_restarting) {
         explain_flapping(verdict, folder, now);
     } else if has_position(LockPosition::Waits) && !has_position(LockPosition::Holds) {
-        // A host without a report may be that holder, so it must not be called gone.
+        // A host without a report may be the holder of the lock, so it must not be called gone.
         let has_report = |name: &str| !folder.hosts[name].processes.is_empty();
         verdict.problems.retain(|problem| problem.host.as_deref().is_none_or(has_report));
         let text =
@@ -52,7 +52,7 @@ fn is_forgiven(standby: &Record, folder: &Folder<'_>, now: u64) -> bool {
             process.report.state == ReportedState::Active && process.position == LockPosition::Holds;
         is_active && now.saturating_sub(process.report.since) >= RECOVERY_S
     };
-    // Without this, the next move would make the standby sick again.
+    // A past run counts too. Otherwise the standby would be sick again as soon as the service moves.
     let has_worked = |record: &Record| {
         !record.has_failed_start && record.active_at >= Some(failed_at.saturating_add(RECOVERY_S))
     };
@@ -70,7 +70,7 @@ fn explain_flapping(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     }
 }
 
-/// It continues a sentence.
+/// Describes the host's last failure as the end of a sentence: `: exit code 1`. Empty if its last end was no failure.
 fn last_failure(record: &Record) -> String {
     match &record.last_end {
         Some(end) if end.reason.is_failure() => format!(": {}", describe(end.reason)),
@@ -78,7 +78,7 @@ fn last_failure(record: &Record) -> String {
     }
 }
 
-/// A drain needs the operator if the service cannot leave the host, or if the drain seems to be forgotten.
+/// Adds a problem if a drained host still holds the lock, or was drained so long ago that it seems to be forgotten.
 fn judge_drain(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64) {
     let Some(drained_at) = host.record.marks.drained_at else { return };
     let age_s = now.saturating_sub(drained_at);
@@ -101,7 +101,7 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
         verdict.hosts.push(HostVerdict::new(name, HostState::Sick, None).with_past(record, now));
     } else if processes.is_empty() {
         verdict.hosts.push(HostVerdict::new(name, HostState::Gone, None).with_past(record, now));
-        // After a failure, it is probably between two starts.
+        // After a failure, the host is probably between two starts.
         let advice = if record.recent_failures(now) > 0 {
             String::from("see its log")
         } else {
@@ -126,7 +126,7 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
         }
     }
 
-    // One host may well take several slots.
+    // Locks with slots are not counted, because one host may take several slots.
     let queued = processes.iter().filter(|process| process.uses_lock());
     let locks = queued.filter_map(|process| process.report.lock.as_ref());
     if locks.filter(|lock| !lock.has_slots).count() > 1 {
@@ -135,7 +135,8 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
     }
 }
 
-/// The complaint continues the name of the host. A report outlives its process, so the lock must confirm it.
+/// Returns the state of one process, and its problem, if any, as text that follows the host's name. A report can
+/// outlive its process, so the state of the lock must confirm it.
 fn judge_process(
     process: &Process<'_>,
     record: &Record,

@@ -1,4 +1,5 @@
-//! What wrappers and scripts store about a service. Times are seconds since 1970, by the clock of a node.
+//! The formats in which wrappers (such as `keva lock`) and scripts store facts about a service. Times are seconds since
+//! 1970, by the clock of a node.
 //!
 //! Readers ignore unknown fields. No field holds output, arguments or values of the user.
 
@@ -10,14 +11,15 @@ pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.
 pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
-/// Flapping lasts at least this long after the last failure. That is less than a monitor waits.
+/// The shortest time for which a host counts as flapping after its last failure. A monitor waits longer before it
+/// alerts.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
 /// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
 pub(crate) const LONG_RUN_S: u64 = 60;
 /// How far the clocks of two nodes may differ.
 const SKEW_MAX_S: u64 = 2 * 60;
 
-/// The wrapper.
+/// The `keva` command that reports a service, such as `lock` or `once`.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -32,7 +34,7 @@ pub enum Kind {
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(tag = "reason", rename_all = "kebab-case")]
 pub enum Reason {
-    /// For a command that a signal has ended, the code is that of a shell.
+    /// The command has exited. If a signal has ended it, `code` is 128 plus the signal's number, as in a shell.
     Exited {
         code: u8,
     },
@@ -41,18 +43,20 @@ pub enum Reason {
     Signal,
     CheckFailed,
     NoAddress,
+    /// The host has given up the lock for a waiter of higher rank.
     Claimed,
+    /// The lock was lost.
     Lost,
     /// The wrapper itself has failed.
     Error,
-    /// The report is gone, and the run has no end.
+    /// The process stopped reporting without recording an end: it was killed, or its host lost power or network.
     Vanished,
     ChangeFailed,
     ReloadFailed,
     RolloutStopped,
 }
 
-/// What a process does now.
+/// The current state of a wrapper process, as it reports it.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub enum ReportedState {
@@ -61,10 +65,11 @@ pub enum ReportedState {
     Active,
     Stopping,
     Sick(Reason),
-    /// It serves, but without the newest keys.
+    /// The service runs, but without the newest values of its keys.
     Outdated(Reason),
 }
 
+/// The current state of one wrapper process. It is stored in a key that expires unless the process renews it.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     pub kind: Kind,
@@ -76,11 +81,12 @@ pub struct Report {
     pub candidacy: Candidacy,
 }
 
-/// What the report of `keva lock` says about ranks. Wrappers of 0.5.0 write none of these fields.
+/// The fields in a report of `keva lock` that help to decide which host should hold the lock. Wrappers of 0.5.0 write
+/// none of these fields.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Candidacy {
-    /// The process follows the rule of ranks.
+    /// Whether the process gives up the lock when a host of higher rank waits for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub yields: bool,
     /// The process has `--prefer` with the name of its own host.
@@ -91,7 +97,8 @@ pub struct Candidacy {
     pub has_program: bool,
 }
 
-/// The fields of a record that the operator's commands write. Wrappers keep them as they are.
+/// The fields of a host's record that `keva service move`, `keva drain` and `keva undrain` write. Wrappers preserve
+/// them.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Marks {
     /// The lock value of the process to which the service was moved. Each wait has a new value, so an old mark has no
@@ -106,12 +113,14 @@ pub struct Marks {
 /// The lock that a process has, or waits for.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct LockUse {
-    /// The key, or the folder of the slots.
+    /// The key of the lock, or the prefix of its slots.
     pub name: String,
     pub has_slots: bool,
     pub value: String,
 }
 
+/// The past of one host in one service: its last run and its recent failures. The record outlives the host's processes,
+/// and so shows that the host is expected.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Record {
     pub kind: Kind,
@@ -123,65 +132,73 @@ pub struct Record {
     /// Whether the open run is the host's first active one. If its start fails, `active_at` is cleared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first_run: bool,
-    /// The last [`CRASH_LOOP_FAILURES`], oldest first.
+    /// The times of the last [`CRASH_LOOP_FAILURES`] failures, oldest first.
     pub failures: Vec<u64>,
     pub job: Option<JobRecord>,
     #[serde(flatten)]
     pub marks: Marks,
 }
 
-/// A run that has begun, and has no end yet.
+/// A run of a service or job whose start is recorded, but not yet its end.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct OpenRun {
-    /// The name of its report.
+    /// The process of this run, by the name of its report: `HOST:PID:RANDOM`.
     pub process: String,
     pub began_at: Option<u64>,
-    /// That of a job's key. It orders the runs of all hosts.
+    /// The revision at which this run created the job's key. It orders the runs of all hosts. Only jobs have one.
     pub revision: Option<u64>,
 }
 
+/// How and when a run, or a wait for the lock, has ended.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct End {
     #[serde(flatten)]
     pub reason: Reason,
-    /// It is not known for a run that has vanished.
+    /// When the run ended. Unknown if its process has vanished.
     pub at: Option<u64>,
-    /// Only for a run that has vanished.
+    /// When the run began. Set only if its process has vanished.
     pub began_at: Option<u64>,
     pub ran_s: Option<u64>,
-    /// See [`OpenRun::revision`].
+    /// The revision that orders the runs of a job: see [`OpenRun::revision`].
     pub revision: Option<u64>,
-    /// With `number`, it tells a process whether a write without a reply was applied.
+    /// The process whose run has ended. By this and `number`, a process recognizes an end that it has already recorded
+    /// with a write whose reply was lost.
     pub process: String,
     pub number: u64,
 }
 
+/// The part of a host's record that only a periodic job has. Each invocation of `keva once` is a *call*, even if it
+/// skips the command because the job was already started in that period.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct JobRecord {
+    /// How long the job may go without a success before it is late: `--late-after`.
     pub limit_s: u64,
     pub first_call_at: u64,
     pub call: JobCall,
-    /// The last call of an earlier period. The limit may count from it while the next run lasts.
+    /// The last call in an earlier period than that of `call`. While the next run lasts, `limit_s` may count from it.
     pub earlier_call: Option<JobCall>,
     /// The end of the last successful run.
     pub success: Option<JobCall>,
     /// The last period in which this host ran the job. The names of periods sort by time.
     pub run_period: Option<String>,
-    /// At the last call.
+    /// Whether the job's program was missing or not executable at the last call.
     #[serde(default)]
     pub lacks_program: bool,
 }
 
+/// The time and the period of a call of `keva once`, or of its success.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct JobCall {
     pub at: u64,
     pub period: String,
-    /// When this host first found the job of this period taken, since its own last run.
+    /// When this host first skipped the job because it was already started in this period. A run on this host resets
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_skip_at: Option<u64>,
 }
 
-/// The value `26h`, or with an exit code `26h 1`.
+/// A script's own report that it has run: the time limit for its next ping, and its exit code. It is stored as text,
+/// such as `26h`, or `26h 1` for exit code 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ping {
     pub limit_s: u64,
@@ -225,7 +242,7 @@ impl Record {
         }
     }
 
-    /// Runs of a job can overlap, and the one that began last decides.
+    /// Stores `end` as the last end, unless the stored one is from a run that began later. Runs of a job can overlap.
     pub fn set_end(&mut self, end: End) {
         if self.last_end.as_ref().is_none_or(|last| last.revision <= end.revision) {
             self.last_end = Some(end);
@@ -268,7 +285,7 @@ impl Record {
     /// Whether this host has failed twice within 15 minutes, and its last failure is recent.
     #[must_use]
     pub fn is_flapping(&self, now: u64) -> bool {
-        // Wrappers of 0.5.0 record such an exit as a failure.
+        // Wrappers of 0.5.0 record even exit code 0 after a long run as a failure.
         let is_clean = |end: &End| end.reason == Reason::SUCCESS && end.ran_s >= Some(LONG_RUN_S);
         let Some(&last) = self.failures.last() else { return false };
         if is_ahead(last, now) || self.last_end.as_ref().is_some_and(is_clean) {
@@ -281,7 +298,7 @@ impl Record {
         now.saturating_sub(last) < FLAPPING_TIME_MIN_S.max(2 * gap_s)
     }
 
-    /// Whether it has a time in the future, which would hide a late job or repeated failures.
+    /// Whether the record contains a time in the future, which would hide a late job or repeated failures.
     #[must_use]
     pub fn is_ahead(&self, now: u64) -> bool {
         let mut times = self.failures.clone();

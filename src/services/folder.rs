@@ -6,29 +6,31 @@ use std::sync::Arc;
 use crate::services::facts::{Kind, LockUse, Ping, Record, Report, ReportedState, is_ahead};
 use crate::services::keys::{Fact, host_of};
 
-/// All that a verdict depends on, from one revision.
+/// The view of the cluster that is needed to judge services. All its data comes from one revision.
 pub trait Cluster {
     /// The wall clock, in seconds since 1970.
     fn now(&self) -> u64;
 
-    /// The name of the node whose clock that is.
+    /// The name of the node whose clock `now` reads.
     fn node_name(&self) -> &str;
 
     /// The first keys with this prefix, in order.
     fn keys(&self, prefix: &str, limit: usize) -> Vec<ServiceKey<'_>>;
 
-    /// It only compares, because the reader may have no right to the lock.
+    /// Whether `lock.value` holds the lock, waits for it, or neither. The lock's actual value is not returned, because
+    /// the client may have no right to read it.
     fn position(&self, lock: &LockUse) -> LockPosition;
 
     /// Whether reads and writes would survive the loss of a node.
     fn tolerates_failure(&self) -> bool;
 
-    /// Whether the cluster has lost its reserve.
+    /// Whether the cluster's health is `degraded`: it still works, but has lost its redundancy.
     fn is_degraded(&self) -> bool;
 
     fn refuses_writes(&self) -> bool;
 }
 
+/// A key below `_services/`, with its value still unparsed.
 #[derive(Clone, Debug)]
 pub struct ServiceKey<'a> {
     pub key: &'a str,
@@ -37,7 +39,7 @@ pub struct ServiceKey<'a> {
     pub written_at: Option<u64>,
 }
 
-/// Where the value of a report is.
+/// Whether a reporting process holds its lock, waits in the lock's queue, or does neither.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockPosition {
     Holds,
@@ -45,13 +47,14 @@ pub enum LockPosition {
     Absent,
 }
 
-/// Why a key gives no fact.
+/// Why a key in the folder of a service could not be used for the verdict.
 #[derive(Clone, Copy)]
 pub(super) enum Defect {
     Unreadable,
     BeyondLimit,
 }
 
+/// The parsed keys of one service: all below `_services/NAME/`.
 #[derive(Default)]
 pub(super) struct Folder<'a> {
     pub(super) hosts: BTreeMap<&'a str, HostFacts<'a>>,
@@ -61,17 +64,20 @@ pub(super) struct Folder<'a> {
     newest_record: Option<(u64, Kind)>,
 }
 
+/// The record of one host, and its processes that have a report.
 pub(super) struct HostFacts<'a> {
     pub(super) record: Record,
     pub(super) processes: Vec<Process<'a>>,
 }
 
+/// A wrapper process: its report, and whether it really holds or awaits its lock.
 pub(super) struct Process<'a> {
     pub(super) name: &'a str,
     pub(super) report: Report,
     pub(super) position: LockPosition,
 }
 
+/// A script's ping, with the time at which its key was written.
 pub(super) struct DatedPing<'a> {
     pub(super) name: &'a str,
     pub(super) ping: Ping,
@@ -79,7 +85,7 @@ pub(super) struct DatedPing<'a> {
 }
 
 impl<'a> Folder<'a> {
-    /// `name` is the last part of the key.
+    /// Parses one key, and adds its record, report or ping. `name` is the last part of the key.
     pub(super) fn add(
         &mut self,
         name: &'a str,
@@ -111,7 +117,8 @@ impl<'a> Folder<'a> {
         self.hosts.entry(name).or_insert(HostFacts { record: Record::new(kind), processes: Vec::new() })
     }
 
-    /// Draws the conclusions that a dead process could not write.
+    /// Corrects the facts that dead processes have left. If any process of a host holds or awaits the lock, the host's
+    /// other reports are dropped. An open run without a live process ends as `Vanished`.
     pub(super) fn account_for_dead_processes(&mut self) {
         for HostFacts { record, processes } in self.hosts.values_mut() {
             if processes.iter().any(Process::uses_lock) {
@@ -129,13 +136,15 @@ impl<'a> Folder<'a> {
         self.hosts.values().flat_map(|host| &host.processes)
     }
 
-    /// Whether a job or a ping has a time in the future, so that it cannot be judged. A daemon needs no date.
+    /// Whether a job or a ping has a time in the future, so that it cannot be judged. A service that runs all the time
+    /// can be judged despite such times.
     pub(super) fn is_job_ahead(&self, now: u64) -> bool {
         let mut jobs = self.hosts.values().filter(|host| host.record.job.is_some());
         jobs.any(|host| host.record.is_ahead(now)) || self.pings.iter().any(|ping| is_ahead(ping.at, now))
     }
 
-    /// `None` if no wrapper has reported.
+    /// The command that runs this service, according to a report, or else to the newest record. `None` if there is
+    /// neither.
     pub(super) fn kind(&self) -> Option<Kind> {
         let live = self.processes().next().map(|process| process.report.kind);
         live.or(self.newest_record.map(|(_, kind)| kind))

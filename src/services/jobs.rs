@@ -49,8 +49,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     }
 }
 
-/// The state of a host that does not run the job now. One missed call needs no action, because the host may have been
-/// off just then.
+/// Returns the state of a host that does not run the job now, and adds its problems to the verdict. One missed call
+/// needs no action, because the host may have been off just then.
 fn judge_caller(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, now: u64) -> HostState {
     let advice = retirement_advice(&verdict.name, name);
     let Some(job) = &folder.hosts[name].record.job else {
@@ -92,8 +92,9 @@ fn has_later_success(folder: &Folder<'_>, job: &JobRecord) -> bool {
     successes.any(|success| job.run_period.as_ref() < Some(&success.period))
 }
 
-/// The time from which the job's limit counts: the last success, or a host's first skipped call after it in the same
-/// period. Otherwise a test at 09:00 would make the job of 23:00 late.
+/// The time from which `--late-after` counts: the last success, or a host's first skipped call after it in the same
+/// period. Skipped calls count because a manual test at 09:00 replaces the daily run of 23:00, and the job must not
+/// look late the next morning.
 fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
     let successes = jobs.iter().filter_map(|job| job.success.as_ref());
     let Some(success) = successes.max_by_key(|success| success.at) else {
@@ -103,7 +104,8 @@ fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
     calls.map(|call| call.first_skip_at.unwrap_or(call.at)).fold(success.at, u64::max)
 }
 
-/// Each ping stands for itself: a good one must not hide the failure of another script.
+/// Adds one ping to the verdict. Pings are judged separately, so that one script's success cannot hide another's
+/// failure.
 pub(super) fn judge_ping(verdict: &mut Verdict, dated: &DatedPing<'_>, now: u64) {
     let DatedPing { name, ping, at } = *dated;
     let reason = Reason::Exited { code: ping.code };
@@ -121,7 +123,7 @@ pub(super) fn judge_ping(verdict: &mut Verdict, dated: &DatedPing<'_>, now: u64)
     verdict.hosts.push(HostVerdict { limit_seconds: Some(ping.limit_s), ..shown });
 }
 
-/// `None` within the limit.
+/// Describes how long ago `since` was, as in `for 3d (limit: 26h)`. `None` if the limit is not exceeded.
 fn describe_delay(since: u64, limit_s: u64, now: u64) -> Option<String> {
     let age_s = now.saturating_sub(since);
     if age_s <= limit_s {

@@ -6,11 +6,11 @@ use crate::util::holder_name::{is_holder_name, is_plain};
 use crate::util::text::decode;
 
 pub const FOLDER: &str = "_services/";
-/// Most keys that one request judges.
+/// The maximum number of keys that one request for verdicts reads.
 pub const KEYS_MAX: usize = 1000;
 const VALUE_BYTES_MAX: usize = 1024;
 pub const JUDGED_BYTES_MAX: usize = KEYS_MAX * VALUE_BYTES_MAX;
-/// Of a service, and of a host.
+/// The maximum length of the name of a service or a host.
 pub const NAME_LEN_MAX: usize = 64;
 pub const NAME_RULE: &str = "the name of a service has 1 to 64 letters, digits, dots, dashes and underscores";
 
@@ -32,20 +32,20 @@ pub fn folder_of(service: &str) -> String {
     format!("{FOLDER}{service}/")
 }
 
-/// The service, and the name in its folder. Neither is checked.
+/// Splits `_services/SERVICE/NAME` into the service and the name. Neither is validated.
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &str)> {
     let rest = key.strip_prefix(FOLDER)?;
     Some(rest.split_once('/').unwrap_or((rest, "")))
 }
 
-/// The host in the name of a record or of a report.
+/// Extracts the host from the name of a record (`HOST`) or of a report (`HOST:PID:RANDOM`).
 pub(crate) fn host_of(name: &str) -> &str {
     name.split_once(':').map_or(name, |(host, _)| host)
 }
 
 impl Fact {
-    /// `None` for any other key.
+    /// Parses a key and its value. Returns `None` unless they are a valid record, report or ping.
     #[must_use]
     pub fn parse(key: &str, value: &[u8]) -> Option<Fact> {
         let (service, name) = split_key(key)?;
@@ -67,7 +67,8 @@ impl Fact {
 
 fn parse_report(value: &[u8]) -> Option<Report> {
     let report: Report = serde_json::from_slice(value).ok()?;
-    // The node compares this value with a key that the writer may not read. It must not be a guess at a password.
+    // The node compares this value with a key that the writer may have no right to read. Only the form of a lock value
+    // is accepted, so that reports cannot be used to guess a password.
     if report.lock.as_ref().is_some_and(|lock| !is_holder_name(&lock.value)) {
         return None;
     }

@@ -1,4 +1,5 @@
-//! Whether the services are well. Wrappers report facts in ordinary keys, and [`judge`] turns them into verdicts.
+//! Monitors the user's services. A *wrapper* is a `keva` command that runs the user's command, such as `keva lock`.
+//! Wrappers report facts in ordinary keys, and [`judge`] turns them into a *verdict* on the health of each service.
 //!
 //! | below `_services/NAME/` | what it is |
 //! |---|---|
@@ -6,11 +7,12 @@
 //! | `HOST:PID:RANDOM` | a [`Report`]: a process lives, and this is its state |
 //! | any plain name | a [`Ping`]: a script has ended |
 //!
-//! The state says whether the work is being done, and whether an operator must act. `survives` says whether a reserve
-//! is ready. Nodes of 0.5.0 call a new key or state `unknown`, so the formats can only get new fields.
+//! A verdict's state says whether the work is being done, and whether an operator must act. `survives` says whether
+//! another host is ready to take over. Nodes of 0.5.0 call a new key or state `unknown`, so the formats can only get
+//! new fields.
 //!
-//! What cannot be proved is not `ok`. A verdict has no grace time, because it also says whether a host may reboot. It
-//! uses the wall clock, so no replicated state may depend on it.
+//! A service is `ok` only if the reports prove it. A verdict shows a problem at once, without a grace period, because
+//! scripts use it to decide whether a host may reboot. It uses the wall clock, so no replicated state may depend on it.
 //!
 //! | file | what it holds |
 //! |---|---|

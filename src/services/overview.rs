@@ -5,26 +5,28 @@ use serde::{Deserialize, Serialize};
 use crate::services::facts::{Kind, Reason};
 use crate::services::ranks::Rank;
 
+/// The verdicts on all requested services.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Overview {
-    /// There are services, and all are `ok`.
+    /// Whether there is at least one service, and all are `ok`.
     pub ok: bool,
     pub services: Vec<Verdict>,
 }
 
+/// The health of one service, with the states of its hosts and the problems that were found.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Verdict {
     pub name: String,
     pub kind: Option<Kind>,
-    /// That of its first problem.
+    /// The state of the most severe problem, or `Ok` if there is none.
     pub state: ServiceState,
-    /// It works now, and would after the loss of any one host.
+    /// Whether the service works now, and would still work after the loss of any one host.
     pub survives: bool,
     pub hosts: Vec<HostVerdict>,
     pub problems: Vec<ServiceProblem>,
 }
 
-/// The first one that applies wins.
+/// The health of a service, from worst to best. If several states apply, the service has the worst.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub enum ServiceState {
@@ -37,6 +39,7 @@ pub enum ServiceState {
     Ok,
 }
 
+/// One reason why a service is not `ok`, with a text for the operator.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct ServiceProblem {
     pub state: ServiceState,
@@ -44,22 +47,23 @@ pub struct ServiceProblem {
     pub text: String,
 }
 
-/// A host with two processes has two of these.
+/// The state of one host in a service. A host with two daemon processes is listed twice.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct HostVerdict {
     pub name: String,
     pub state: HostState,
     pub since: Option<String>,
     pub last_end: Option<ShownEnd>,
-    /// The last end, and whether the host was ever active, for people.
+    /// A text for the operator: how the last run ended, and remarks such as "never active".
     pub summary: String,
-    /// For a job or a ping: the time after which it is late.
+    /// How long a job may go without a success, or a script without a ping, before it is late.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_seconds: Option<u64>,
     #[serde(default, skip_serializing_if = "Rank::is_ordinary")]
     pub rank: Rank,
 }
 
+/// The end of a host's last run, as the API shows it: its reason, its time, and the length of the run.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct ShownEnd {
     #[serde(flatten)]
@@ -68,14 +72,15 @@ pub struct ShownEnd {
     pub seconds: Option<u64>,
 }
 
+/// What one host of a service is doing now.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "kebab-case")]
 pub enum HostState {
     Active,
     Ready,
-    /// It calls a job in time, and does not run it now.
+    /// The host calls its job on schedule, but does not run it now.
     Idle,
-    /// It serves, but without the newest keys.
+    /// The service runs, but without the newest values of its keys.
     Outdated,
     Starting,
     Stopping,

@@ -1,4 +1,5 @@
-//! The ranks of the hosts that share a lock. **A holder gives way when a fit host of higher rank waits.**
+//! The ranks of the hosts that share a lock. **A holder releases the lock when a fit host of higher rank waits.** A
+//! host is *fit* if its report and its record show that it could take the service over.
 //!
 //! The rule only causes releases, so it cannot create two holders. A host never ranks itself lower than the others rank
 //! it, so the lock cannot go round in circles. Wrappers of 0.5.0 do not know their rank, and therefore are never fit.
@@ -12,7 +13,7 @@ use crate::services::text::describe;
 
 pub(super) const DAY_S: u64 = 24 * 60 * 60;
 
-/// How much a service should run on a host, from least to most.
+/// The priority of a host for running a service, from lowest to highest.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub enum Rank {
@@ -26,7 +27,7 @@ pub enum Rank {
     Chosen,
 }
 
-/// Why no holder gives way to a host. The text continues the name of the host.
+/// Why a host is not fit to take a service over. In a message, the text follows the name of the host.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Unfitness {
     #[error("runs an older release of keva")]
@@ -72,7 +73,8 @@ pub(crate) fn check_fitness(report: &Report, record: &Record, rank: Rank, now: u
         ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe(reason))),
         _ => return Err(Unfitness::NotWaiting),
     }
-    // The standby of a bare address runs its check, so its past does not matter. An operator may test a repair.
+    // Past failures do not count in two cases. A host with only an address runs its health check while it waits. And an
+    // operator may move the service to a host to test a repair.
     if !report.candidacy.has_program || rank == Rank::Chosen {
         return Ok(());
     }

@@ -15,11 +15,11 @@ use crate::util::columns::aligned;
 const COLUMNS: [&str; 7] = ["SERVICE", "STATE", "SURVIVES", "KIND", "HOST", "NOW", "LAST END"];
 const NO_SERVICES: &str =
     "no service has reported; add --service NAME to a unit or job, and --write _services/NAME/ to its token";
-/// Most characters that are shown of a key.
+/// The maximum number of characters of a key that a message shows.
 const SHOWN_LEN_MAX: usize = 200;
 
 impl Overview {
-    /// It is empty without services.
+    /// Formats the verdicts as the table of `keva services`. Without services, the text is empty.
     #[must_use]
     pub fn table(&self) -> String {
         if self.services.is_empty() {
@@ -54,7 +54,7 @@ impl Overview {
         aligned(&rows)
     }
 
-    /// Why the overview is not `ok`. A cause that makes several services `unknown` has one line.
+    /// Lists the reasons why the overview is not `ok`. Services that are `unknown` for the same cause share one line.
     #[must_use]
     pub fn problem_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
@@ -79,7 +79,8 @@ impl Overview {
         lines
     }
 
-    /// Each state has a series, so that an alert for "not ok" lasts while one bad state follows another.
+    /// Formats the verdicts as Prometheus metrics. Each state has a series, so that an alert for "not ok" lasts while
+    /// one bad state follows another.
     #[must_use]
     pub fn metrics(&self) -> String {
         let count = gauge_head("keva_services", "Services in this answer.");
@@ -132,7 +133,7 @@ impl HostVerdict {
             }
             self = self.with_end(end.reason, end.at, end.ran_s, now);
         }
-        // Only a move proves a standby.
+        // Until the service has run on a standby, it is unknown whether it works there.
         if record.active_at.is_none() && record.job.is_none() && self.state != HostState::Active {
             self.add_remark("never active");
         }
@@ -195,13 +196,13 @@ pub(super) fn retirement_advice(service: &str, host: &str) -> String {
     format!("if it is retired: keva rm {}{host}", folder_of(service))
 }
 
-/// As in `90m` or `3d`.
+/// Formats a duration roughly, with one unit, as in `90m` or `3d`.
 pub(super) fn rough_time(seconds: u64) -> String {
     let (number, unit) = rough_duration(seconds);
     format!("{number}{}", &unit[..1])
 }
 
-/// Any text as printable ASCII, in quotes.
+/// Escapes a text to printable ASCII, truncates it, and puts it in quotes.
 pub(super) fn quoted(text: &str) -> String {
     let shown: String = text.escape_default().take(SHOWN_LEN_MAX).collect();
     format!("\"{shown}\"")

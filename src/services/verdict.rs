@@ -1,4 +1,4 @@
-//! Reads the folders, and applies the rules that hold for every kind of service.
+//! Reads the keys of the services, and applies the rules that hold for every kind of service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +59,7 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
         None => {}
     }
 
-    // The name of a ping need not be a host, so it does not count.
+    // Hosts are counted before the pings are added, because the name of a ping need not be a host.
     let has_reserve = count_able_hosts(&verdict) > 1;
     for ping in &folder.pings {
         jobs::judge_ping(&mut verdict, ping, cluster.now());
@@ -71,7 +71,7 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
         verdict.add_problem(ServiceState::Unknown, None, doubt);
     }
 
-    // No other host repeats a run that is cut short.
+    // A running job would not survive the loss of its host, because no other host repeats the run.
     let is_job_running = verdict.kind == Some(Kind::Once) && folder.processes().next().is_some();
     let works = verdict.state >= ServiceState::Degraded;
     verdict.survives = works && has_reserve && !is_job_running && cluster.tolerates_failure();

@@ -16,7 +16,7 @@ use crate::cli::terminal::output::warn;
 use crate::client::lock::{CheckVerdict, Health};
 use crate::os::launch::Stream;
 
-/// How often a thread looks whether a run has exited. SIGCHLD wakes only the main thread.
+/// How often a background thread polls for the exit of the check's script. SIGCHLD wakes only the main thread.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// How far [`Check::delay_start`] puts off the first run.
 const START_DELAY: Duration = Duration::from_millis(250);
@@ -64,8 +64,9 @@ impl CheckOptions {
         }
     }
 
-    /// Its first run is due at once. `default_time` is for the interval and the timeout. Failures before the first
-    /// success do not count for `start_time`. `consequence` ends the warning for a sick service.
+    /// Creates the health check, if a script is given. Its first run is due at once. `default_time` is the default of
+    /// the interval and the timeout. During `start_time`, failures before the first success are ignored. `consequence`
+    /// is the last part of the warning that the service is sick.
     pub(super) fn start(
         &self,
         default_time: Duration,
@@ -85,13 +86,13 @@ impl CheckOptions {
     }
 }
 
-/// A check with a thread of its own, because the main thread waits in line.
+/// A health check that runs in its own thread, because the main thread is blocked in the lock's queue.
 pub(super) struct BackgroundCheck {
     is_passing: Worker<bool>,
 }
 
 impl BackgroundCheck {
-    /// Returns after the first run, so that a host that is well can join the line at once.
+    /// Runs the check once, and then starts its thread. So a healthy host can join the queue as soon as this returns.
     pub(super) fn start(mut check: Check, signals: &Signals) -> Result<BackgroundCheck, Failure> {
         check.advance();
         while check.run.is_some() && !signals.is_pending() {
@@ -126,7 +127,7 @@ impl BackgroundCheck {
     }
 }
 
-/// Runs the script whenever its [`Health`] says so.
+/// A health check. It runs the user's script whenever its [`Health`] says that a run is due.
 #[derive(Debug)]
 pub(super) struct Check {
     script: String,
@@ -140,7 +141,7 @@ pub(super) struct Check {
 }
 
 impl Check {
-    /// Kills the current run: see [`Health::postpone`].
+    /// Kills the current run, and puts off the next one: see [`Health::postpone`].
     pub(super) fn postpone(&mut self) {
         self.run = None;
         self.health.postpone(BootTime::now());

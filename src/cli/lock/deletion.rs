@@ -6,7 +6,8 @@ use crate::cli::process::exit::Exit;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::client::lock::RELEASE_TIMEOUT;
 
-/// After a signal, the deletion gets only a short time. Otherwise it gets `timeout`, and a signal cuts it short.
+/// Returns the timeout for deleting the key after the command has ended. After a signal, the deletion gets only a short
+/// time. Otherwise it gets `timeout`, and a signal cuts it short.
 pub(super) fn deletion_timeout(
     exit: Option<&Exit>,
     timeout: Duration,

@@ -1,4 +1,4 @@
-//! Puts the end of a tenure into words, and into the result of `keva lock`.
+//! Produces the messages and the exit code of `keva lock` when it gives up or loses the lock.
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::renewer::KEY_GONE;
@@ -8,7 +8,7 @@ use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::lock::{Hindrance, Obstacle, TenureEnd, TenureOutcome};
 use crate::os::processes::FINDS_DAEMONS;
 
-/// What is known after the last step.
+/// The final state of the lock and the command, from which `keva lock` derives its messages and its exit code.
 pub(super) struct Ending<'a> {
     pub(super) name: &'a str,
     pub(super) key: String,
@@ -20,7 +20,8 @@ pub(super) struct Ending<'a> {
     pub(super) job: Job<'a>,
 }
 
-/// A host without a command goes on, so it says why before its addresses go.
+/// Logs why the lock is lost or given up, before the addresses are removed. This is for a process without a command,
+/// which keeps running and so prints no final error.
 pub(super) fn announce_end(name: &str, end: &TenureEnd, cause_of_loss: &str) {
     if *end == TenureEnd::Lost {
         warn(&format!("lost the lock \"{name}\": {cause_of_loss}"));
@@ -42,12 +43,12 @@ pub(super) fn describe(end: &TenureEnd) -> &str {
 }
 
 impl Ending<'_> {
-    /// Whether the host has given way before it had started its command.
+    /// Whether the host has given up the lock for a host of higher rank before it had started its command.
     pub(super) fn has_passed_lock_on(&self) -> bool {
         self.outcome.end == TenureEnd::Claimed && self.job.shutdown().is_none()
     }
 
-    /// The result of a tenure in which no command has run. It is a success if the host may queue again.
+    /// The result of holding the lock without having run a command. It is a success if the host may queue again.
     pub(super) fn result_without_command(&self) -> Result<(), Failure> {
         self.check_cleanup()?;
         match &self.outcome.end {
@@ -56,7 +57,8 @@ impl Ending<'_> {
         }
     }
 
-    /// It may end this process by the signal that has ended the command.
+    /// The result of `keva lock` with a command. If the user's signal ended the command, this process may die from it
+    /// instead.
     pub(super) fn result_with_command(&self) -> Result<(), Failure> {
         let exit = self.job.exit();
         if let (TenureEnd::Lost, Some(exit)) = (&self.outcome.end, &exit) {
@@ -95,7 +97,8 @@ impl Ending<'_> {
         exit.result()
     }
 
-    /// Fails if the stop command or the removal has failed. A release without a reply is only a warning.
+    /// Fails if the stop command or the removal of the addresses has failed. A release without a reply is only a
+    /// warning.
     fn check_cleanup(&self) -> Result<(), Failure> {
         match self.outcome.hindrance {
             Some(Hindrance::StopFailed) => Err(Failure::failed(
@@ -133,7 +136,7 @@ impl Ending<'_> {
         ))
     }
 
-    /// For a command that had to give way.
+    /// Describes why and how `keva` has stopped the command, for the final error message.
     fn describe_stop(&self) -> String {
         let verb = if self.job.exit().is_some_and(|exit| exit.was_kill_refused) {
             "could not kill, and so waited for,"

@@ -1,4 +1,4 @@
-//! `keva hold`.
+//! `keva hold`: keeps a key alive while a command runs.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -30,7 +30,7 @@ use crate::services::{Kind, Reason, ReportedState};
 /// Pause after a failed request.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// With a check, the command waits only this long for the cluster.
+/// How long the start of the command waits for the cluster if `--check` is given.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The arguments of `keva hold`.
@@ -89,12 +89,13 @@ pub struct Hold {
 enum KeyOrder {
     Keep,
     Delete,
-    /// The command has ended.
+    /// The command has ended: delete the key within `timeout`, and end the thread.
     Finish {
         timeout: Duration,
     },
 }
 
+/// The state that the main thread shares with the thread that keeps the key.
 struct Orders {
     order: KeyOrder,
     /// The last request for the key has failed.
@@ -135,7 +136,7 @@ impl Hold {
         exit?.result()
     }
 
-    /// An invalid key and a missing right show before the command starts. An outage does not hold it up.
+    /// Checks before the command starts that the key is valid and may be written. An outage only causes a warning.
     fn check_key(&self, client: &mut Client, key: &HeldKey) -> Result<(), Error> {
         let deadline = BootTime::now() + START_TIMEOUT;
         let is_late = || deadline.has_passed();
@@ -219,14 +220,16 @@ fn report_health(check: Option<&Check>, job: &Job<'_>, has_key_failed: bool) {
     });
 }
 
-/// The same order again would end the pause after a failure.
+/// Tells the key's thread a new order. An unchanged order is not sent, because it would cut the backoff after a failure
+/// short.
 fn give_order(orders: &Shared<Orders>, new: KeyOrder) {
     if orders.lock().order != new {
         orders.tell_worker(|orders| orders.order = new);
     }
 }
 
-/// The work of the thread. A request may take long, and signals must not wait for it.
+/// The loop of the thread that writes, renews and deletes the key. A request may take long, and signals must not wait
+/// for it.
 fn follow_orders(name: &str, client: &mut Client, key: &mut HeldKey, orders: &Shared<Orders>) {
     loop {
         let order = orders.lock().order;

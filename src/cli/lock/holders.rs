@@ -9,20 +9,22 @@ use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::lock::{LockKey, Position};
 
-/// Most characters of a holder's name in a message.
+/// The maximum number of characters of a holder's name in a message.
 const HOLDER_CHARS_MAX: usize = 200;
-/// Most holders of slots in a message.
+/// The maximum number of slot holders that a message names.
 const HOLDERS_SHOWN_MAX: usize = 3;
-/// Timeout for the names in a notice. A grant or a signal may be waiting meanwhile.
+/// Timeout for reading the holders' names for a notice. It is short, because a grant or a signal may be waiting
+/// meanwhile.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Prints the notices of a wait for a lock, with the names of its current holders.
 pub(super) struct Holders {
-    /// The lock's own client is busy with the wait.
+    /// A separate client for reading the holders, because the lock's own client is busy with the wait.
     client: Client,
     /// The key of the lock, or the prefix of its slots.
     name: String,
     has_slots: bool,
-    /// What was announced last.
+    /// The position in the queue that the user was last told.
     announced: Option<Position>,
     has_grant_expired: bool,
 }
@@ -37,12 +39,12 @@ impl Holders {
         Holders { client, name, has_slots, announced: None, has_grant_expired: false }
     }
 
-    /// For a lock without slots.
+    /// Creates the `Holders` of a lock without slots.
     pub(super) fn of_key(client: Client, key: &str) -> Holders {
         Holders { client, name: key.to_owned(), has_slots: false, announced: None, has_grant_expired: false }
     }
 
-    /// A new wait begins.
+    /// Forgets the announced position, so that a new wait is announced again.
     pub(super) fn forget_position(&mut self) {
         self.announced = None;
     }
@@ -52,7 +54,8 @@ impl Holders {
         Failure::busy(format!("{}; try again later, or with a longer --wait", self.describe(timeout)))
     }
 
-    /// Says why the command waits: at a terminal whenever its place has changed, and once for a standby.
+    /// Prints who holds the lock. A terminal gets this whenever the position in the queue changes, and a standby's log
+    /// gets it once.
     pub(super) fn announce(&mut self, position: Position, is_standby: bool) {
         let is_due = if stderr().is_terminal() {
             self.announced != Some(position)
@@ -72,14 +75,16 @@ impl Holders {
         }
     }
 
-    /// Otherwise the last line of the holder's log would say that it waits.
+    /// Logs the grant of the lock, for a service or after an announced wait. Otherwise the last line of the holder's
+    /// log would say that it waits.
     pub(super) fn announce_grant(&self, key: &str, is_service: bool) {
         if is_service || self.announced.is_some() {
             warn(&format!("got the lock \"{key}\""));
         }
     }
 
-    /// If every write takes longer than the time to live, the wait for a free lock never ends.
+    /// Warns once that the lock was gone when its grant arrived. If every write takes longer than the time to live, the
+    /// wait for a free lock never ends.
     pub(super) fn explain_expired_grant(&mut self) {
         if is_attended() && !self.has_grant_expired {
             warn(&format!(
@@ -110,13 +115,13 @@ impl Holders {
         }
     }
 
-    /// The value of the key.
+    /// Reads the name of the lock's holder, which is the value of its key.
     fn lock_holder(&mut self, timeout: Duration) -> Option<String> {
         let item = self.client.call().within(timeout).get(&self.name).ok()??;
         Some(String::from_utf8_lossy(&item.value).into_owned())
     }
 
-    /// The keys of the slots, without their prefix.
+    /// Reads the names of the slots' holders, which are the keys of the slots without their prefix.
     fn slot_holders(&mut self, timeout: Duration) -> Option<Vec<String>> {
         let prefix = self.name.as_str();
         let slots = self.client.call().within(timeout).first_page(Listing::of(prefix)).ok()?;

@@ -1,4 +1,4 @@
-//! Executes the steps of a [`Tenure`], which has their order and its reasons.
+//! Executes the steps from the grant of a lock to its release. [`Tenure`] decides their order.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -24,30 +24,31 @@ use crate::client::services::Ranking;
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
 use crate::services::Reason;
 
-/// What runs under the lock.
+/// What a host runs while it holds the lock: addresses, command, health checks and stop command.
 #[derive(Default)]
 pub(super) struct Duties<'a> {
     pub(super) addresses: Option<&'a AddressKeeper>,
-    /// Empty without a command.
+    /// The user's command with its arguments. Empty if there is none.
     pub(super) command: &'a [OsString],
-    /// The units that the command starts. The host is active, and is checked, only after their start.
+    /// The systemd units that the command starts. The host is active, and is checked, only after their start.
     pub(super) group: Option<&'a Group>,
     pub(super) grace: Option<Duration>,
     pub(super) stop_command: Option<StopCommand<'a>>,
-    /// It runs beside the command.
+    /// The health check that runs beside the command.
     pub(super) check: Option<Check>,
-    /// Without a command, the check of the standby goes on.
+    /// The health check from the wait for the lock, which keeps running if there is no command.
     pub(super) standby_check: Option<&'a BackgroundCheck>,
     pub(super) ranking: Option<&'a Ranking>,
-    /// See [`TenureOptions::release_timeout`].
+    /// How long to try to release a lost lock: see [`TenureOptions::release_timeout`].
     pub(super) release_timeout: Option<Duration>,
 }
 
-/// See the module documentation. The caller defers the signals.
+/// A held lock with its command and threads. It executes the steps that its `Tenure` decides. The caller must defer
+/// signals.
 pub(super) struct Holding<'a> {
-    /// As the user has written it.
+    /// The name of the lock, as the user has written it.
     name: &'a str,
-    /// With slots, it is below that name.
+    /// The key of the lock. With `--slots`, it is below `name`.
     key: String,
     ttl: Duration,
     has_slots: bool,
@@ -56,11 +57,11 @@ pub(super) struct Holding<'a> {
     tenure: Tenure,
     renewer: Renewer,
     lookout: Option<Lookout>,
-    /// Requests beside the renewals use copies of it.
+    /// The client that is copied for requests other than renewals.
     client: Client,
     job: Job<'a>,
     signals: &'a Signals,
-    /// As it was known before the release.
+    /// The explanation to show if the lock was lost, as it was known before the release.
     cause_of_loss: String,
 }
 
@@ -210,7 +211,7 @@ impl<'a> Holding<'a> {
 
     fn on_command_over(&self, command: Shutdown) {
         if command.kill_at().is_some() || command.was_killed() {
-            // These asked for what has happened now. They must not cut the release short.
+            // Pending signals asked for a stop, which has now happened. They must not cut the release short.
             while self.signals.take().is_some() {}
         }
 

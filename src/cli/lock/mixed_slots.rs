@@ -12,12 +12,12 @@ use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::util::holder_name::is_holder_name;
 
-/// The lookup comes after this part of the TTL, so that a short command costs no additional request.
+/// The TTL divided by this number is the delay before the lookup, so that a short command costs no additional request.
 const DELAYS_PER_TTL: u32 = 30;
 const DELAY_MIN: Duration = Duration::from_secs(1);
 
-/// Looks once, in a thread of its own: a slow node or a blocked standard error must delay neither a renewal
-/// nor the release.
+/// Warns if the lock is held both with and without `--slots`. It checks once, in a thread of its own: a slow node or a
+/// blocked standard error must delay neither a renewal nor the release.
 pub(super) fn warn_later(mut client: Client, key: &str, has_slots: bool, ttl: Duration) {
     let name = key.strip_suffix('/').unwrap_or(key).to_owned();
     // The lock works without this thread.

@@ -44,7 +44,7 @@ use crate::services::Kind;
 
 /// The default of `--ttl` with a command.
 const COMMAND_TTL: Duration = Duration::from_secs(30);
-/// The least default interval and timeout of a check beside addresses, whose TTL is short.
+/// The minimum for the default interval and timeout of a health check with `--address`, where the TTL is short.
 const ADDRESS_CHECK_TIME_MIN: Duration = Duration::from_secs(1);
 
 const HELP: &str = "\
@@ -165,7 +165,7 @@ pub struct Lock {
 }
 
 impl Lock {
-    /// Runs a command, or has addresses, while holding a lock.
+    /// Takes the lock, and holds it while the command runs or this host has the floating addresses.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let mut lock = self.clone();
         if let Some(group) = self.group() {
@@ -179,7 +179,8 @@ impl Lock {
         lock.service.run_from(status, &lock.command, client, signals, serve)
     }
 
-    /// The options that decide the ranks. `None` if this process never gives way.
+    /// The options that decide which host should hold the lock. `None` if this process never gives it up for another
+    /// host.
     fn ranking(&self, client: &Client) -> Result<Option<Ranking>, Failure> {
         let service = self.service.name().map(String::from);
         let has_program = !self.command.is_empty();

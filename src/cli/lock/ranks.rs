@@ -14,7 +14,7 @@ use crate::client::lock::{CLAIM_LOOK_INTERVAL, Preference};
 use crate::client::services::Ranking;
 use crate::services::Rank;
 
-/// The pause of a lookout without a question. A question ends it.
+/// How long the `Lookout` thread sleeps while it has no work. `Lookout::ask` wakes it.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -54,22 +54,24 @@ fn host_name(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-/// A thread that reads the ranks during one tenure. A slow node must not delay the supervision of the command.
+/// A thread that checks, while the lock is held, whether a host of higher rank waits for it. A slow node must not delay
+/// the supervision of the command.
 pub(super) struct Lookout {
     worker: Worker<Look>,
 }
 
-/// The stage of the current look.
+/// The stage of the current lookup of a waiter of higher rank.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Look {
     Idle,
     Asked,
-    /// With the rank of the waiter to which the holder must give way.
+    /// The lookup has ended, with the rank of the waiter that must get the lock, if there is one.
     Answered(Option<Rank>),
 }
 
 impl Lookout {
-    /// Starts the thread for the holder with this lock value. At the limit of processes, the holder serves without one.
+    /// Starts the thread for the holder with this lock value. If no thread can be started, it warns and returns `None`,
+    /// and the holder keeps serving.
     pub(super) fn start(
         ranking: &Ranking,
         value: &str,
@@ -94,7 +96,7 @@ impl Lookout {
         self.worker.shared.tell_worker(|look| *look = Look::Asked);
     }
 
-    /// Whether the holder must give way, once the look has ended. Logs the reason.
+    /// Takes the result of a finished lookup: whether the holder must give up the lock. If so, logs the reason.
     pub(super) fn take_answer(&self) -> Option<bool> {
         let mut look = self.worker.shared.lock();
         let Look::Answered(rank) = *look else { return None };

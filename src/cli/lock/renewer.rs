@@ -12,22 +12,24 @@ use crate::client::{Client, Error, Refusal};
 
 /// The time to live that is advised after a loss. It outlasts an election while a sync takes up to 0.7 seconds.
 const ADVISED_TTL: Duration = Duration::from_secs(10);
-/// The possible causes of a missing key. The clock of a paused virtual machine stands still, so it shows no expiry.
+/// The message for a lock whose key is missing. It also names expiry, because the clock of a paused virtual machine
+/// stands still, so that this host cannot notice one.
 pub(super) const KEY_GONE: &str =
     "another client deleted or overwrote the key, or the key expired while this host was paused";
 
-/// The main thread's handle. Dropping it ends the renewals, and releases nothing.
+/// The main thread's handle to the thread that renews the lock. Dropping it ends the renewals, and releases nothing.
 pub(super) struct Renewer {
     ttl: Duration,
     worker: Worker<RenewerState>,
 }
 
+/// The state that the renewal thread shares with the main thread.
 struct RenewerState {
     deadlines: Deadlines,
     /// The key is known to be gone, so another client may have the lock before the deadlines.
     is_gone: bool,
     subscriber: Box<dyn Fn(Option<Deadlines>) + Send>,
-    /// Set when the main thread wants the lock released: the timeout for that.
+    /// The timeout for the release. The main thread sets it to ask for the release.
     release_within: Option<Duration>,
     /// Why the renewals have ended, if no node has replied in time.
     renewal_error: Option<Error>,
@@ -107,7 +109,7 @@ impl Renewer {
         format!("{cause}; see keva status; to outlast short outages, use --ttl {}s", ADVISED_TTL.as_secs())
     }
 
-    /// It does not wait.
+    /// Asks the thread to release the lock within `timeout`, and returns at once.
     pub(super) fn release(&self, timeout: Duration) {
         self.worker.shared.tell_worker(|state| state.release_within = Some(timeout));
     }
@@ -118,7 +120,7 @@ impl Renewer {
     }
 }
 
-/// The work of the thread.
+/// The body of the renewal thread: renews the lock, and releases it when the main thread asks.
 fn keep(mut client: Client, mut lock: LockKey, shared: &Shared<RenewerState>) {
     let mut holder = MainThread { shared, client: client.another(), key: lock.key.clone() };
     match lock.keep_while_needed(&mut client, &mut holder) {
@@ -138,7 +140,7 @@ fn keep(mut client: Client, mut lock: LockKey, shared: &Shared<RenewerState>) {
 /// The main thread, as the renewal thread sees it.
 struct MainThread<'a> {
     shared: &'a Shared<RenewerState>,
-    /// For measuring the disks.
+    /// The client that measures the nodes' disks after a slow renewal.
     client: Client,
     key: String,
 }

@@ -15,7 +15,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// How often new heaps and stacks are locked too.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Starts a thread that locks the memory, because that waits for the disk.
+/// Locks this process's pages into RAM. A separate thread does that, because it waits for the disk.
 pub(super) fn stay_in_memory() {
     // The lock works without this thread.
     let _ = start_thread(|| {

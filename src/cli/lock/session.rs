@@ -1,4 +1,4 @@
-//! The main loop of `keva lock`: a wait, and then a tenure.
+//! The main loop of `keva lock`: wait for the lock, and then hold it.
 //!
 //! A command runs at most once. The process queues again if it has only addresses, or if it has passed the lock on
 //! before its command had started.
@@ -22,10 +22,11 @@ use crate::client::Client;
 use crate::client::lock::{LockKey, Standby, WaitPhase};
 use crate::client::services::Ranking;
 
-/// The default of `--release-timeout` if keva itself cleans up, so that no script waits for its exit to do that.
+/// The default of `--release-timeout` with `--address` or `--stop`. It can be long, because `keva` then cleans up
+/// itself, and no script waits for its exit to do that.
 const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What all waits and tenures of one process share.
+/// The context of one `keva lock` process, which may wait for the lock and hold it several times.
 pub(super) struct Session<'a> {
     pub(super) arguments: &'a Lock,
     pub(super) addresses: Option<&'a AddressKeeper>,
@@ -86,7 +87,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// The duties of a tenure, without its checks.
+    /// What this host runs while it holds the lock. The caller adds the health checks.
     fn duties(&self) -> Duties<'a> {
         let mut release_timeout = self.arguments.release_timeout;
         if self.addresses.is_some() || self.arguments.stop.is_some() {
@@ -116,8 +117,8 @@ impl<'a> Session<'a> {
         check.map(|check| BackgroundCheck::start(check, self.signals)).transpose()
     }
 
-    /// Waits for the lock while `check` and `--ready` pass. It outlasts an outage even at its start. The caller defers the
-    /// signals.
+    /// Waits for the lock while `check` and `--ready` pass. It keeps trying even if the cluster is down from the start.
+    /// The caller defers the signals.
     fn wait_as_standby(
         &self,
         client: &mut Client,
@@ -138,7 +139,8 @@ impl<'a> Session<'a> {
         result
     }
 
-    /// The plain wait for the lock. Signals are deferred whenever this client may have the key.
+    /// Waits for the lock, regardless of this host's health. Signals are deferred whenever this client may have the
+    /// key.
     fn wait(&self, client: &mut Client) -> Result<(Deferral<'a>, LockKey), Failure> {
         let Session { arguments, signals, .. } = *self;
         let mut lock = LockKey::new(client.host(), &arguments.key, arguments.ttl());
@@ -162,7 +164,7 @@ impl<'a> Session<'a> {
         let is_held =
             lock.take(&mut client.call().unless(&|| signals.is_pending()), arguments.wait, &mut report)?;
         if !is_held {
-            // The wait may have found a better node.
+            // The client is copied again, because the wait may have switched it to a better node.
             return Err(Holders::new(client.another(), &lock).busy(client.timeout()));
         }
         holders.announce_grant(&arguments.key, arguments.stop.is_some() && is_attended());

@@ -14,15 +14,17 @@ use crate::client::keys::Put;
 use crate::client::lock::ElectionMargin;
 use crate::client::{Client, Error};
 
-/// The fastest of this many writes counts.
+/// The number of reads and of writes in one measurement. The fastest of each counts.
 const SAMPLES: usize = 3;
-/// On a slow link every renewal is slow, and the measurements must not wear the disks.
+/// The pause between two measurements. On a slow link every renewal is slow, and the measurements must not wear the
+/// disks.
 const MEASUREMENT_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// Set during a measurement and its pause, and permanently after the warning.
+/// Whether new measurements are blocked. Set during a measurement and its pause, and permanently after the warning.
 static IS_TAKEN: AtomicBool = AtomicBool::new(false);
 
-/// Measures in a thread of its own, so that no renewal waits.
+/// Warns if the nodes' disks are too slow for the lock's TTL. A separate thread measures them, so that no renewal
+/// waits.
 pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
     if !is_attended() || IS_TAKEN.swap(true, Ordering::Relaxed) {
         return;
@@ -47,7 +49,7 @@ pub(super) fn warn_later(client: &Client, key: &str, margin: ElectionMargin) {
     });
 }
 
-/// By how much a write is slower than a read.
+/// Estimates the time of a disk sync, as the time by which a write is slower than a read.
 fn measure(client: &mut Client, key: &str) -> Result<Duration, Error> {
     let mut read_time = Duration::MAX;
     let mut write_time = Duration::MAX;

@@ -1,4 +1,4 @@
-//! The wait of a host that is in the queue only while it could serve.
+//! Waits for a lock as a standby: a host that stays in the queue only while it could run the service.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::lock::{Candidate, LockKey, Standby, StandbyEvent, TenureEnd, WaitEnd, WaitPhase};
 
-/// A host during one wait. Its owner defers the signals.
+/// A host that waits for the lock, with the addresses and checks that decide whether it may queue. The caller must
+/// defer signals.
 pub(super) struct StandbyHost<'a> {
     pub(super) standby: Standby<'a>,
     pub(super) addresses: Option<&'a AddressKeeper>,

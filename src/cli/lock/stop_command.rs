@@ -11,6 +11,7 @@ use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::lock::StopSchedule;
 
+/// The shell command of `--stop`, with its current run.
 pub(super) struct StopCommand<'a> {
     script: &'a str,
     timeout: Duration,
@@ -31,7 +32,8 @@ impl<'a> StopCommand<'a> {
         }
     }
 
-    /// One run before the wait for the lock. An earlier process, or the boot, may have left the service running.
+    /// Runs the stop command once before the wait for the lock. An earlier process, or the boot, may have left the
+    /// service running.
     pub(super) fn run_first(&mut self, signals: &Signals) -> Result<(), Failure> {
         let _deferral = signals.defer();
         self.start();
@@ -55,14 +57,14 @@ impl<'a> StopCommand<'a> {
         self.run = Some(Run::start(self.script, self.timeout));
     }
 
-    /// A run that has not exited has failed.
+    /// Times the current run out. Unless it has exited, `take_result` then kills it and reports a failure.
     pub(super) fn kill(&mut self) {
         if let Some(Ok(run)) = &mut self.run {
             run.time_out();
         }
     }
 
-    /// Whether the run has succeeded, once it has ended.
+    /// Takes the result of the current run: whether it has succeeded. `None` until a run has ended.
     pub(super) fn take_result(&mut self) -> Option<bool> {
         let result = match self.run.as_ref()? {
             Ok(run) => run.result()?.map_err(|failure| describe(&failure)),
@@ -73,7 +75,7 @@ impl<'a> StopCommand<'a> {
         Some(self.failure.is_none())
     }
 
-    /// Call it once it is certain that another run follows.
+    /// Warns that the last run has failed, if it has. Call it once it is certain that another run follows.
     pub(super) fn warn_of_failure(&mut self, is_lock_held: bool) {
         let Some(failure) = self.failure.take() else { return };
         let outlook =

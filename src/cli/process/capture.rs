@@ -9,10 +9,11 @@ use crate::cli::process::script::Run;
 use crate::cli::process::signals::Signals;
 use crate::os::files::create_scratch;
 
-/// How much output is read. The properties of a unit take about 8 KiB.
+/// The maximum output that is read. The properties of a systemd unit take about 8 KiB.
 const OUTPUT_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the standard output. If the program fails, the error has its standard error.
+/// Runs the program `words` to its end, and returns its standard output. If the program fails, the error has its
+/// standard error.
 pub(crate) fn capture(words: &[&str], timeout: Duration, signals: &Signals) -> io::Result<String> {
     // Unlike a pipe, a file needs no reader while the program runs.
     let output = create_scratch("keva-output")?;

@@ -1,6 +1,6 @@
 //! The table of all child processes. Only this file starts and reaps them, apart from the `ps` and the shell of `os/posix`.
 //!
-//! The thread that reaps a child files its status, and the owner of the [`Child`] looks there. Usually the signal
+//! The thread that reaps a child stores its exit status, and the owner of the [`Child`] looks there. Usually the signal
 //! thread reaps, so that process 1 leaves no zombies. During a [`Supervision`] only the main thread does: it sends
 //! signals to the IDs that it has listed, and a reaped ID can be reused.
 
@@ -16,24 +16,27 @@ use crate::os::launch::{Launch, PendingExec};
 
 static CHILDREN: Mutex<Children> = Mutex::new(Children { entries: Vec::new(), is_supervised: false });
 
-/// An orphan that is not in the table counts as the command's, which is the safe side.
+/// The purpose of a child process. An adopted orphan that is not in the table counts as part of the user's command,
+/// which is the safer assumption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     Command,
     /// A check, a validation or a stop command.
     Script,
-    /// A guard, a witness, or a copier of output.
+    /// A guard process, a shell that reports signals (a witness), or a `cat` that copies output.
     Helper,
-    /// It was there before the command, such as the daemon of an earlier one.
+    /// A process that existed before the command started, such as a daemon that an earlier command has left.
     Earlier,
 }
 
+/// The table of this process's children.
 struct Children {
     /// The processes that are not reaped yet.
     entries: Vec<Entry>,
     is_supervised: bool,
 }
 
+/// A process in the table that is not reaped yet.
 struct Entry {
     pid: Pid,
     role: Role,
@@ -69,7 +72,7 @@ fn table() -> MutexGuard<'static, Children> {
     CHILDREN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Any thread may call this.
+/// Reaps the children that have exited, unless the main thread supervises a command. Any thread may call this.
 pub(super) fn reap_unless_supervised() {
     let mut children = table();
     if !children.is_supervised {
@@ -77,7 +80,7 @@ pub(super) fn reap_unless_supervised() {
     }
 }
 
-/// A process in the table.
+/// A handle to a child process.
 #[derive(Debug)]
 pub(super) struct Child {
     pub(super) pid: Pid,
@@ -87,7 +90,7 @@ pub(super) struct Child {
 }
 
 impl Child {
-    /// Creates the process, and does not wait for its program: see [`Child::start_error`].
+    /// Forks the process, and does not wait for its `exec` to succeed: see [`Child::start_error`].
     pub(super) fn start(launch: Launch, role: Role) -> io::Result<Child> {
         // No thread may reap the process before it is in the table.
         let mut children = table();
@@ -121,12 +124,13 @@ impl Child {
         });
     }
 
-    /// `None` until it is reaped.
+    /// How the process has ended. `None` until it is reaped.
     pub(super) fn wait_status(&self) -> Option<WaitStatus> {
         self.status.get().copied()
     }
 
-    /// Calls `act` if the ID still belongs to this process, and keeps it so meanwhile.
+    /// Calls `act` with the child's process ID, unless the child is reaped. No thread can reap it during the call, so
+    /// the ID cannot be reused.
     pub(super) fn unless_reaped(&self, act: impl FnOnce(Pid)) {
         let _children = table();
         if self.wait_status().is_none() {
@@ -145,7 +149,8 @@ impl Child {
     }
 }
 
-/// The time in which there is a command. It begins before the command's start.
+/// Reserves the reaping of children for the main thread while this value exists. It is created before the user's
+/// command starts.
 #[derive(Debug)]
 pub(super) struct Supervision(());
 
@@ -172,12 +177,12 @@ impl Drop for Supervision {
         let mut children = table();
         children.is_supervised = false;
         children.entries.retain(|entry| entry.role != Role::Earlier);
-        // The signal thread may have passed over their SIGCHLD.
+        // The signal thread has reaped no children during the supervision.
         children.reap();
     }
 }
 
-/// The processes that are not the command's. Neither are their descendants.
+/// The known processes that do not belong to the user's command. Their descendants do not belong to it either.
 pub(super) fn unrelated() -> Vec<Pid> {
     table().entries.iter().filter(|entry| entry.role != Role::Command).map(|entry| entry.pid).collect()
 }

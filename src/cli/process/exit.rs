@@ -12,11 +12,12 @@ use crate::util::signals::signal_of;
 pub(crate) struct Exit {
     pub(super) name: String,
     pub(super) status: WaitStatus,
-    /// The last signal that asked it to stop.
+    /// The last signal that asked the command to stop.
     pub(super) stop_signal: Option<Signal>,
-    /// SIGHUP does not count, because a service may have reloaded long before it failed.
+    /// Whether a signal has asked the command to exit. SIGHUP does not count, because a service may have reloaded long
+    /// before it failed.
     pub(super) was_asked_to_exit: bool,
-    /// It was in the foreground job of a terminal.
+    /// Whether the command was in the foreground job of a terminal.
     pub(super) is_in_foreground: bool,
     /// A process of another user could not be killed, and had to be waited for.
     pub(crate) was_kill_refused: bool,
@@ -31,7 +32,7 @@ impl Exit {
         self.stop_signal.is_some()
     }
 
-    /// As a shell reports it.
+    /// The exit code as a shell reports it: after death by a signal, 128 plus the signal's number.
     pub(crate) fn code(&self) -> u8 {
         match self.status.exit_status() {
             Some(number) => exit_code(number),
@@ -39,12 +40,12 @@ impl Exit {
         }
     }
 
-    /// For a command that should run all the time.
+    /// The reason to record for the end of a service that should run all the time.
     pub(crate) fn reason(&self) -> Reason {
         if self.was_asked_to_exit { Reason::Signal } else { Reason::Exited { code: self.code() } }
     }
 
-    /// The text continues "the command".
+    /// Describes the exit as text that follows "the command", such as "exited with code 1".
     pub(crate) fn describe(&self) -> String {
         if let Some(code) = self.status.exit_status() {
             return format!("exited with code {code}");
@@ -53,7 +54,8 @@ impl Exit {
         format!("was ended by {}", signal_of(number).map_or_else(|| number.to_string(), signal_text))
     }
 
-    /// For a process that would go on after its command: the signal that has stopped the command is pending again.
+    /// Makes the signal that stopped the command pending again, so that it also ends a `keva` that would otherwise go
+    /// on.
     pub(crate) fn put_signal_back(&self, signals: &Signals) {
         let Some(signal) = self.stop_signal else { return };
         // The command may have handled Ctrl-C from the terminal and then succeeded.
@@ -63,7 +65,8 @@ impl Exit {
         }
     }
 
-    /// The result of this process. It may end this process instead, and then nothing is dropped.
+    /// Converts the command's exit into the result of this process. If the user's signal ended the command, this
+    /// process dies from the same signal instead, and no destructors run.
     pub(crate) fn result(&self) -> Result<(), Failure> {
         // Die from the signal that the user has sent. Then a shell stops its script after Ctrl-C, and a service
         // manager sees a clean stop.

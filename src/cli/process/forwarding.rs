@@ -9,18 +9,18 @@ use crate::cli::process::witness::{NO_FURTHER_SIGNAL, Reach};
 use crate::os::processes::{has_process_list, is_in_own_service, parent_of};
 use crate::util::signals::IgnoredSignals;
 
-/// Who has got the signal.
+/// The processes that a forwarded stop signal has reached.
 #[derive(Debug, Default)]
 pub(super) struct Forwarded {
     /// The processes that were asked to stop, and do not ignore that. They get all the time that they need.
     pub(super) stopping: Vec<Pid>,
-    /// The processes whose SIGTERM was left to an inner `keva`.
+    /// The processes that get their SIGTERM from a nested `keva` within the command, and not from this process.
     delegated: Vec<Pid>,
 }
 
 impl Forwarded {
-    /// Sends the signal to the processes that should get it, except those within `reach`. They keep at least half
-    /// of the time until `deadline` to handle it.
+    /// Sends the signal to the processes that should get it, except those that the original sender has signalled
+    /// already (`reach`). The processes keep at least half of the time until `deadline` to handle it.
     pub(super) fn send(
         signal: Signal,
         reach: Reach,
@@ -92,8 +92,8 @@ impl Forwarded {
     }
 }
 
-/// Without a list of processes, the command's process group stands for its descendants. Returns whether the group has got the
-/// signal. In a terminal, the command has no group of its own.
+/// Signals the command's process group in place of its descendants, if the system cannot list processes. Returns
+/// whether the group has got the signal. In a terminal, the command has no group of its own.
 pub(super) fn signal_unlisted_group(command: Pid, signal: Signal) -> bool {
     // While a child is in the group, its ID cannot be reused.
     if has_process_list() || !has_child_in_group(command) {
@@ -107,8 +107,8 @@ pub(super) fn signal_unlisted_group(command: Pid, signal: Signal) -> bool {
     is_sent
 }
 
-/// The processes to which another `keva` passes the signal. Only that one knows whether it has stopped them already,
-/// as when two locks are lost in the same outage.
+/// The processes below a nested `keva`, which passes the signal on to them. Only that `keva` knows whether it has
+/// stopped them already, as when two locks are lost in the same outage.
 fn below_inner_keva(signal: Signal, process_tree: &[Pid], helper_shells: &[Pid]) -> Vec<Pid> {
     let mut delegated = Vec::new();
     for pid in helper_shells {

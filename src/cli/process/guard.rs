@@ -1,4 +1,4 @@
-//! Kills all that ran under a lock if this process dies, even by `kill -9`.
+//! The guard process: a shell that kills all that ran under a lock if this process dies, even by `kill -9`.
 //!
 //! The orphans then have another parent, and may have changed their session and overwritten their environment,
 //! as daemons do. A shell waits for the end of this process, and kills these with all their descendants:
@@ -24,22 +24,26 @@ use crate::os::processes::{GUARD_SCRIPT, has_process_list, restore_mark};
 use crate::os::records::Mark;
 use crate::util::entropy::entropy;
 
-/// How often [`Guard::follow_children`] is due. The system does not report an adoption.
+/// How often [`Guard::follow_children`] is due. The system does not notify a process when it adopts an orphan.
 pub(super) const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
-/// A line with this many process IDs is still written in one piece.
+/// The maximum number of children that the guard process is told of. A line with this many IDs is still written in one
+/// piece.
 const FOLLOWED_MAX: usize = 256;
-/// A mark is below twice this number, so that it fits the limits of a 32-bit system.
+/// The smallest mark: a number that the command's processes inherit, and by which they are found. All marks are below
+/// twice this value, so that they fit the limits of a 32-bit system.
 const MARK_MIN: u64 = 1 << 30;
-/// Each round of a search finds the processes that were forked during the one before.
+/// The maximum number of rounds in a search for the command's processes. Each round finds those that were forked during
+/// the one before.
 const ROUNDS_MAX: u32 = 100;
 
-/// Armed until it is dropped. A small container or a sandbox may offer neither a shell nor a kill switch.
+/// The handle to the guard process, a shell that kills the command if `keva` dies. It is armed until it is dropped. A
+/// small container or a sandbox may offer neither a shell nor a kill switch.
 #[derive(Debug)]
 pub(super) struct Guard {
     kill_switch: Option<KillSwitch>,
     shell: Option<HelperShell>,
     mark: u64,
-    /// What the shell knows.
+    /// The children of this process, as they were last sent to the guard process.
     children: Vec<Pid>,
 }
 
@@ -50,7 +54,8 @@ impl Guard {
         let kill_switch = KillSwitch::unarmed().ok();
         let mut shell = None;
         if has_process_list() {
-            // If an outer keva is killed at the same time, its guard must leave this shell to its work.
+            // If an outer keva is killed at the same time, its guard process must not kill this shell. So the shell
+            // gets no mark.
             shell = HelperShell::start(
                 "lock-guard",
                 &script,
@@ -63,12 +68,12 @@ impl Guard {
         Guard { kill_switch, shell, mark, children: Vec::new() }
     }
 
-    /// The mark that the command must get.
+    /// The mark that the command must get, so that the guard process can find it and its descendants.
     pub(super) fn mark(&self) -> Mark {
         Mark::New(self.mark)
     }
 
-    /// Disarms the guard, and waits for its shell at most until `deadline`.
+    /// Disarms the guard process, and waits for its exit at most until `deadline`.
     pub(super) fn end(mut self, deadline: BootTime) {
         if let Some(shell) = &mut self.shell {
             shell.exit_by = deadline;
@@ -77,12 +82,13 @@ impl Guard {
 
     pub(super) fn arm_kill_switch(&self, target: i32) {
         if let Some(kill_switch) = &self.kill_switch {
-            // It is only a last resort.
+            // The kill switch is only a last resort, so a failure is ignored.
             let _ = kill_switch.arm(target);
         }
     }
 
-    /// Must also be called after a child is reaped, because its process ID may be reused.
+    /// Sends the guard process the current children of this process. Must also be called after a child is reaped,
+    /// because its process ID may be reused.
     pub(super) fn follow_children(&mut self, unrelated: &[Pid]) {
         let Some(shell) = &self.shell else { return };
         let mut children = own_children(unrelated);
@@ -103,7 +109,8 @@ impl Drop for Guard {
     }
 }
 
-/// Gives the processes that outlive their lock the mark of the outer lock, or none.
+/// Removes this lock's mark from the processes that outlive the lock. Under a nested `keva lock`, they get the outer
+/// lock's mark.
 pub(super) fn unmark(unrelated: &[Pid]) {
     let mut unmarked = Vec::new();
     for _ in 0..ROUNDS_MAX {

@@ -21,7 +21,7 @@ use crate::os::launch::{Launch, Stream};
 use crate::os::processes::has_arguments;
 use crate::os::records::Mark;
 
-/// The script is in a variable, so that `ps` shows a short line.
+/// The arguments of the shell. The script is in an environment variable, so that `ps` shows a short line.
 const ARGUMENTS: [&str; 2] = ["-c", "eval \"$SCRIPT\""];
 /// How long a shell may need to react on an overloaded host.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,18 +35,19 @@ pub(super) enum ProcessGroup {
     Inherited,
 }
 
-/// The script must exit at the end of its input.
+/// A shell that runs a script beside the user's command, with a socket as its input and output. The script must exit at
+/// the end of its input.
 #[derive(Debug)]
 pub(super) struct HelperShell {
     child: Child,
     socket: UnixStream,
     has_exited: bool,
-    /// Dropping the shell waits for its exit until then, but never for long.
+    /// The deadline until which `drop` waits for the shell's exit. The wait is never longer than `ANSWER_TIMEOUT`.
     pub(super) exit_by: BootTime,
 }
 
 impl HelperShell {
-    /// Without `/bin/sh`, as in a minimal container, the process exits at once.
+    /// Starts a shell that runs `script`. Without `/bin/sh`, as in a minimal container, the process exits at once.
     pub(super) fn start(
         name: &str,
         script: &str,
@@ -77,7 +78,7 @@ impl HelperShell {
         })
     }
 
-    /// Whether a read has found the end of the output.
+    /// Whether the shell is known to have exited, because a read has reached the end of its output.
     pub(super) fn has_exited(&self) -> bool {
         self.has_exited
     }
@@ -119,7 +120,7 @@ impl Drop for HelperShell {
         if self.has_exited {
             self.child.await_exit();
         } else if !self.child.has_program() {
-            // Its exec hangs, and it has no more work.
+            // The shell's `exec` hangs, and the shell is no longer needed.
             self.child.signal(Signal::KILL);
         }
     }
@@ -141,7 +142,7 @@ pub(super) fn find_helper_shells(process_tree: &[Pid], timeout: Duration) -> Vec
         }
     });
     if started.is_err() {
-        // At the limit of processes. The command of an inner `keva` must still get only one signal.
+        // No thread can be started, so read here. The command of an inner `keva` must still get only one signal.
         return process_tree.iter().copied().filter(|pid| has_arguments(*pid, &ARGUMENTS)).collect();
     }
     iter::from_fn(|| found.recv_timeout(deadline.time_left()).ok()).collect()

@@ -1,7 +1,8 @@
-//! The one wait of a process that runs commands or scripts for its user.
+//! Runs the user's command, and provides the one function in which the main thread waits meanwhile.
 //!
-//! Whatever the caller waits for, [`Job::wait`] passes signals on, reaps, and advances a stop. The caller then looks
-//! at what it wanted, and waits again. It must [defer](Signals::defer) the signals while there is a command.
+//! Whatever the caller waits for, [`Job::wait`] passes signals on, reaps children, and advances the command's shutdown.
+//! The caller then checks its own condition, and waits again. It must [defer](Signals::defer) the signals while there
+//! is a command.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -15,12 +16,12 @@ use crate::cli::process::worker::start_log_writer;
 use crate::client::shutdown::Shutdown;
 use crate::os::launch::Launch;
 
-/// It has one command at a time, or none.
+/// Supervises at most one command of the user at a time. Without a command, it only waits for signals and threads.
 pub(crate) struct Job<'a> {
     signals: &'a Signals,
     command: Option<RunningCommand>,
     start_failure: Option<Failure>,
-    /// When the command needs attention.
+    /// When the supervision of the command has its next step to do.
     due_at: BootTime,
 }
 
@@ -43,8 +44,8 @@ impl<'a> Job<'a> {
         Ok(exit)
     }
 
-    /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them.
-    /// This does not wait for the disk, so a later wait may find a [`Job::start_failure`].
+    /// Starts the command `words`. It inherits input, output and environment, unless `prepare` changes them. This does
+    /// not wait until the program is loaded, so a later wait may find a [`Job::start_failure`].
     pub(crate) fn start(
         &mut self,
         words: &[OsString],
@@ -71,13 +72,14 @@ impl<'a> Job<'a> {
         self.start_failure.as_ref()
     }
 
-    /// Waits until `until`, or until a signal, a child process or a worker has news. It may return early.
+    /// Waits until `until`, or until a signal arrives, a child exits, or a worker thread wakes this one. It may return
+    /// early.
     pub(crate) fn wait(&mut self, until: BootTime) {
         self.wait_before(until, BootTime::NEVER);
     }
 
-    /// Like [`Job::wait`], which can be seconds late because of a witness or `ps`. This one returns by `deadline`,
-    /// unless the command has a time for its kill already.
+    /// Waits like [`Job::wait`], but returns by `deadline`. A plain wait can be seconds late, if a helper shell or `ps`
+    /// is slow. If the command already has a `kill_at`, that replaces `deadline`.
     pub(crate) fn wait_before(&mut self, until: BootTime, deadline: BootTime) {
         let time_left = until.min(self.due_at).time_left();
         if !time_left.is_zero() {
@@ -93,7 +95,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// See [`Shutdown::terminate`]. The next wait sends the signal.
+    /// Asks the command to exit, with SIGTERM: see [`Shutdown::terminate`]. The next wait sends the signal.
     pub(crate) fn terminate(&mut self, default_grace: Duration) {
         if let Some(command) = &mut self.command {
             command.shutdown.terminate(Some(default_grace));
@@ -101,7 +103,7 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// See [`Shutdown::stop`].
+    /// Stops the command with SIGTERM, and with SIGKILL by `kill_at`: see [`Shutdown::stop`].
     pub(crate) fn stop(&mut self, kill_at: BootTime) {
         if let Some(command) = &mut self.command {
             command.shutdown.stop(kill_at);
@@ -120,7 +122,7 @@ impl<'a> Job<'a> {
         Ok(self.command.take().and_then(|command| command.exit()).expect("a command that is over has exited"))
     }
 
-    /// `None` without a command.
+    /// The state of the command: running, stopping or over. `None` without a command.
     pub(crate) fn shutdown(&self) -> Option<Shutdown> {
         self.command.as_ref().map(|command| command.shutdown)
     }
@@ -130,7 +132,7 @@ impl<'a> Job<'a> {
         self.shutdown().is_none_or(|shutdown| shutdown.is_over())
     }
 
-    /// Set once the command's own process has exited. Its children may still run.
+    /// How the command's own process has ended, once it has. Its children may still run.
     pub(crate) fn exit(&self) -> Option<Exit> {
         self.command.as_ref()?.exit()
     }

@@ -17,7 +17,7 @@ const NAMED_MAX: usize = 8;
 pub(super) struct Killing {
     /// The processes that have got SIGKILL in the last round.
     killed: Vec<Pid>,
-    /// A process belongs to another user.
+    /// Whether a kill was refused, because the process belongs to another user.
     pub(super) was_refused: bool,
     has_named_survivors: bool,
 }
@@ -44,7 +44,7 @@ impl Killing {
         !self.was_refused && lists_all_processes() && process_tree.iter().all(|pid| self.killed.contains(pid))
     }
 
-    /// Warns once of the processes that are left.
+    /// Warns once of the processes that have survived SIGKILL.
     pub(super) fn name_survivors(&mut self) {
         if self.has_named_survivors || self.killed.is_empty() {
             return;

@@ -2,13 +2,13 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `job` | the one wait of `lock`, `hold`, `once`, `watch`, `edit`, `pull` and `env` |
+//! | `job` | supervises the command of `lock`, `hold`, `once`, `watch`, `edit`, `pull` and `env` |
 //! | `children` | starts and reaps all child processes |
 //! | `worker`, `waker` | starts, wakes and ends all threads |
 //! | `signals` | when a signal ends this process |
 //! | `running_command`, `exit` | sends the command its signals; turns its end into a result |
 //! | `forwarding`, `killing`, `witness`, `tree` | which processes still need a signal |
-//! | `guard` | kills the command if this process is killed |
+//! | `guard` | the guard process, which kills the command if this process is killed |
 //! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
 
 pub(crate) mod boot_time;

@@ -15,17 +15,18 @@ use crate::os::launch::Launch;
 /// How long the end of the output is awaited. A daemon that the process has started may keep the pipe open.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A thread reads the pipe, so that the process never blocks on it.
+/// The last bytes of a child process's output. A thread reads the pipe, so that the process never blocks on it.
 pub(crate) struct OutputTail {
     bytes: Arc<Mutex<VecDeque<u8>>>,
-    /// The thread drops the sender at the end of the output.
+    /// A channel that disconnects when the reading thread has reached the end of the output.
     end: Receiver<()>,
     reader: PipeReader,
     copy: Option<File>,
 }
 
 impl OutputTail {
-    /// All that is written into the pipe also goes to `copy`.
+    /// Starts the reading thread, and returns the pipe for the child's output. All that is written into the pipe also
+    /// goes to `copy`.
     pub(crate) fn start(copy: Option<File>) -> io::Result<(OutputTail, PipeWriter)> {
         let (reader, writer) = io::pipe()?;
         let (sender, end) = mpsc::channel();
@@ -41,7 +42,8 @@ impl OutputTail {
         Ok((OutputTail { bytes, end, reader, copy }, writer))
     }
 
-    /// A daemon that still has the pipe would die of SIGPIPE after this process has ended, so `cat` copies its output too.
+    /// Returns the end of the output. If a daemon still has the pipe open, a `cat` takes over the copying. Otherwise
+    /// the daemon would die of SIGPIPE after this process has ended.
     pub(crate) fn finish(self) -> String {
         let has_ended = self.await_end();
         let text = self.text();
@@ -54,7 +56,7 @@ impl OutputTail {
         text
     }
 
-    /// The end of their texts, one after the other.
+    /// Finishes all `tails`, joins their texts, and returns the last `OUTPUT_BYTES_MAX` bytes at most.
     pub(crate) fn finish_all(tails: impl Iterator<Item = OutputTail>) -> String {
         let mut text: String = tails.map(OutputTail::finish).collect();
         text.split_off(text.ceil_char_boundary(text.len().saturating_sub(OUTPUT_BYTES_MAX)))

@@ -30,11 +30,11 @@ use crate::os::processes::{adopt_orphans, answer_by, follow, has_process_list, k
 
 /// Interval between rounds of SIGKILL, which catch processes that were forked in the meantime.
 const KILL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a command is asked whether it has loaded its program.
+/// How often to check whether a starting command has completed its `exec`.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the descendants are counted during a stop. Only the exit of a child wakes this process.
 const CHILD_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a signal that a witness has reported is awaited here.
+/// How long this process waits to receive a signal itself, after a witness shell has reported getting it.
 const OWN_SIGNAL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What is killed if this process dies, even by `kill -9`.
@@ -43,7 +43,7 @@ pub(crate) enum Protection {
     None,
     /// The command's process group. In a terminal, only the command.
     KillSwitch,
-    /// All its processes.
+    /// All processes of the command. A guard process kills them.
     Guard,
 }
 
@@ -55,13 +55,13 @@ pub(super) struct RunningCommand {
     pub(super) is_starting: bool,
     protection: Protection,
     pub(super) shutdown: Shutdown,
-    /// With a terminal, the command stays in the shell's job, so that it can read input and gets Ctrl-C and
-    /// Ctrl-Z. Without one, it has its own process group, so that a signal to this process's group does not
-    /// reach it twice.
+    /// The controlling terminal, if any. With one, the command stays in the shell's job, so that it can read input and
+    /// gets Ctrl-C and Ctrl-Z. Without one, it has its own process group, so that a signal to this process's group does
+    /// not reach it twice.
     terminal: Option<File>,
-    /// The last of the [`STOP_SIGNALS`].
+    /// The most recent of the [`STOP_SIGNALS`] that was passed on to the command.
     stop_signal: Option<Signal>,
-    /// The result of the last signal that has asked for an exit.
+    /// The processes that were reached by the last signal that asked for an exit.
     forwarded: Forwarded,
     /// When the user is told of a child that is slow to stop.
     notice_at: BootTime,
@@ -98,13 +98,13 @@ impl RunningCommand {
         if let Some(guard) = &guard {
             guard.arm_kill_switch(target);
         } else if protection == Protection::KillSwitch {
-            // It is only a last resort, and some sandboxes do not offer it.
+            // The kill switch is only a last resort, and some sandboxes do not offer it.
             kill_switch = KillSwitch::new(target).ok();
         }
         follow(child.pid);
 
         Ok(RunningCommand {
-            // An earlier witness could report a signal that the command has missed.
+            // The witnesses start after the command. Otherwise they could report a signal that the command has missed.
             witnesses: Witnesses::start(terminal.is_some()),
             child,
             program: program.clone(),
@@ -122,7 +122,8 @@ impl RunningCommand {
         })
     }
 
-    /// Does all that is due, by `deadline`. Returns when there is more.
+    /// Forwards signals, reaps children and advances the shutdown, all by `deadline`. Returns the time for the next
+    /// call.
     pub(super) fn advance(&mut self, signals: &Signals, deadline: BootTime) -> BootTime {
         if self.shutdown.is_over() {
             self.supervision.reap();
@@ -207,8 +208,8 @@ impl RunningCommand {
             return Remains::Killed;
         }
 
-        // Without a list, any process that is left may be cleaning up.
-        // So in a chroot without /proc, only `--grace` ends one that ignores the signal.
+        // Without a list of processes, any process that is left may be cleaning up. So in a chroot without /proc, only
+        // `--grace` ends one that ignores the signal.
         if self.shutdown.awaits_cleanup() && has_process_list() {
             let process_tree = self.process_tree();
             self.forwarded.stopping.retain(|pid| process_tree.contains(pid));
@@ -227,7 +228,7 @@ impl RunningCommand {
         }
 
         let cause = match (signal, self.stop_signal) {
-            // A start script has outlived its program, whose workers must not serve beside the next command.
+            // The program of a start script has crashed. Its workers must not keep serving beside the next command.
             (None, None) if self.protection != Protection::None && reports_crash(status) => {
                 ExitCause::OtherSignal
             }
@@ -243,14 +244,15 @@ impl RunningCommand {
         }
     }
 
-    /// A signal to all processes can end the command before this process has noticed it.
+    /// Waits briefly for a signal that may have ended the command, and forwards it. A signal to all processes can end
+    /// the command before this process has noticed its own copy.
     fn await_own_signal(&mut self, signals: &Signals, delay: Duration, deadline: BootTime) {
         if self.witnesses.collect(delay, deadline.time_left()) {
             let expected_by = deadline.min(BootTime::now() + OWN_SIGNAL_TIMEOUT);
             while !signals.is_pending() && !expected_by.has_passed() {
                 signals.pause(expected_by.time_left());
             }
-            // That pause may have taken the wake-up for an exit.
+            // That pause may have consumed the wake-up for a child's exit.
             self.supervision.reap();
         }
         self.forward_pending(signals, deadline);
@@ -269,7 +271,7 @@ impl RunningCommand {
 
     /// Sends one round of SIGKILL. Returns when the next one is due.
     fn kill(&mut self) -> BootTime {
-        // What needs no list comes first, because a list can take long.
+        // The known processes are killed first, because listing all processes can take long.
         answer_by(Duration::ZERO);
         kill_known(&unrelated());
         signal_unlisted_group(self.child.pid, Signal::KILL);
@@ -284,7 +286,8 @@ impl RunningCommand {
         BootTime::now() + KILL_INTERVAL
     }
 
-    /// This process may die from a signal next, and then nothing is dropped.
+    /// Ends the guard process and the witness shells. `Drop` is not enough, because this process may die from a signal
+    /// next.
     fn end_helpers(&mut self, deadline: BootTime) {
         answer_by(Duration::MAX);
         if let Some(guard) = self.guard.take() {
@@ -293,7 +296,7 @@ impl RunningCommand {
         self.witnesses.end(deadline);
     }
 
-    /// Why the process has exited without its program.
+    /// Why the command's `exec` has failed, if it has.
     pub(super) fn start_failure(&self) -> Option<Failure> {
         Some(start_failure(&self.program, &self.child.start_error()?))
     }
@@ -348,7 +351,8 @@ impl RunningCommand {
         }
     }
 
-    /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those within `reach`.
+    /// Sends one of the [`STOP_SIGNALS`] to the processes that should get it, except those that the original sender has
+    /// signalled already (`reach`).
     fn signal_tree(&self, signal: Signal, reach: Reach, deadline: BootTime) -> Forwarded {
         let deadline = deadline.min(self.shutdown.kill_due_at());
         Forwarded::send(signal, reach, self.child.pid, self.process_tree(), deadline)
@@ -371,7 +375,8 @@ impl RunningCommand {
     }
 }
 
-/// The command's process group, except in a terminal: there it also holds the user's script or pipeline.
+/// The target for the kill switch, as kill(2) takes it: the command's process group. In a terminal it is only the
+/// command, because the group also contains the user's script or pipeline.
 fn kill_target(command: Pid, has_terminal: bool) -> i32 {
     let pid = command.as_raw_nonzero().get();
     if has_terminal { pid } else { -pid }

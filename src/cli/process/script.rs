@@ -12,10 +12,11 @@ use crate::os::kill_switch::KillSwitch;
 use crate::os::launch::{Launch, Stream};
 use crate::os::processes::adopt_orphans;
 
-/// No run starts while this many have outlived SIGKILL. On a hanging disk, they would otherwise fill the memory.
+/// The number of runs of a check that may survive SIGKILL before no further one is started. On a hanging disk, they
+/// would otherwise fill the memory.
 const STUCK_RUNS_MAX: usize = 16;
 
-/// It has a process group of its own. Dropping it kills what is left of it.
+/// One run of a script or program, with a timeout and its own process group. Dropping it kills its remaining processes.
 #[derive(Debug)]
 pub(crate) struct Run {
     child: Child,
@@ -37,7 +38,8 @@ pub(crate) enum RunFailure {
     NotStarted(io::Error),
 }
 
-/// An empty script would always succeed. It usually comes from a variable that is not set.
+/// Parses an option whose value is a shell script. An empty script is refused: it would always succeed, and usually
+/// comes from a variable that is not set.
 pub(crate) fn shell_script(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
         return Err(String::from("it must not be empty"));
@@ -46,7 +48,7 @@ pub(crate) fn shell_script(text: &str) -> Result<String, String> {
 }
 
 impl Run {
-    /// Its standard output is discarded.
+    /// Starts `script` with `sh -c`, and discards its standard output.
     pub(crate) fn start(script: &str, timeout: Duration) -> Result<Run, RunFailure> {
         Run::start_with(script, timeout, |command| command.stdout(Stream::Null))
     }
@@ -69,7 +71,7 @@ impl Run {
         let mut launch = Launch::new(words);
         launch.has_own_group = true;
         prepare(launch.stdin(Stream::Null));
-        // It is only a last resort, and some sandboxes do not offer it.
+        // The kill switch is only a last resort, and some sandboxes do not offer it.
         let kill_switch = KillSwitch::unarmed().ok();
         let child = Child::start(launch, Role::Script).map_err(RunFailure::NotStarted)?;
         if let Some(kill_switch) = &kill_switch {
@@ -78,12 +80,12 @@ impl Run {
         Ok(Run { child, started_at, timeout, _kill_switch: kill_switch })
     }
 
-    /// When it has a result at the latest.
+    /// When the run times out.
     pub(crate) fn deadline(&self) -> BootTime {
         self.started_at + self.timeout
     }
 
-    /// `None` while it runs, and has time left.
+    /// The result of the run. `None` until it has exited or timed out.
     pub(crate) fn result(&self) -> Option<Result<(), RunFailure>> {
         // After a suspend, the signal thread may not have seen the exit yet.
         reap_unless_supervised();
@@ -104,7 +106,7 @@ impl Run {
         })
     }
 
-    /// Takes the rest of its time away.
+    /// Makes the run time out now.
     pub(crate) fn time_out(&mut self) {
         self.timeout = self.timeout.min(self.started_at.elapsed());
     }

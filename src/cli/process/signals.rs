@@ -42,19 +42,21 @@ static BEFORE_DEATH: OnceLock<fn()> = OnceLock::new();
 #[derive(Debug)]
 pub struct Signals {
     state: Arc<Mutex<SignalState>>,
-    /// Every signal wakes it, including SIGCHLD.
+    /// Ends the main thread's pause at every signal, including SIGCHLD.
     waker: Waker,
 }
 
+/// The state that the signal thread shares with the other threads.
 #[derive(Debug, Default)]
 struct SignalState {
     /// The signals that have not been handled yet, oldest first, each once.
     pending: VecDeque<Signal>,
-    /// SIGWINCH, with which some servers are stopped, waits for the command. It ends nothing here.
+    /// Whether a SIGWINCH waits to be passed on to the command. Some servers are stopped with it. It never ends this
+    /// process.
     has_window_change: bool,
     /// The number of [`Deferral`]s. Without one, a signal ends the process immediately.
     deferrals: u64,
-    /// How many of them [allow a suspend](Signals::defer_exit).
+    /// How many of the `deferrals` [allow a suspend](Signals::defer_exit).
     exit_deferrals: u64,
     /// Whether a signal ends the process immediately if another one is pending.
     ends_at_second: bool,
@@ -120,7 +122,7 @@ impl Signals {
         Ok(signals)
     }
 
-    /// No signal ends or suspends the process while the result exists. A pending one takes effect afterwards.
+    /// Defers signals: none ends or suspends the process until the result is dropped. A pending one takes effect then.
     pub(crate) fn defer(&self) -> Deferral<'_> {
         lock(&self.state).deferrals += 1;
         Deferral {
@@ -131,7 +133,8 @@ impl Signals {
         }
     }
 
-    /// Like [`Signals::defer`], but SIGTSTP and SIGWINCH act as usual. It is not enough for a command or a key.
+    /// Like [`Signals::defer`], but SIGTSTP and SIGWINCH act as usual. Do not use it while a command runs or a key must
+    /// be renewed.
     pub(crate) fn defer_exit(&self) -> Deferral<'_> {
         let mut deferral = self.defer();
         deferral.allows_suspend = true;
@@ -188,7 +191,7 @@ impl Signals {
         lock(&self.state).pending.retain(|pending| *pending != signal);
     }
 
-    /// Lets another thread interrupt the pause.
+    /// Returns a handle with which another thread can interrupt `pause`.
     pub(crate) fn waker(&self) -> Waker {
         self.waker.clone()
     }
@@ -199,13 +202,13 @@ impl Signals {
     }
 }
 
-/// See [`Signals::defer`].
+/// Keeps signals from ending this process until it is dropped: see [`Signals::defer`].
 #[must_use]
 pub(crate) struct Deferral<'a> {
     signals: &'a Signals,
     set_aside: VecDeque<Signal>,
     allows_suspend: bool,
-    /// No signal could end the wait for a stalled log.
+    /// Keeps warnings from blocking on a stalled log, because no signal could end that wait during the deferral.
     _warnings: NonBlockingWarnings,
 }
 
@@ -215,7 +218,8 @@ impl Deferral<'_> {
         self.set_aside.append(&mut lock(&self.signals.state).pending);
     }
 
-    /// The result of this process is decided, or will be by its command. A late signal must not replace it.
+    /// Defers signals until the process exits, so that a late signal cannot replace an exit code that is already
+    /// decided, or that the command will decide.
     pub(crate) fn keep_until_exit(self) {
         mem::forget(self);
     }
@@ -270,7 +274,7 @@ impl SignalState {
     }
 }
 
-/// SIGHUP is none, because many services take it as a request to reload.
+/// Converts a signal that asks for an exit. SIGHUP gives `None`, because many services take it as a request to reload.
 pub(crate) fn as_exit_signal(signal: Signal) -> Option<ExitSignal> {
     match signal {
         Signal::INT => Some(ExitSignal::Interrupt),
@@ -280,7 +284,8 @@ pub(crate) fn as_exit_signal(signal: Signal) -> Option<ExitSignal> {
     }
 }
 
-/// Death by a signal runs no `Drop`. Any thread may call the function, so it must not use [`Signals`].
+/// Registers a function to call before a signal ends this process, because no `Drop` runs then. Any thread may call the
+/// function, so it must not use [`Signals`].
 pub(crate) fn call_before_death(function: fn()) {
     BEFORE_DEATH.get_or_init(|| function);
 }

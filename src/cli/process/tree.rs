@@ -9,7 +9,7 @@ use crate::os::records::descendants_among;
 /// The highest process ID that Linux can be set to use: see `pid_max` in proc(5).
 const PID_MAX: i32 = 1 << 22;
 
-/// It needs no list of processes.
+/// Whether this process has any children. This works even where processes cannot be listed.
 pub(super) fn has_children() -> bool {
     has_child(WaitId::All) || processes::has_followed_orphans()
 }
@@ -18,8 +18,8 @@ pub(super) fn has_child_in_group(group: Pid) -> bool {
     has_child(WaitId::Pgid(Some(group)))
 }
 
-/// Without a list: any child of this process, even one that has left its process group. The system is asked about each
-/// process ID, from `first` on. That can take a second, so it is only for the last step of a stop.
+/// Finds a child of this process where processes cannot be listed, even one that has left its process group. The system
+/// is asked about each process ID, from `first` on. That can take a second, so it is only for the last step of a stop.
 pub(super) fn find_unlisted_child(first: Pid) -> Option<Pid> {
     if has_process_list() || !has_children() {
         return None;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::cli::process::boot_time::{IDLE_WAIT, wait_readable};
 
-/// Only one thread may pause on it.
+/// Lets one thread pause until another wakes it. Only one thread may pause on a waker.
 #[derive(Clone, Debug)]
 pub(crate) struct Waker {
     reader: Arc<UnixStream>,
@@ -28,7 +28,7 @@ impl Waker {
         let _ = (&*self.writer).write(&[0]);
     }
 
-    /// It may return early.
+    /// Sleeps until `wake` is called, or `timeout` has passed. May return early.
     pub(super) fn pause(&self, timeout: Duration) {
         wait_readable(&self.reader, timeout.min(IDLE_WAIT));
         // There is nothing to read after a timeout.

@@ -21,11 +21,13 @@ use crate::cli::process::helper_shell::{ANSWER_TIMEOUT, HelperShell, ProcessGrou
 use crate::os::processes::has_process_list;
 use crate::os::records::Mark;
 
-/// How long a sender may need to get from this process to the witness.
+/// How much later than this process a witness shell may get a signal, because a sender signals processes one by one.
 pub(super) const SENDER_DELAY: Duration = Duration::from_millis(100);
-/// An outer `keva` sends this to the witnesses of an inner one. Any report ends the wait for the sender.
+/// The signal with which an outer `keva` tells the witness shells of a nested one that no signal for them will follow.
+/// They report it, and any report ends the nested `keva`'s wait of `SENDER_DELAY`.
 pub(super) const NO_FURTHER_SIGNAL: Signal = Signal::USR1;
-/// An older report belongs to a signal that this process did not get.
+/// How long a witness shell's report of a signal is valid. An older one belongs to a signal that this process did not
+/// get.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(1);
 
 const SCRIPT: &str = include_str!("witness.sh");
@@ -34,32 +36,33 @@ const SCRIPT: &str = include_str!("witness.sh");
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Reach {
     ThisProcess,
-    /// Its process group in a terminal.
+    /// The process group of this process in a terminal, as with Ctrl-C.
     Job,
-    /// All in its control group.
+    /// All processes in the control group of this process, as when systemd stops a unit.
     All,
 }
 
-/// The witnesses of one command.
+/// The idle shells that run beside one command, and show whether a signal went to other processes too.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses {
-    /// The widest reach comes first.
+    /// The witnesses, with the widest `Reach` first.
     all: Vec<Witness>,
 }
 
+/// An idle shell that reports each signal that it gets.
 #[derive(Debug)]
 struct Witness {
     shell: HelperShell,
-    /// What a report of this witness proves.
+    /// The processes that must have got a signal if this witness has got it.
     reach: Reach,
-    /// By the number of the signal.
+    /// When each signal was last reported, by the signal's number.
     reported_at: BTreeMap<i32, BootTime>,
     open_questions: usize,
 }
 
 impl Witnesses {
     pub(super) fn start(has_terminal: bool) -> Witnesses {
-        // Without a list, they could not be told from the command's children.
+        // Without a list of processes, the witnesses could not be told from the command's children.
         if !has_process_list() {
             return Witnesses::default();
         }
@@ -80,15 +83,16 @@ impl Witnesses {
         self.all.clear();
     }
 
-    /// Reads the reports that have arrived, so that their age is known.
+    /// Reads the signals that the witnesses have reported, and notes the time, so that old reports can be ignored
+    /// later.
     pub(super) fn poll(&mut self) {
         for witness in &mut self.all {
             while witness.read(BootTime::now()) {}
         }
     }
 
-    /// Waits up to `delay` for a sender, and then for the reports of all signals so far. All that takes at most
-    /// `time_left`. Returns whether there is a report.
+    /// Waits up to `delay` for a signal to reach the witnesses, and then for their reports of all signals so far. All
+    /// that takes at most `time_left`. Returns whether there is a report.
     pub(super) fn collect(&mut self, delay: Duration, time_left: Duration) -> bool {
         let now = BootTime::now();
         for witness in &mut self.all {
@@ -103,8 +107,8 @@ impl Witnesses {
         self.all.iter().any(|witness| !witness.reported_at.is_empty())
     }
 
-    /// Uses up the collected reports of a signal that this process has received. `None`: there are none, and
-    /// a witness is missing.
+    /// Returns which processes got `signal` together with this one, and consumes the reports of it. `None` if that is
+    /// unknown, because there is no report and a witness is missing.
     pub(super) fn take_reach(&mut self, signal: Signal) -> Option<Reach> {
         let mut reach = None;
         if !self.all.is_empty() && !self.all.iter().any(|witness| witness.shell.has_exited()) {
@@ -125,7 +129,8 @@ impl Witness {
         Some(Witness { shell, reach, reported_at: BTreeMap::new(), open_questions: 0 })
     }
 
-    /// Returns whether an event has come by the deadline.
+    /// Reads one event from the shell: a signal, or the answer to a probe. Returns `false` if none has come by the
+    /// deadline.
     fn read(&mut self, deadline: BootTime) -> bool {
         let Some(event) = self.shell.read(deadline) else { return false };
         if event == 0 {

@@ -1,4 +1,5 @@
-//! All threads of the commands. Requests and netlink block, and must not delay a signal or a kill.
+//! Starts all threads of the client commands. Requests and netlink calls run in threads, because they block, and must
+//! not delay a signal or a kill.
 //!
 //! Each start can fail, because threads count against the limit of processes. No thread waits for a stalled log.
 
@@ -30,7 +31,7 @@ pub(crate) fn start_scoped<'scope, T: Send + 'scope>(
     Builder::new().spawn_scoped(scope, || run(work)).map_err(|error| Failure::no_thread(&error))
 }
 
-/// Does the caller's own work on a stack of this size.
+/// Runs `work` in a thread with a stack of `bytes`, and waits for its result.
 pub(crate) fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
     thread::scope(|scope| {
         let spawned = Builder::new().stack_size(bytes).spawn_scoped(scope, work);
@@ -44,7 +45,8 @@ fn run<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// A thread that has no work yet. A command starts it before it writes a key that the thread must keep.
+/// A thread that has no work yet. A command starts it before it writes a key that the thread must renew, because
+/// starting a thread can fail.
 pub(crate) struct IdleWorker {
     work: mpsc::SyncSender<Box<dyn FnOnce() + Send>>,
     thread: JoinHandle<()>,
@@ -82,14 +84,15 @@ impl IdleWorker {
     }
 }
 
-/// A thread that shares a state with the main thread. Dropping this dismisses it, and does not wait for its end.
+/// A thread that shares a state with the main thread. Dropping the handle tells the thread to end, and does not wait
+/// for that.
 pub(crate) struct Worker<S> {
     pub(crate) shared: Arc<Shared<S>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl<S> Worker<S> {
-    /// Dismisses the thread, and waits for its end.
+    /// Tells the thread to end, and waits until it has.
     pub(crate) fn join(mut self) {
         let thread = self.thread.take().expect("only this method takes it");
         drop(self);
@@ -137,7 +140,7 @@ impl<S> Shared<S> {
         self.main_waker.wake();
     }
 
-    /// The pause of the worker. It may return early.
+    /// Lets the worker sleep until it is woken, or `timeout` has passed. May return early.
     pub(crate) fn pause(&self, timeout: Duration) {
         if !self.is_dismissed() {
             self.waker.pause(timeout);

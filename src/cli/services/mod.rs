@@ -1,4 +1,4 @@
-//! `keva services`. The module `reporting` is the option `--service` of the wrappers.
+//! `keva services`, which shows the health of services. The module `reporting` implements the option `--service`.
 
 pub(super) mod command;
 mod install;
@@ -22,7 +22,8 @@ use crate::services::{FOLDER, Overview};
 use crate::util::text::for_terminal;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// The last request gets this time even after the deadline, so that it can say what is wrong.
+/// The shortest timeout of a request under `--wait`. The last request gets it even after the deadline, so that the
+/// command can say what is wrong.
 const REQUEST_TIME_MIN: Duration = Duration::from_secs(2);
 
 /// The arguments of `keva services`.
@@ -61,7 +62,7 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let answer = match self.wait {
-            // That client prints no notice of an outage, which cron would mail.
+            // A copy of the client prints no notice of an outage, which cron would mail.
             Some(wait) => self.wait_for_pass(&mut client.another(), BootTime::now() + wait),
             None => client.call().services(&self.names),
         };
@@ -75,7 +76,7 @@ impl Services {
         for problem in &problems {
             warn(problem);
         }
-        // A reader that has left must not turn a failure into a success.
+        // A closed output pipe must not turn a failure into a success.
         failure.map_or(printed, Err)
     }
 

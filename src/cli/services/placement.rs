@@ -140,11 +140,12 @@ impl HostArguments {
         Failure::failed(format!("no host reports as {:?}; {}", self.host, describe_hosts(verdicts)))
     }
 
-    /// Prepares the operation for each service of the host. A node may have none.
+    /// Prepares the operation for each service of the host. The list is empty if the name is that of a node without
+    /// services.
     fn prepare_all(&self, client: &mut Client, goal: Goal) -> Result<Vec<Placement>, Failure> {
         let (overview, _) = client.call().services(&[]).map_err(with_advice)?;
         let mut verdicts = overview.services;
-        // The name of a ping is no host.
+        // Services that have only pings are left out, because the name of a ping need not be a host.
         verdicts.retain(|verdict| verdict.kind.is_some());
         if let Some(host) = self.find_host(&verdicts)? {
             return prepare(client, goal, &verdicts, host);
@@ -182,7 +183,7 @@ impl HostArguments {
 /// The result of advancing each operation once.
 #[derive(Default)]
 struct Round {
-    /// A line for each service.
+    /// A line of output for each service.
     lines: Vec<String>,
     /// A reason for each operation that is not done.
     obstacles: Vec<String>,
@@ -252,8 +253,8 @@ fn describe_hosts(verdicts: &[Verdict]) -> String {
     format!("the known hosts are {}", for_terminal(&names.join(", ")))
 }
 
-/// Prints a line, and ignores a failure. A script may reboot a host after exit code 0, so a reader that has left must
-/// not change that code.
+/// Prints a line, and ignores a failure. A script may reboot a host after exit code 0, so a closed output pipe must not
+/// change that code.
 fn print_line(line: &str) {
     let _ = print(format!("{}\n", for_terminal(line)).as_bytes());
 }

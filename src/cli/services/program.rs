@@ -1,4 +1,4 @@
-//! Whether a standby could start its command.
+//! Checks that the program of the user's command is executable, before a standby has to start it.
 
 use std::env;
 use std::ffi::{OsStr, OsString};
@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{Access, access};
 
-/// Where the C library looks without `PATH`.
+/// Where the C library searches for programs if `PATH` is not set.
 const PATH_DEFAULT: &str = "/usr/local/bin:/bin:/usr/bin";
 
 pub(super) fn can_execute(command: &[OsString]) -> bool {

@@ -1,7 +1,8 @@
-//! The option `--service`. The job comes first: [`report`] only changes a value in memory, and a thread with its own
-//! connection sends the newest one. Only the exit waits for that thread, and no error of it changes the exit code.
+//! The option `--service`. Reporting must never delay the user's command. So [`report`] only changes a status in
+//! memory, and a thread with its own connection sends the newest one. Only the exit waits for that thread, and no error
+//! of it changes the exit code.
 //!
-//! The status belongs to the process, because a signal can end that from any thread.
+//! The status is global, because a signal can end the process from any thread.
 
 use std::ffi::OsString;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -20,7 +21,7 @@ use crate::client::services::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
 use crate::client::{Client, Error};
 use crate::services::{Kind, NAME_RULE, Reason, folder_of, is_name};
 
-/// How long the exit waits for the last write, even after a signal.
+/// How long the exit of this process waits for the last report to be written, even after a signal.
 const EXIT_WAIT: Duration = Duration::from_secs(2);
 
 static REPORTING: Mutex<Option<Arc<Shared<Reporting>>>> = Mutex::new(None);
@@ -33,6 +34,7 @@ pub(in crate::cli) struct ServiceOption {
     service: Option<String>,
 }
 
+/// The state that the reporting thread shares with the other threads.
 struct Reporting {
     status: OwnStatus,
     exit_by: BootTime,
@@ -50,12 +52,13 @@ impl ServiceOption {
         self.service.as_deref()
     }
 
-    /// For a command that is a service only with the option `other`.
+    /// Makes `--service` require the option `other`, for a command that is a service only with that option.
     pub(in crate::cli) fn only_with(other: &'static str) -> ArgGroup {
         ArgGroup::new("reporting").arg("service").requires(other)
     }
 
-    /// Runs the whole work of a wrapper. `command` is what a standby must be able to start.
+    /// Runs `work`, the body of a command such as `keva hold`, and reports its status meanwhile if `--service` is
+    /// given. The report also says if the program of `command` is not executable.
     pub(in crate::cli) fn run(
         &self,
         kind: Kind,
@@ -92,7 +95,7 @@ impl ServiceOption {
         };
 
         let mut own_client = client.another();
-        // Its writes must not turn "nothing was applied" into "unknown".
+        // Reports are not counted as writes of the process. They must not turn "nothing was applied" into "unknown".
         own_client.writes = Arc::default();
         let command = command.to_vec();
         let reporting = Reporting {
@@ -123,7 +126,7 @@ pub(in crate::cli) fn is_reporting() -> bool {
     current().is_some()
 }
 
-/// Does nothing without `--service`. `change` gets the present time.
+/// Updates the status that this process reports. `change` gets the current time. Does nothing without `--service`.
 pub(in crate::cli) fn report(change: impl FnOnce(&mut OwnStatus, BootTime)) {
     let Some(shared) = current() else { return };
     let mut reporting = shared.lock();
@@ -137,14 +140,14 @@ pub(in crate::cli) fn report(change: impl FnOnce(&mut OwnStatus, BootTime)) {
     }
 }
 
-/// The exit waits no longer than this for the last write.
+/// Sets the deadline until which the exit of this process waits for the last report to be written.
 pub(in crate::cli) fn exit_by(deadline: BootTime) {
     if let Some(shared) = current() {
         shared.lock().exit_by = deadline;
     }
 }
 
-/// Lets the exit wait for the last write until `deadline`. A signal shortens that wait to [`EXIT_WAIT`].
+/// Lets the exit wait for the last report to be written until `deadline`. A signal shortens that wait to [`EXIT_WAIT`].
 pub(in crate::cli) fn extend_exit_wait(deadline: BootTime) {
     if let Some(shared) = current() {
         shared.lock().extended_until = deadline;

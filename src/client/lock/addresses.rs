@@ -1,11 +1,11 @@
-//! Addresses that follow a lock: when they are added, refreshed, announced and removed.
+//! Floating IP addresses, which the holder of a lock has: when they are added, refreshed, announced and removed.
 //!
-//! Each address has a lifetime that ends by the lock's `kill_at`, so the kernel removes it if this process is killed
-//! or suspended. The kernel can be seconds late. So a running process removes the addresses itself, and so does the
-//! next one after a kill.
+//! Each address has a lifetime that ends by the lock's `kill_at`, so the kernel removes it if this process is killed or
+//! suspended. The kernel can be seconds late. So a running process removes the addresses itself, and after a kill, the
+//! next process on this host removes them.
 //!
-//! Each step begins with the kernel's list. An address there is Keva's if it has the form in which Keva adds it. Any
-//! other is never touched: a refresh would make the host's own address expire.
+//! Each step begins with the kernel's list of addresses. An address there is Keva's if it has the form in which Keva
+//! adds it. Any other is never touched: a refresh would make the host's own address expire.
 
 use std::io;
 use std::net::IpAddr;
@@ -15,49 +15,53 @@ use crate::client::host::{BootTime, Host};
 use crate::client::lock::lock_key::Deadlines;
 use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};
 
-/// The shortest TTL. The shortest lifetime is a second, and the kernel often takes another one to notice its end.
+/// The shortest TTL of a lock with addresses. The shortest lifetime of an address is a second, and the kernel often
+/// takes another one to notice its end.
 pub const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
-/// How often the carrier and the addresses are read.
+/// How often the state of the interfaces and their addresses are read from the kernel.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// Announcements never end, because a host that was frozen may have misled the neighbours when it woke.
+/// How often an address is announced to the local network. The announcements never end, because an earlier holder that
+/// was frozen may have announced the address when it woke.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
-/// While a renewal is overdue, the last refresh comes this long before `kill_at`. It just earns a whole second.
+/// How long before `kill_at` an address is last refreshed if the lock's renewal is overdue. Lifetimes are rounded down
+/// to whole seconds, so this is just early enough for a lifetime of one second.
 const LAST_REFRESH_AHEAD: Duration = Duration::from_millis(1_050);
 
 /// Why this host cannot have the addresses, in words for the user.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Obstacle {
-    /// It may go away by itself, as a missing carrier does.
+    /// A problem that may go away by itself, such as a missing carrier.
     #[error("{0}")]
     Temporary(String),
-    /// The operator must act.
+    /// A problem that the operator must fix.
     #[error("{0}")]
     Permanent(String),
 }
 
-/// What a step has done to an address.
+/// A change of a floating address, for the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AddressEvent {
     Added {
         interface: String,
     },
-    /// It had expired, or another program had removed it.
+    /// The address was added again, after it had expired or another program had removed it.
     Restored {
         interface: String,
     },
     Removed,
-    /// It was due for removal, and was gone already.
+    /// The address was due for removal, and was gone already.
     Vanished,
-    /// An earlier process had left it.
+    /// The address was removed, because an earlier process had left it behind.
     RemovedLeftover,
 }
 
+/// Whether a floating address is on an interface, as far as this process knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Presence {
-    /// An earlier process may have left it.
+    /// Not checked yet. An earlier process may have left the address behind.
     Unknown,
     Absent,
-    /// `kill_at` is that of the last refresh.
+    /// This process has added the address. `kill_at` is the lock's deadline as it was at the last refresh.
     Added {
         interface_index: u32,
         refresh_at: BootTime,
@@ -72,17 +76,17 @@ struct FloatingAddress {
     presence: Presence,
 }
 
-/// See the module documentation.
+/// The floating IP addresses of one lock. They are kept on this host's interfaces only while it holds the lock.
 #[derive(Debug)]
 pub struct FloatingAddresses {
     addresses: Vec<FloatingAddress>,
-    /// `None`: the interface whose subnet contains the address.
+    /// The interface from `--interface`. Without one, each address goes to the interface whose subnet contains it.
     interface_name: Option<String>,
     ttl: Duration,
     look_at: BootTime,
 }
 
-/// What one step works with.
+/// The context of one pass over the floating addresses, with the kernel's list of addresses from its start.
 struct Step<'a> {
     host: &'a dyn Host,
     network: &'a mut dyn Network,
@@ -109,19 +113,19 @@ impl FloatingAddresses {
         self.addresses.iter().all(|floating| matches!(floating.presence, Presence::Added { .. }))
     }
 
-    /// Whether none is left, so that the lock may be released.
+    /// Whether all addresses are removed, so that the lock may be released.
     #[must_use]
     pub fn are_absent(&self) -> bool {
         self.addresses.iter().all(|floating| floating.presence == Presence::Absent)
     }
 
-    /// When the next step is due. One is also due whenever the deadlines change.
+    /// When `advance` must be called next. It must also be called whenever the lock's deadlines change.
     #[must_use]
     pub fn due_at(&self) -> BootTime {
         self.look_at
     }
 
-    /// Looks for an obstacle, and changes nothing.
+    /// Checks that this host could add the addresses now. Changes nothing.
     pub(crate) fn check(&self, host: &dyn Host, network: &mut dyn Network) -> Result<(), Obstacle> {
         let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
         // A running process may have the addresses with a longer TTL.
@@ -132,7 +136,8 @@ impl FloatingAddresses {
         Ok(())
     }
 
-    /// One step. `deadlines` is `None` unless this host holds the lock, and wants the addresses.
+    /// Adds, refreshes, announces or removes the addresses, as far as that is due. `deadlines` is `None` unless this
+    /// host holds the lock, and wants the addresses.
     pub fn advance(
         &mut self,
         host: &dyn Host,
@@ -172,7 +177,8 @@ impl FloatingAddresses {
 }
 
 impl Step<'_> {
-    /// Whether it has the form in which Keva adds an address.
+    /// Whether an address looks like one that Keva has added: a full-length prefix, deprecated, and a lifetime below
+    /// the TTL.
     fn is_floating(&self, assigned: &AssignedAddress) -> bool {
         assigned.prefix_length == full_length(assigned.address)
             && assigned.is_deprecated
@@ -229,13 +235,14 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// With the last IPv4 address of an interface, the kernel removes its routes.
+    /// Whether the interface would have only floating IPv4 addresses. That is refused, because the kernel removes an
+    /// interface's routes with its last IPv4 address.
     fn is_last_address(&self, address: IpAddr, interface: &Interface) -> bool {
         let mut others = self.assigned.iter().filter(|other| other.interface_index == interface.index);
         address.is_ipv4() && !others.any(|other| other.address.is_ipv4() && !self.is_floating(other))
     }
 
-    /// The interface for the address, if that can have it now.
+    /// Chooses the interface for an address. Fails if no interface can take it now, or if the choice is ambiguous.
     fn find_interface(
         &mut self,
         floating: &FloatingAddress,
@@ -366,7 +373,8 @@ fn next_refresh(now: BootTime, lifetime: Duration, kill_at: BootTime) -> BootTim
     if until_last.is_zero() { BootTime::NEVER } else { now + until_last.min(lifetime / 2) }
 }
 
-/// A standby cannot know that the kernel would refuse. If it joined the line again, it would take the lock in vain.
+/// Converts an error of the kernel into a permanent obstacle. A standby cannot tell whether the kernel would refuse
+/// again, so it would take the lock in vain if it queued again.
 fn failed(action: &str, error: &io::Error) -> Obstacle {
     Obstacle::Permanent(format!("cannot {action}: {error}"))
 }

@@ -7,6 +7,7 @@ use crate::client::host::BootTime;
 /// Longest pause after a failure, so that a service is announced soon after it has started.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// Whether a service is still starting, healthy, or unhealthy, according to its health check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum HealthStage {
     Starting { until: BootTime },
@@ -17,7 +18,7 @@ enum HealthStage {
 /// What a failed check means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CheckVerdict {
-    /// The service is starting, or was sick already.
+    /// The failure does not count, because the service is starting or was sick already.
     Ignored,
     Tolerated {
         failures: u32,
@@ -26,7 +27,7 @@ pub enum CheckVerdict {
     Sick,
 }
 
-/// The last results of a check.
+/// The state of a repeated health check: its recent results, and when its next run is due.
 #[derive(Debug)]
 pub struct Health {
     interval: Duration,
@@ -38,7 +39,8 @@ pub struct Health {
 }
 
 impl Health {
-    /// The first check is due at once. Failures before the first success count only from `started_by` on.
+    /// Creates the state, with the first check due at once. Failures before the first success count only from
+    /// `started_by` on.
     #[must_use]
     pub fn new(interval: Duration, failures_max: u32, started_by: BootTime) -> Health {
         let stage = HealthStage::Starting { until: started_by };
@@ -61,7 +63,7 @@ impl Health {
         self.stage == HealthStage::Sick
     }
 
-    /// Returns whether this ends a series of failures that have counted.
+    /// Records a successful check. Returns whether this is a recovery from failures that had counted.
     pub fn on_success(&mut self, now: BootTime) -> bool {
         let had_failures = self.failures > 0;
         self.due_at = now + self.interval;
@@ -90,7 +92,7 @@ impl Health {
         CheckVerdict::Sick
     }
 
-    /// Moves the first check to `due_at`, and lets the time for the start begin then.
+    /// Moves the first check to `due_at`. Failures before the first success are ignored for `start_time` from then.
     pub(crate) fn delay_start(&mut self, due_at: BootTime, start_time: Duration) {
         self.due_at = due_at;
         self.stage = HealthStage::Starting { until: due_at + start_time };

@@ -12,7 +12,7 @@ use crate::client::keys::{Put, Versions};
 use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::transport::request::{Prepared, Request};
 
-/// A key that is written, renewed and deleted again.
+/// The key that `keva hold` writes, renews while its command runs, and deletes at the end.
 #[derive(Debug)]
 pub struct HeldKey {
     key: String,
@@ -48,7 +48,7 @@ impl HeldKey {
 
     /// Writes the key, renews it, or writes it again if it is gone.
     pub fn keep(&mut self, client: &mut Client, is_cancelled: &dyn Fn() -> bool) -> Result<(), Error> {
-        // While the key can be saved, every node gets its turn before it expires.
+        // While the key can still be saved, the timeout ends at its expiry, so that every node is tried before then.
         let until_expiry =
             self.since.map_or(Duration::ZERO, |since| client.host().time_left(since + self.ttl));
         let timeout = if until_expiry > self.ttl / 3 { until_expiry } else { client.timeout() };
@@ -67,19 +67,19 @@ impl HeldKey {
             return Ok(());
         }
 
-        // Even a write that is refused costs a log entry, so an older holder only looks.
+        // Even a write that is refused costs a log entry, so an older holder reads first.
         let asked_at = call.now();
         if call.get(&self.key)?.is_none() {
             self.write(call, Put { if_absent: true, ..self.put() }.into_request().harmless_twice())?;
         }
         if self.revision.is_none() {
-            // Another client has the key. The next look is due when a renewal would be.
+            // Another client has the key. The next read is due when a renewal would be.
             self.since = Some(asked_at);
         }
         Ok(())
     }
 
-    /// Fails if the key could not be written. It changes nothing.
+    /// Checks that the cluster would accept a write of the key. Changes nothing.
     pub fn check_write(&self, call: &mut Call<'_>) -> Result<(), Error> {
         call.check_write(self.put())
     }
@@ -120,7 +120,7 @@ impl HeldKey {
         Ok(())
     }
 
-    /// Forgets the revision if the key no longer has it.
+    /// Renews the key's time to live. Forgets `revision` if the key was changed or deleted since.
     fn renew(&mut self, call: &mut Call<'_>, revision: u64) -> Result<(), Error> {
         match renew(call, &self.key, self.ttl, revision)? {
             Renewal::Since(since) => self.since = Some(since),
@@ -157,7 +157,8 @@ impl HeldKey {
                 return Ok(());
             }
             Err(error) if call.host().has_passed(write.expires_at()) => {
-                // It has no condition, so a repetition could replace a newer holder. Its own key expires.
+                // The write is given up: without a condition, a retry could replace a newer holder's value. If it was
+                // applied, the key expires.
                 self.unanswered = None;
                 self.has_written = true;
                 self.has_lost_track = true;

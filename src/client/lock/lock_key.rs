@@ -43,17 +43,19 @@ pub struct LockKey {
     pub value: String,
     /// The revision of this client's last write.
     pub revision: u64,
-    /// The number of holders, if the key is one of several slots.
+    /// The maximum number of simultaneous holders, if the lock is a semaphore (`--slots`).
     pub(crate) slots: Option<u32>,
     pub(crate) ttl: Duration,
-    /// Its user needs no time to stop, so renewals are tried until `kill_at`.
+    /// Whether the holder needs no time to stop, as with an address without a command. Renewals are then tried until
+    /// `kill_at`.
     pub stops_at_once: bool,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
-    /// The longest renewal that the holder has not heard of yet.
+    /// The duration of the slowest renewal since the last check for slow renewals.
     slowest_renewal: Duration,
-    /// A write that has found no line, and is in doubt. The next try sends it again, so that a late copy has no effect.
+    /// A write that could not join the lock's queue, and whose outcome is unknown. The next attempt sends the same
+    /// write again, so that a delayed duplicate has no effect.
     pub(super) stray_write: Option<Prepared>,
 }
 
@@ -70,13 +72,13 @@ pub struct Deadlines {
 
 /// The user of a lock, as [`LockKey::keep_while_needed`] sees it.
 pub trait Holder {
-    /// Waits for up to `time`, in which a suspend counts. Returns the timeout for the release once the lock is
-    /// no longer needed.
+    /// Waits for up to `time`, including any time in which the host is suspended. Returns the timeout for the release
+    /// once the lock is no longer needed.
     fn pause(&mut self, time: Duration) -> Option<Duration>;
 
     fn on_renewed(&mut self, deadlines: Deadlines);
 
-    /// A renewal took so long that slow disks may be the cause. It must not block.
+    /// Called when a renewal took so long that slow disks may be the cause. Must not block.
     fn on_slow_renewal(&mut self, _margin: ElectionMargin) {}
 }
 
@@ -106,7 +108,7 @@ impl LockKey {
         }
     }
 
-    /// Makes this one of `slots` keys below the name of the lock.
+    /// Turns the lock into a semaphore for `slots` holders. Each holder has its own key below the name of the lock.
     pub fn use_slots(&mut self, slots: u32) -> Result<(), Error> {
         if self.key.is_empty() {
             return Err(Error::invalid("the key is empty"));
@@ -149,7 +151,7 @@ impl LockKey {
                     Ok(true) => {}
                     Ok(false) => return Ok(None),
                     Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
-                    // The renewal deals with the cause.
+                    // The error is ignored here: the next renewal handles its cause.
                     Err(_) => look_at = due_at,
                 }
                 continue;
@@ -168,7 +170,8 @@ impl LockKey {
         }
     }
 
-    /// Whether the key still has this client's value. It does not delay the renewal that is due at `due_at`.
+    /// Reads the key, and returns whether it still has this client's value. The read is cancelled at `due_at`, so that
+    /// it does not delay the next renewal.
     pub(crate) fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
         let host = Arc::clone(&client.host);
         let is_due = || host.has_passed(due_at);
@@ -184,7 +187,7 @@ impl LockKey {
         Ok(if_condition_met(released)?.is_some())
     }
 
-    /// Returns whether the lock was still held.
+    /// Renews the lock. Returns whether it was still held.
     pub(super) fn renew(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         match renew(call, &self.key, self.ttl, self.revision)? {
             Renewal::Since(since) => {
@@ -197,7 +200,7 @@ impl LockKey {
             // value, or a write of this client may have succeeded without a reply.
             Renewal::Changed => self.rewrite(call),
             Renewal::Unsupported => {
-                // Each of these writes reaches every disk.
+                // Renew less often, because each rewrite reaches every node's disk.
                 self.renewal_interval = self.ttl / 3;
                 self.rewrite(call)
             }
@@ -224,7 +227,8 @@ impl LockKey {
         Request::write("POST", TXN_PATH, body.to_string().into_bytes())
     }
 
-    /// Whether a conditional write has succeeded. If so, the TTL counts from before its first attempt.
+    /// Records the result of a conditional write of the key, and returns whether it has succeeded. If so, the TTL
+    /// counts from before its first attempt.
     pub(super) fn record_write(
         &mut self,
         write: &Prepared,

@@ -4,16 +4,16 @@ use std::time::Duration;
 
 /// How long the followers need to notice that their leader is silent.
 const DETECTION_TIME: Duration = Duration::from_millis(500);
-/// The syncs, one after the other, from then until the next leader has answered a renewal.
+/// The number of disk syncs in a row from the start of an election until the new leader has answered a renewal.
 const ELECTION_SYNCS: u32 = 6;
-/// A faster disk is not to blame for a lost lock.
+/// The shortest sync time that counts as slow. A faster disk causes no advice to raise the TTL.
 const SLOW_SYNC_MIN: Duration = Duration::from_millis(50);
 
-/// How long a holder can do without a leader.
+/// How long the holder of a lock can keep it while the cluster has no leader.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionMargin {
     pub(super) ttl: Duration,
-    /// From a renewal that is due until the holder gives up.
+    /// The time from when a renewal is due until the holder gives up the lock.
     pub(super) outage_max: Duration,
 }
 

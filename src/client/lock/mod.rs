@@ -1,4 +1,5 @@
-//! Keys that a client keeps alive. A lock is owned by its value, and a held key by its revision.
+//! Keys that a client keeps alive. A client recognizes its lock by a unique value, and the key of `keva hold` by its
+//! revision.
 //!
 //! | file | what it decides |
 //! |---|---|

@@ -1,5 +1,6 @@
-//! A preferred host gets its lock back. It waits in the queue with a *claim*, a value such as
-//! `host1+preferred:PID:RANDOM`. The claim gives it a higher rank, so the holder gives way: see `services/ranks.rs`.
+//! The option `--prefer`, which moves a lock back to one host. That host waits in the queue with a *claim*, a value
+//! such as `host1+preferred:PID:RANDOM`. The claim gives it a higher rank, so the holder gives way: see
+//! `services/ranks.rs`.
 
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// The preferred host claims the lock after it has been in line for `delay`. Otherwise one that keeps crashing
-    /// would take the lock from the others at each start.
+    /// Creates the preference as the host `own_name` sees it. The preferred host claims the lock only after `delay` in
+    /// the queue. Otherwise a host that keeps crashing would take the lock from the others at each start.
     #[must_use]
     pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
         Preference {
@@ -33,7 +34,7 @@ impl Preference {
         self.is_this_host
     }
 
-    /// How long this host waits in line before it claims the lock. `None` if it never does.
+    /// How long this host waits in the queue before it claims the lock. `None` if it never does.
     pub(super) fn claim_delay(&self) -> Option<Duration> {
         if self.is_this_host { Some(self.delay) } else { None }
     }
@@ -42,7 +43,7 @@ impl Preference {
         unique_value(host, &self.claimant())
     }
 
-    /// The first part of the value of a claim.
+    /// The prefix that marks a lock value as a claim of the preferred host: `HOST+preferred`.
     fn claimant(&self) -> String {
         format!("{}+preferred", self.preferred)
     }

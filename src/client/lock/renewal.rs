@@ -1,4 +1,4 @@
-//! The renewal that locks and held keys share.
+//! Renews the time to live of a key, for both locks and `keva hold`.
 
 use std::time::Duration;
 
@@ -6,12 +6,13 @@ use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::host::BootTime;
 
+/// The result of a request to renew a key's time to live.
 pub(super) enum Renewal {
     /// The key lasts for its TTL from this time, or longer.
     Since(BootTime),
     /// The key is gone, or has another revision.
     Changed,
-    /// The cluster has no renewals, so the key must be written again.
+    /// The cluster does not support renewals yet, so the key must be written again.
     Unsupported,
 }
 

@@ -1,4 +1,5 @@
-//! The wait of a standby: a host with addresses, `--ready` or `--prefer`. It is in the queue only while it could serve.
+//! How a standby waits for a lock. A *standby* is a host with addresses, `--ready` or `--prefer`. It stays in the
+//! lock's queue only while it could run the service.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -11,56 +12,57 @@ use crate::client::lock::lock_key::LockKey;
 use crate::client::lock::preference::Preference;
 use crate::client::lock::waiting::{Position, WaitPhase};
 
-/// How often a host that is not well is asked again.
+/// How often an unhealthy standby checks whether it has recovered.
 const SICK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The process that waits, as [`Standby::take`] sees it.
 pub trait Candidate {
-    /// Whether its interfaces and its check let it serve.
+    /// Whether this host could serve now: its network interfaces are usable, and its health checks pass.
     fn is_well(&self) -> bool;
 
     fn must_exit(&self) -> bool;
 
-    /// It may return early.
+    /// Sleeps for `time`. May return early.
     fn pause(&self, time: Duration);
 
     fn on_event(&self, event: StandbyEvent);
 
-    /// It follows [`StandbyEvent::Joins`].
+    /// Called after each [`StandbyEvent::Joins`], with the lock and its new value.
     fn on_new_value(&self, _lock: &LockKey) {}
 }
 
+/// An event during a standby's wait for the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StandbyEvent {
-    /// It joins the line with a new value.
+    /// The host joins the queue with a new lock value.
     Joins {
         has_claim: bool,
     },
     Phase(WaitPhase),
-    /// It has left the line, because it is not well.
+    /// The host has left the queue, because it is unhealthy.
     Left,
 }
 
-/// How a wait has ended.
+/// How a standby's wait for the lock has ended.
 #[derive(Debug)]
 pub enum WaitEnd {
-    /// The host may have become sick a moment ago.
+    /// The lock was granted. The host may have become sick a moment ago.
     Granted(Box<LockKey>),
     TimedOut,
     Exiting,
 }
 
-/// See the module documentation.
+/// A wait for a lock in which the host leaves the queue while it is unhealthy, and joins again when it has recovered.
 #[derive(Clone, Copy, Debug)]
 pub struct Standby<'a> {
     pub key: &'a str,
     pub ttl: Duration,
-    /// `None`: it waits without a limit.
+    /// The time limit of the wait, if there is one.
     pub wait: Option<Duration>,
     pub preference: Option<&'a Preference>,
 }
 
-/// How one stay in the line has ended.
+/// How one stay in the lock's queue has ended.
 enum Stay {
     Ended(WaitEnd),
     FellSick,

@@ -1,4 +1,4 @@
-//! When the stop command of a lock runs, and when the lock may be released.
+//! When the stop command of a lock (`--stop`) runs, and when the lock may be released.
 //!
 //! A command such as `docker run` only asks a daemon for the service. As long as one of its processes lives, a start
 //! may be under way, and the stop command may succeed before it. So only a run that begins after their exit counts.
@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 
-/// The pause between two runs.
+/// The pause between two runs of the stop command.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the caller must do now.
+/// What the caller of `StopSchedule::next_step` must do now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StopStep {
-    /// Start a run, and report its end with [`StopSchedule::on_end`].
+    /// Start the stop command, and report its end with [`StopSchedule::on_end`].
     Start,
-    /// Kill the run, and report that as a failure.
+    /// Kill the stop command, and report that as a failure.
     Kill,
-    /// Wait until this time, or until the run or the command's last process has exited.
+    /// Wait until this time, or until the stop command or the last process of the main command has exited.
     Wait(BootTime),
     /// The service has stopped, so the lock may be released.
     Release,
@@ -25,9 +25,12 @@ pub enum StopStep {
     GiveUp,
 }
 
+/// The progress of the stop command. A run *counts* only if it began after all processes of the main command had
+/// exited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum StopStage {
-    /// No run that counts has ended. The next one is due then, or as soon as it would count.
+    /// The stop command has not run since the main command's last process exited. It is due at `due_at`, or right after
+    /// that exit.
     Early {
         due_at: BootTime,
     },
@@ -41,7 +44,7 @@ enum StopStage {
     Succeeded,
 }
 
-/// The runs of the stop command, from the moment at which the service must stop.
+/// Schedules the runs of the stop command (`--stop`), from the moment at which the service must stop.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub struct StopSchedule {
@@ -55,14 +58,15 @@ impl StopSchedule {
         StopSchedule { timeout: ttl / 3, stage: StopStage::Early { due_at: BootTime::default() } }
     }
 
-    /// How long a run may take.
+    /// How long one run of the stop command may take.
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// `has_processes`: a process of the command may still live. One run that counts is made even after `expires_at`,
-    /// as on a host that was frozen.
+    /// Decides what to do next. `has_processes` says whether a process of the main command may still live. After the
+    /// last one has exited, the stop command runs at least once, even if the lock has expired, as on a host that was
+    /// frozen.
     pub fn next_step(&mut self, now: BootTime, has_processes: bool, expires_at: BootTime) -> StopStep {
         match self.stage {
             StopStage::Succeeded => StopStep::Release,

@@ -8,7 +8,7 @@ impl AssignedAddress {
     pub(super) fn has_as_broadcast(&self, other: IpAddr) -> bool {
         let IpAddr::V4(broadcast) = other else { return false };
         let host_bits = u32::from(full_length(other).saturating_sub(self.prefix_length));
-        // A subnet of two addresses has none: RFC 3021.
+        // A subnet of two addresses has no broadcast address: RFC 3021.
         self.has_in_subnet(other) && host_bits > 1 && broadcast.to_bits().trailing_ones() >= host_bits
     }
 

@@ -1,4 +1,4 @@
-//! The time from the grant of a lock to its release. The steps are always the same:
+//! A *tenure* is the time from the grant of a lock to its release. The steps are always the same:
 //!
 //! | step | why it comes here |
 //! |---|---|
@@ -18,9 +18,9 @@
 //! user wants another host to take over, so the lock then expires. With a stop command it is kept: the last request of
 //! such a process could still start the service.
 //!
-//! A lock can be lost at any step, and then time counts for more than order. Step 3 ends by `kill_at`, shortly before
-//! the lock can expire. The addresses do not wait for step 5: their thread (`cli/lock/address/keeper.rs`) removes them
-//! at `kill_at`, or as soon as the key is known to be gone.
+//! A lock can be lost at any step, and then the deadlines matter more than the order. Step 3 ends by `kill_at`, shortly
+//! before the lock can expire. The addresses do not wait for step 5: their thread (`cli/lock/address/keeper.rs`)
+//! removes them at `kill_at`, or as soon as the key is known to be gone.
 //!
 //! This file only decides. `cli/lock/holding.rs` executes the steps, and so does the simulator. The details of steps 3
 //! to 5 are in `client/shutdown.rs`, `stop.rs` and `addresses.rs`.
@@ -33,55 +33,56 @@ use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
 use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
 
-/// How often a holder looks for a waiter of higher rank. A read of the queue cannot wait for a change.
+/// How often a holder looks for a waiter of higher rank. It must poll, because the queue cannot be watched.
 pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the first look may delay the addresses and the command.
+/// How long the first lookup of a waiter of higher rank may delay the addresses and the command.
 const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 /// The default of `--grace` for a planned move. systemd gives a service as long to stop.
 const MOVE_GRACE: Duration = Duration::from_secs(90);
 /// The default of `--grace` after a failed check, or the loss of an interface.
 const SICK_GRACE: Duration = Duration::from_secs(10);
-/// A signal ends the wait for a release, but not before this time: it may be the one that ended the command.
+/// How long the release of the lock is awaited even if a signal is pending. That signal may be the one that ended the
+/// command.
 const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
 
-/// What the user has asked for.
+/// The options of `keva lock` that apply from the grant of the lock to its release.
 #[derive(Clone, Copy, Debug)]
 pub struct TenureOptions {
     pub ttl: Duration,
     pub has_command: bool,
     pub has_stop_command: bool,
-    /// The holder gives way to a waiter of higher rank.
+    /// Whether the holder gives up the lock for a waiter of higher rank.
     pub may_yield: bool,
-    /// For the release after the command has exited by itself.
+    /// How long to try to release the lock after the command has exited by itself.
     pub timeout: Duration,
-    /// For the release after a loss. `None`: until `kill_at`.
+    /// How long to try to release the lock after it was lost. `None` means until `kill_at`.
     pub release_timeout: Option<Duration>,
 }
 
-/// What the thread that renews the lock does.
+/// The state of the thread that renews the lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RenewerStage {
     Renewing,
-    /// It has given up, but can still release the lock.
+    /// The renewals have failed. The lock can still be released.
     Failed,
     /// The key is gone, or the release has ended.
     Ended,
 }
 
-/// What the caller knows now.
+/// The current state of the lock, the addresses and the command: the input of `Tenure::next_step`.
 #[derive(Clone, Debug)]
 pub struct TenureFacts {
     pub deadlines: Deadlines,
     pub renewer: RenewerStage,
-    /// The addresses were added or removed, as the last such step has demanded.
+    /// Whether the last `AddAddresses` or `RemoveAddresses` step is complete.
     pub are_addresses_settled: bool,
     pub obstacle: Option<Obstacle>,
     pub is_sick: bool,
-    /// A signal waits that was not passed on to a command.
+    /// Whether this process has a pending signal that was not passed on to a command.
     pub has_signal: bool,
-    /// A signal that asks for a stop was passed on, so the user waits for the exit.
+    /// Whether a stop signal was passed on to the command, which means that the user is waiting for the exit.
     pub has_forwarded_signal: bool,
-    /// `None` unless the command has started.
+    /// The state of the command's processes. `None` unless the command has started.
     pub command: Option<Shutdown>,
 }
 
@@ -120,34 +121,36 @@ pub enum Hindrance {
     /// The stop command has succeeded only after the lock could expire.
     StopTooLate,
     AddressesStay,
-    /// The command had to give way and was killed, and nothing has cleaned up. Its service manager gets the time for
-    /// that. A kill after the user's own signal does not count: `--grace` is then meant to limit the move.
+    /// Keva had to stop the command with SIGKILL, and no stop command has cleaned up. Until the lock expires, the
+    /// service manager has time to do so. A kill after the user's own signal does not count: `--grace` is then meant to
+    /// limit how long the move to another host takes.
     Killed,
 }
 
-/// What the caller must do now. It then asks again with new facts, except after `Finish`.
+/// The next action of a lock's holder. After it, the caller calls `Tenure::next_step` again with new facts, except
+/// after `Finish`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TenureStep {
     /// Begin to look for a waiter of higher rank, and report the result with [`Tenure::on_claim_lookup`].
     LookForClaim,
     AddAddresses,
     StartCommand,
-    /// Wait until this time, or until a fact has changed.
+    /// Wait until this time, or until one of the `TenureFacts` has changed.
     Wait(BootTime),
-    /// See [`Shutdown::terminate`].
+    /// Send the command SIGTERM, and SIGKILL after its grace period: see [`Shutdown::terminate`].
     TerminateCommand {
         default_grace: Duration,
     },
-    /// See [`Shutdown::stop`].
+    /// Stop the command by `kill_at`, because the lock is lost: see [`Shutdown::stop`].
     StopCommand {
         kill_at: BootTime,
     },
     /// Start the stop command, and report its end with [`Tenure::on_stop_ended`].
     RunStop,
-    /// Kill it, and report that as a failure.
+    /// Kill the stop command, and report that as a failure.
     KillStop,
     RemoveAddresses(TenureOutcome),
-    /// Begin the release.
+    /// Begin to release the lock, with `within` as the timeout.
     Release {
         within: Duration,
     },
@@ -155,13 +158,14 @@ pub enum TenureStep {
     Finish(TenureOutcome),
 }
 
-/// How the tenure has ended, as far as that is known.
+/// Why the lock is given up, and what prevents its release, as far as that is known yet.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TenureOutcome {
     pub end: TenureEnd,
     pub hindrance: Option<Hindrance>,
 }
 
+/// How far the holder has come on the way from the grant of the lock to its release.
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum TenureStage {
     Granted,
@@ -172,7 +176,8 @@ enum TenureStage {
     Releasing { end: TenureEnd, since: BootTime, within: Duration },
 }
 
-/// See the module documentation.
+/// The sans-I/O state machine of a lock's holder, from the grant to the release. It decides when to add the addresses,
+/// start and stop the command, and release the lock.
 #[derive(Debug)]
 #[cfg_attr(test, derive(Clone))]
 pub struct Tenure {
@@ -180,7 +185,7 @@ pub struct Tenure {
     stage: TenureStage,
     stop_schedule: StopSchedule,
     look_at: BootTime,
-    /// The latest time for step 1, while the first look has no answer.
+    /// When the addresses are added at the latest, if the first lookup of a waiter of higher rank has no answer.
     start_at: BootTime,
     is_claimed: bool,
 }
@@ -198,7 +203,7 @@ impl Tenure {
         }
     }
 
-    /// How the command must be supervised. With a stop command, no process outlives it.
+    /// Creates the `Shutdown` that supervises the command. With a stop command, no child may outlive the command.
     #[must_use]
     pub fn new_shutdown(&self, grace: Option<Duration>) -> Shutdown {
         let mut shutdown = Shutdown::new(grace);
@@ -230,7 +235,7 @@ impl Tenure {
         }
     }
 
-    /// Set once the lock is being given up.
+    /// Why the lock is being given up. `None` until that begins.
     pub(in crate::client) fn end(&self) -> Option<&TenureEnd> {
         match &self.stage {
             TenureStage::Granted | TenureStage::Adding | TenureStage::Serving => None,
@@ -239,7 +244,7 @@ impl Tenure {
         }
     }
 
-    /// Whether steps 1 and 2 are done.
+    /// Whether the addresses are added and the command, if any, has started.
     pub(in crate::client) fn is_serving(&self, facts: &TenureFacts) -> bool {
         self.stage == TenureStage::Serving && facts.command.is_some() == self.options.has_command
     }
@@ -252,7 +257,7 @@ impl Tenure {
             Some(command) if command.is_over() => Some(TenureEnd::Exited),
             None if self.options.has_command && !facts.is_safe(now) => Some(TenureEnd::NotStarted),
             _ if !facts.is_safe(now) => Some(TenureEnd::Lost),
-            // Its check would fail, and its exit code must not be replaced.
+            // The command is stopping already. Its check would fail now, and that must not replace its exit code.
             Some(command) if command.is_ending() => None,
             None if facts.has_signal => Some(TenureEnd::Signal),
             _ if let Some(obstacle) = &facts.obstacle => Some(TenureEnd::Obstacle(obstacle.clone())),
@@ -262,7 +267,7 @@ impl Tenure {
         }
     }
 
-    /// Steps 1 and 2, and the wait for an end.
+    /// Adds the addresses and starts the command (steps 1 and 2), and then waits for a reason to give up the lock.
     fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
         if self.look_at <= now {
             self.look_at = BootTime::NEVER;
@@ -285,7 +290,7 @@ impl Tenure {
         self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.look_at))
     }
 
-    /// Step 3.
+    /// Stops all processes of the command (step 3).
     fn stop(&mut self, now: BootTime, facts: &TenureFacts, end: TenureEnd) -> TenureStep {
         self.stage = TenureStage::Stopping(end.clone());
         let Some(command) = facts.command else { return self.remove(now, end, None) };
@@ -308,7 +313,8 @@ impl Tenure {
         }
     }
 
-    /// A command such as `docker run` may exit only after the stop command. So that runs from the first signal on.
+    /// Waits for the command, and runs the stop command meanwhile once the command has been signalled. A command such
+    /// as `docker run` may exit only after the stop command.
     fn wait_beside_command(&mut self, now: BootTime, facts: &TenureFacts, until: BootTime) -> TenureStep {
         let was_signalled = facts.command.is_some_and(|command| command.stage() != CommandStage::Running);
         if !self.options.has_stop_command || !was_signalled {
@@ -322,7 +328,8 @@ impl Tenure {
         }
     }
 
-    /// Step 4. No signal ends it, because the next holder would then start beside the service.
+    /// Runs the stop command until it succeeds or the lock expires (step 4). No signal cuts this short, because the
+    /// next holder would then start while the service still runs here.
     fn clean_up(&mut self, now: BootTime, facts: &TenureFacts, end: TenureEnd) -> TenureStep {
         if !self.options.has_stop_command {
             return self.remove(now, end, None);
@@ -341,7 +348,7 @@ impl Tenure {
         self.stop_schedule.next_step(now, facts.has_processes(), facts.deadlines.expires_at)
     }
 
-    /// Step 5.
+    /// Begins to remove the addresses (step 5).
     fn remove(&mut self, now: BootTime, end: TenureEnd, hindrance: Option<Hindrance>) -> TenureStep {
         let outcome = TenureOutcome { end, hindrance };
         self.stage = TenureStage::Removing { outcome: outcome.clone(), since: now };
@@ -356,7 +363,7 @@ impl Tenure {
         since: BootTime,
     ) -> TenureStep {
         if !facts.are_addresses_settled {
-            // By then their lifetime is over too.
+            // After one TTL, the lifetime of the addresses is over too.
             let until = since + self.options.ttl;
             if now < until {
                 return TenureStep::Wait(until);
@@ -366,7 +373,8 @@ impl Tenure {
         self.release(now, facts, outcome)
     }
 
-    /// Step 6. Even a lost lock is released, or it would get a whole new TTL when the outage ends.
+    /// Releases the lock, unless it must expire (step 6). Even a lost lock is released, or it would get a whole new TTL
+    /// when the outage ends.
     fn release(&mut self, now: BootTime, facts: &TenureFacts, mut outcome: TenureOutcome) -> TenureStep {
         let was_killed = facts.command.is_some_and(|command| command.was_killed());
         if was_killed && !self.options.has_stop_command && outcome.end != TenureEnd::Exited {
@@ -382,7 +390,7 @@ impl Tenure {
             TenureEnd::Exited if !facts.has_forwarded_signal => self.options.timeout,
             _ => RELEASE_TIMEOUT,
         };
-        // This process would exit before the request is sent. One without a command goes on.
+        // With a command, this process would exit before the release is sent. Without one, it keeps running.
         if within.is_zero() && self.options.has_command {
             return TenureStep::Finish(outcome);
         }

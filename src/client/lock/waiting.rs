@@ -1,4 +1,5 @@
-//! How a lock is taken: in line, or else by watching the key and then racing the other clients.
+//! How a lock is taken: by waiting in its queue, or, if no queue is available, by watching the key and then racing the
+//! other clients.
 
 use std::time::Duration;
 
@@ -16,13 +17,15 @@ use crate::client::transport::request::Prepared;
 /// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A waiter keeps its place in line for its TTL without a heartbeat, but at least for this long. So silent
-/// waiters leave together, instead of getting the lock one by one. `keva put` sends no heartbeats, and stays.
+/// The minimum time for which a waiter keeps its place in the queue without a heartbeat; a longer TTL extends it.
+/// Silent waiters thus leave together, instead of getting the lock one by one. `keva put` sends no heartbeats, and is
+/// not dropped for that.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
-/// Renewals that confirm a late grant. The first is logged, so slow disks make it late too. The second needs no disk.
+/// The maximum number of renewals that confirm a lock whose grant arrived late. The first renewal goes through the log,
+/// so slow disks make it late too. The second needs no disk.
 const CONFIRMATIONS_MAX: usize = 2;
 
-/// What [`LockKey::take`] does next.
+/// The progress that [`LockKey::take`] reports to its caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitPhase {
     /// A write may be pending. If the process ended now, its key could block other clients.
@@ -31,13 +34,15 @@ pub enum WaitPhase {
     Idle,
     /// The wait has failed, and the write is being taken back.
     Withdrawing,
-    /// Another client has the lock. This does not end the phase before it.
+    /// Another client has the lock. This is only a notice: the previous phase continues.
     Blocked(Position),
-    /// The key was gone when its grant arrived, so the wait begins again. This does not end the phase before it.
+    /// The key was gone when its grant arrived, so the wait begins again. This is only a notice: the previous phase
+    /// continues.
     GrantExpired,
 }
 
-/// Where a client waits.
+/// How a client waits for a lock: at a position in the queue, or without a queue, racing the others when the key is
+/// free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
     InLine(usize),
@@ -91,8 +96,8 @@ impl LockKey {
             }
             report(WaitPhase::Idle);
             if was_granted && has_grant_expired {
-                // On slow disks, the write has waited behind this client's own repetitions, and so would each
-                // later one. A disk that can grant the lock at all is done with them within the TTL.
+                // On slow disks, the write has waited behind this client's own retries, and so would each later one. A
+                // disk that can grant the lock at all is done with them within the TTL.
                 call.pause_until(deadline.unwrap_or(BootTime::NEVER).min(call.now() + self.ttl));
             }
             has_grant_expired = was_granted;
@@ -110,9 +115,10 @@ impl LockKey {
         self.conclude(call, &mut write, result)
     }
 
-    /// One wait in line, or one race if there is no line. Returns whether the key was written.
+    /// Waits once in the queue, or races the other clients once if there is no queue. Returns whether the key was
+    /// written.
     ///
-    /// If the line, the disk or the memory is full, clients race too, and a wait for a slot fails.
+    /// If the queue, the disk or the memory is full, clients race too, and a wait for a slot fails.
     fn wait_for_turn(
         &mut self,
         call: &mut Call<'_>,
@@ -147,8 +153,8 @@ impl LockKey {
         }
     }
 
-    /// Waits a while for the key to go, and then tries to write it. If that fails, the caller tries the line
-    /// again: once other clients wait in one, the key passes between them and is never gone.
+    /// Waits a while for the key to go, and then tries to write it. If that fails, the caller tries the queue again:
+    /// once other clients wait in one, the key passes between them and is never gone.
     fn race(
         &mut self,
         call: &mut Call<'_>,
@@ -209,11 +215,10 @@ impl LockKey {
         }
     }
 
-    /// Undoes a write whose outcome is unknown, and gives up its place in line. If this fails, the key
-    /// expires.
+    /// Undoes a write whose outcome is unknown, and gives up its place in the queue. If this fails, the key expires.
     fn withdraw(&self, call: &mut Call<'_>, write: &mut Prepared) -> Result<(), Error> {
-        // A slow node may still hold the write, and apply it after the release. Once a repetition has a
-        // reply, the cluster knows the idempotency key, and the late copy has no effect.
+        // A slow node may still hold the write, and apply it after the release. Once a retry has a reply, the cluster
+        // knows the idempotency key, and the late copy has no effect.
         let retried = cleanup(call, RELEASE_TIMEOUT).send(write);
         let timeout = if retried.is_ok() { RELEASE_TIMEOUT } else { LAST_RELEASE_TIMEOUT };
         self.release(&mut cleanup(call, timeout))?;
@@ -221,7 +226,7 @@ impl LockKey {
         Ok(())
     }
 
-    /// A write of the value with its TTL, if the lock or a slot is free.
+    /// Prepares the write that creates the key, on condition that the lock or a slot is free.
     fn write_if_free(&mut self, call: &Call<'_>) -> Prepared {
         if let Some(write) = self.stray_write.take() {
             return write;
@@ -239,13 +244,13 @@ impl LockKey {
     }
 }
 
-/// A short call that goes on even if `failed` was cancelled.
+/// Creates a short call for cleaning up after the call `failed`. It runs even if `failed` was cancelled.
 fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
     let call = failed.client.call().in_same_cluster().within(timeout);
     if failed.policy.is_single_round { call.single_round() } else { call }
 }
 
-/// Whether a write could not join a line, but may succeed without one.
+/// Whether the error means that a write could not join the lock's queue, but may succeed without queueing.
 fn has_no_line(error: &Error) -> bool {
     matches!(error.kind, ErrorKind::NeedsUpgrade | ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
 }

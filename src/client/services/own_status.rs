@@ -1,4 +1,5 @@
-//! What a wrapper knows of its service. It tells each event here, and a reporter sends the newest status.
+//! The status of one wrapper process, in memory. The wrapper records each event here, and a `Reporter` writes the
+//! newest status to the cluster.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,23 +8,25 @@ use crate::client::host::BootTime;
 use crate::client::lock::{LockKey, Tenure, TenureEnd, TenureFacts};
 use crate::services::{CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState};
 
-/// A command that fails within this time has not started.
+/// A command that fails within this time of its start counts as a failed start.
 pub(super) const START_TIME: Duration = Duration::from_secs(10);
-/// Most ends that wait for their write. An end by a signal may follow the failures.
+/// The maximum number of ends that are kept for the next write: the failures of a crash loop, and one end by a signal.
 const ENDS_MAX: usize = CRASH_LOOP_FAILURES + 1;
 
+/// What a wrapper process knows about its own service: its state, its current run, and how its last runs ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnStatus {
     pub(super) kind: Kind,
     has_command: bool,
-    /// `None` between an end and the next step.
+    /// The current state. `None` before a job runs, and from the end of a run or a wait until the next state is set.
     state: Option<ReportedState>,
     pub(super) since: BootTime,
     pub(super) lock: Option<LockUse>,
     pub(super) call: Option<OwnCall>,
     pub(super) run: Option<OwnRun>,
     pub(super) ends: VecDeque<OwnEnd>,
-    /// A standby looks for its program, because it would queue without it too.
+    /// Whether the command's program is missing or not executable. A standby would queue for the lock even then, so its
+    /// report must show the problem.
     pub lacks_program: bool,
     pub candidacy: Candidacy,
     has_exited: bool,
@@ -35,23 +38,25 @@ pub(super) struct OwnCall {
     pub(super) at: BootTime,
     pub(super) period: String,
     pub(super) limit: Duration,
-    /// That of the job's key, if this call runs the command.
+    /// The revision at which this call created the job's key. `None` if the call skips the command.
     pub(super) revision: Option<u64>,
 }
 
+/// One run of the service under this process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct OwnRun {
     pub(super) began_at: BootTime,
     pub(super) was_active: bool,
 }
 
+/// How and when a run of this process, or its wait for the lock, has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct OwnEnd {
-    /// It counts from 1.
+    /// The sequence number of this end within the process, from 1.
     pub(super) number: u64,
     pub(super) at: BootTime,
     pub(super) reason: Reason,
-    /// `None` for the end of a wait.
+    /// The run that has ended. `None` if the process was only waiting.
     pub(super) run: Option<OwnRun>,
     pub(super) is_failed_start: bool,
 }
@@ -83,7 +88,7 @@ impl OwnStatus {
         }
     }
 
-    /// The process is about to wait for this lock.
+    /// Records that the process is about to wait for this lock.
     pub fn join(&mut self, now: BootTime, lock: &LockKey) {
         let has_slots = lock.slots.is_some();
         let name = if has_slots { lock.key.trim_end_matches(&lock.value) } else { &lock.key };
@@ -91,7 +96,8 @@ impl OwnStatus {
         self.set(now, ReportedState::Waiting);
     }
 
-    /// After each step of a tenure. See [`TenureEnd::reason`] for `command_end`.
+    /// Updates the status of a lock's holder after each step of its `tenure`. See [`TenureEnd::reason`] for
+    /// `command_end`.
     pub fn follow(
         &mut self,
         now: BootTime,
@@ -111,7 +117,8 @@ impl OwnStatus {
         }
     }
 
-    /// A job has asked for the key of its period. `revision` is that of its write, if it has got the key.
+    /// Records that `keva once` has tried to create the key of `period`. `revision` is set if it succeeded, and so runs
+    /// the job.
     pub fn call(&mut self, now: BootTime, period: &str, limit: Duration, revision: Option<u64>) {
         self.call = Some(OwnCall { at: now, period: period.to_owned(), limit, revision });
         if revision.is_some() {
@@ -119,7 +126,8 @@ impl OwnStatus {
         }
     }
 
-    /// A start begins a run, which lasts until [`OwnStatus::end`].
+    /// Sets the state. `Starting`, `Active` and `Outdated` begin a run if none is open; it lasts until
+    /// [`OwnStatus::end`].
     pub fn set(&mut self, now: BootTime, state: ReportedState) {
         let is_active = matches!(state, ReportedState::Active | ReportedState::Outdated(_));
         if is_active || state == ReportedState::Starting {
@@ -131,7 +139,8 @@ impl OwnStatus {
         }
     }
 
-    /// The process goes on, but a run ends. A slow start is no failure.
+    /// Records that the service is unhealthy while the process goes on. The run ends only if it was active, because a
+    /// slow start is not a failure.
     pub fn fall_sick(&mut self, now: BootTime, reason: Reason) {
         if self.run.is_some_and(|run| run.was_active) {
             self.end(now, reason);
@@ -139,13 +148,13 @@ impl OwnStatus {
         self.set(now, ReportedState::Sick(reason));
     }
 
-    /// Ends a run or a wait. Only the first reason counts.
+    /// Records the end of a run, or of a wait for the lock. Further calls are ignored until a new state is set.
     pub fn end(&mut self, now: BootTime, reason: Reason) {
         if self.state.take().is_none() {
             return;
         }
         let run = self.run.take();
-        // Passing the lock on is no run, so it must not clear a failed start.
+        // The host gave up the lock before it was active. That must not clear an earlier failed start.
         if reason == Reason::Claimed && !run.is_some_and(|run| run.was_active) {
             return;
         }
@@ -161,7 +170,7 @@ impl OwnStatus {
         }
     }
 
-    /// The report must go.
+    /// Records that the process is exiting, so that its report is deleted.
     pub fn exit(&mut self) {
         self.has_exited = true;
     }
@@ -175,13 +184,14 @@ impl OwnStatus {
         self.ends.back().map_or(0, |end| end.number)
     }
 
-    /// A job that has not reached the cluster must not seem to be called.
+    /// Whether there is anything to report. A call of `keva once` that has not reached the cluster must not be
+    /// recorded.
     #[must_use]
     pub fn has_facts(&self) -> bool {
         self.kind != Kind::Once || self.call.is_some()
     }
 
-    /// `None` if there must be no report.
+    /// The state to write into the report. `None` if this process must have no report now.
     pub(super) fn reported_state(&self) -> Option<ReportedState> {
         if self.has_exited {
             return None;
@@ -197,11 +207,12 @@ impl OwnStatus {
 }
 
 impl TenureEnd {
-    /// `command_end` is set if the command has exited, or could not be started.
+    /// Converts this end into the reason that the host's record stores. `command_end` is set if the command has exited,
+    /// or could not be started.
     #[must_use]
     pub fn reason(&self, command_end: Option<Reason>) -> Reason {
         match self {
-            // Otherwise the grant has come too late.
+            // Without `command_end`, the lock was granted too late to start the command.
             TenureEnd::Exited | TenureEnd::NotStarted => command_end.unwrap_or(Reason::Lost),
             TenureEnd::Signal => Reason::Signal,
             TenureEnd::Sick => Reason::CheckFailed,

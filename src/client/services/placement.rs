@@ -1,7 +1,7 @@
 //! Moves a service to a host, drains a host, or ends a drain.
 //!
-//! Each operation only sets marks in the records, and then watches. The wrappers do the rest by the rule of ranks, so
-//! an operation that is interrupted cannot leave a service without a holder.
+//! Each operation only sets marks in the hosts' records, which change their ranks, and then watches. The wrappers move
+//! the lock themselves, so an operation that is interrupted cannot leave a service without a holder.
 
 use std::time::Duration;
 
@@ -14,17 +14,18 @@ use crate::services::{
     End, HostState, Kind, Marks, Rank, Report, ReportedState, ServiceState, Verdict, check_fitness, describe,
 };
 
-/// How often a failed move tries to clear its mark, if wrappers keep writing their records.
+/// The maximum number of attempts to clear the mark of a failed move. One fails if a wrapper writes its record
+/// meanwhile.
 const CLEARING_ATTEMPTS_MAX: usize = 10;
 
 /// What the operator wants for a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Goal {
-    /// The service runs there.
+    /// Run the service on this host.
     Move,
-    /// The service runs elsewhere, and stays away.
+    /// Move the service off this host, and keep it away.
     Drain,
-    /// The host can take the service again.
+    /// Let this host take the service again.
     Undrain,
 }
 
@@ -36,7 +37,7 @@ pub enum Progress {
     Failed(String),
 }
 
-/// One operation on one service. The caller repeats [`Placement::advance`] while that says to wait.
+/// A move, drain or undrain of one service. The caller repeats [`Placement::advance`] while that says to wait.
 #[derive(Debug)]
 pub struct Placement {
     goal: Goal,
@@ -44,7 +45,7 @@ pub struct Placement {
     host: String,
     /// The host that was active at the beginning.
     origin: Option<String>,
-    /// The last end in the record of `host` at the beginning. Any other end is new.
+    /// The last end of a run that `host` had recorded when the operation began. It tells new failures from old ones.
     known_end: Option<End>,
     /// The marks of `host` as this operation has last set them.
     marks: Option<Marks>,
@@ -100,7 +101,7 @@ impl Reading {
         usable.next()?.lock_value()
     }
 
-    /// What the verdict says against a host.
+    /// The text of the last problem that the verdict lists for this host.
     fn complaint_about(&self, name: &str) -> Option<String> {
         let mut problems = self.verdict.problems.iter().rev();
         problems.find(|problem| problem.host.as_deref() == Some(name)).map(|problem| problem.text.clone())
@@ -263,7 +264,7 @@ impl Placement {
         self.active = Some(same_run.unwrap_or_else(|| ActiveRun::new(name, report, Duration::ZERO, now)));
     }
 
-    /// The progress of a job, or of a service that runs on several hosts at once.
+    /// Returns the progress for a service that cannot move: a job, or one that runs on several hosts at once.
     fn judge_immovable(&self, reading: &Reading) -> Progress {
         let host = &self.host;
         if self.goal == Goal::Move {
@@ -277,7 +278,8 @@ impl Placement {
         }
     }
 
-    /// Why it is useless to wait any longer.
+    /// Returns why the operation has failed, if it has: another one has changed the marks, or the service has failed on
+    /// the target of the move.
     fn find_failure(&self, own: &RosterHost) -> Option<String> {
         let host = &self.host;
         if self.marks.as_ref().is_some_and(|marks| *marks != own.record.marks) {
@@ -290,7 +292,8 @@ impl Placement {
         None
     }
 
-    /// Returns whether the records have the marks for the goal now.
+    /// Writes the marks that the goal needs. Returns `false` if a record has changed meanwhile, so that nothing was
+    /// written.
     fn set_marks(&mut self, call: &mut Call<'_>, reading: &Reading, own: &RosterHost) -> Result<bool, Error> {
         let mut wanted = own.record.marks.clone();
         match self.goal {

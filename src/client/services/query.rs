@@ -1,4 +1,4 @@
-//! Asks a node for the verdicts.
+//! Asks a node for its verdicts on the health of services.
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
@@ -14,14 +14,15 @@ impl Call<'_> {
         overview.services.pop().ok_or_else(|| Error::new(ErrorKind::BadReply, "the node has sent no verdict"))
     }
 
-    /// The named services or all, and the JSON as the node has sent it. One node of this release is enough.
+    /// Fetches the verdicts on the named services, or on all if `names` is empty, both parsed and as raw JSON. Nodes of
+    /// older releases that lack the route are skipped.
     pub fn services(&mut self, names: &[String]) -> Result<(Overview, Vec<u8>), Error> {
         let mut request = Request::get("/v1/services").parameter("format", "json");
         if !names.is_empty() {
             request = request.parameter("name", names.join(","));
         }
 
-        // A name or a proxy may stand for several nodes, so the endpoints do not tell their number.
+        // One endpoint may be a DNS name or a proxy for several nodes, so the limit is not the number of endpoints.
         for _ in 0..NODES_MAX {
             let reply = self.fetch(request.clone())?;
             if !reply.is_unknown_request() {

@@ -18,7 +18,7 @@ pub struct Ranking {
 }
 
 impl Ranking {
-    /// What the report of this process says about ranks.
+    /// The fields about ranks for the report of this process.
     #[must_use]
     pub fn candidacy(&self) -> Candidacy {
         Candidacy { yields: true, is_preferred: self.is_preferred(), has_program: self.has_program }
@@ -34,11 +34,12 @@ impl Ranking {
         let roster = match self.service.as_ref().map(|service| Roster::read(call, service)) {
             Some(Ok(roster)) => roster,
             Some(Err(error)) if !error.is_denied() => return Err(error),
-            // Claims need no right to the folder of the service.
+            // `--prefer` must work even without the right to read the folder of the service.
             _ => Roster::default(),
         };
 
-        // After most grants, the start need not wait for a second request.
+        // Usually no waiter can outrank the holder. The start of the service then need not wait for a read of the
+        // queue.
         let has_marks = roster.hosts.values().any(|host| host.record.marks != Marks::default());
         if !has_marks && self.preference.as_ref().is_none_or(Preference::is_this_host) {
             return Ok(None);
@@ -69,8 +70,8 @@ impl Ranking {
         Some(rank)
     }
 
-    /// The rank that a claim gives without a report. That works only for a bare address, whose hosts wait only while
-    /// their check passes.
+    /// The rank of a waiter by its lock value alone: `Preferred` if the value is the preferred host's claim. This
+    /// applies only to an address without a command, whose hosts queue only while their health check passes.
     fn rank_by_claim(&self, roster: &Roster, value: &str) -> Option<Rank> {
         let preference = self.preference.as_ref()?;
         let mut preferred = roster.hosts.iter().filter(|(name, _)| preference.names(name));

@@ -8,7 +8,8 @@ use crate::services::{CRASH_LOOP_FAILURES, End, JobCall, JobRecord, OpenRun, Rea
 
 /// The pause between the writes of a host in a crash loop.
 const CRASH_LOOP_PAUSE_S: u64 = 60;
-/// A recorded failure of this age is replaced at once, or the host would soon look calm.
+/// The age of the oldest recorded failure at which a new failure is written without the pause. Otherwise the record
+/// would soon stop showing the crash loop.
 const FAILURE_AGE_MAX_S: u64 = 3 * CRASH_LOOP_PAUSE_S;
 
 /// A reading of a node's wall clock. The host's own may be wrong.
@@ -18,11 +19,12 @@ pub(super) struct NodeClock {
     pub(super) read_at: BootTime,
 }
 
+/// The inputs for one update of a host's record and of this process's report.
 pub(super) struct Recording<'a> {
     pub(super) status: &'a OwnStatus,
     pub(super) process: &'a str,
     pub(super) clock: NodeClock,
-    /// The ends up to this number are written already.
+    /// The sequence number of the last end of a run that is already written.
     pub(super) recorded_ends: u64,
 }
 
@@ -67,7 +69,8 @@ impl Recording<'_> {
         })
     }
 
-    /// `others` are the processes of this host that still report.
+    /// Merges the status of this process into its host's `record`. `others` are the processes of this host that still
+    /// report.
     pub(super) fn add_to(&self, record: &mut Record, others: &[String]) {
         if let Some(run) = record.open_run.take_if(|run| !others.contains(&run.process))
             && run.process != self.process
@@ -185,7 +188,7 @@ mod tests {
         BootTime(Duration::from_secs(second))
     }
 
-    /// Returns whether it was written.
+    /// Merges `status` into `record`. Returns `false` if the write is skipped because of a crash loop.
     fn write(record: &mut Record, status: &OwnStatus, second: u64) -> bool {
         let clock = NodeClock { second, read_at: at(second) };
         let recording = Recording { status, process: "own", clock, recorded_ends: 0 };

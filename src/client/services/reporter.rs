@@ -20,44 +20,45 @@ use crate::util::holder_name::plain_name;
 
 /// The pause between two rounds while nothing changes, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// Most reports of earlier processes that one write deletes. Any others expire.
+/// The maximum number of reports of earlier processes that one write deletes. Any others expire.
 const LEFTOVERS_MAX: usize = 16;
 
-/// See the module documentation.
+/// Writes the status of one wrapper process to two keys: the record of its host, and its own report.
 #[derive(Debug)]
 pub struct Reporter {
     folder: String,
     host: String,
     /// The name of the report.
     process: String,
-    /// What the keys say. `None` while a write is in doubt.
+    /// The status that was last written. `None` before the first write, and while the success of a write is not
+    /// confirmed.
     written: Option<OwnStatus>,
     has_written: bool,
     recorded_ends: u64,
-    /// Of the record.
+    /// The revision that the record had when this process last renewed its time to live.
     renewed_revision: Option<u64>,
 }
 
-/// What follows a round.
+/// What the caller must do after `Reporter::advance`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Round {
     Again,
-    /// Wait for another status, or for [`REPORT_INTERVAL`].
+    /// Wait until the status changes, but at most for [`REPORT_INTERVAL`].
     Pause,
-    /// The process has exited, and the keys say so.
+    /// Stop: the process is exiting, and nothing is left to write.
     Finished,
 }
 
-/// The keys of this host.
+/// The record and the reports of this host, as one read has found them.
 struct HostKeys {
     clock: NodeClock,
     record_key: Option<KeyJson>,
-    /// `None` if it is missing or invalid.
+    /// The parsed record. `None` if it is missing, invalid, or dated in the future.
     record: Option<Record>,
     /// The operator's marks. They count even if the record is dated in the future.
     marks: Marks,
     has_report: bool,
-    /// The names of the other reports.
+    /// The names of the reports of this host's other processes.
     others: Vec<String>,
 }
 
@@ -83,7 +84,8 @@ impl Reporter {
         }
     }
 
-    /// It asks for the status after its read, so that it sends the newest.
+    /// Reads this host's keys, and then writes or renews them. `newest` is called after the read, so that the status is
+    /// current when it is sent.
     pub fn advance(&mut self, call: &mut Call<'_>, newest: &dyn Fn() -> OwnStatus) -> Result<Round, Error> {
         let keys = self.read(call)?;
         let status = newest();
@@ -108,7 +110,8 @@ impl Reporter {
             self.recorded_ends = status.end_count();
             self.written = Some(status);
         }
-        // A repair may never show in the listing, so it must not repeat at once.
+        // With an unchanged status, the write only repaired the keys. The listing may never show that repair, so an
+        // immediate repeat could become a busy loop.
         Ok(if is_unchanged { idle } else { Round::Again })
     }
 
@@ -154,7 +157,8 @@ impl Reporter {
     }
 
     fn renew(&mut self, call: &mut Call<'_>, keys: &HostKeys) -> Result<(), Error> {
-        // While any key with a time to live was never renewed, the leader logs the time each minute.
+        // The record is renewed once, because the leader logs the time each minute while any key with a time to live
+        // has never been renewed.
         if let Some(record) = &keys.record_key
             && self.renewed_revision != Some(record.revision)
         {
@@ -167,7 +171,8 @@ impl Reporter {
         Ok(())
     }
 
-    /// `None` if the write is held back.
+    /// Builds the operations that update the record and the report. `None` if the write is skipped because of a crash
+    /// loop.
     fn plan_write(&mut self, keys: &HostKeys, status: &OwnStatus) -> Result<Option<Vec<Operation>>, Error> {
         let stored = keys.record.clone().filter(|record| record.kind == status.kind);
         let mut record = stored.unwrap_or(Record::new(status.kind));
@@ -188,7 +193,7 @@ impl Reporter {
             return Ok(None);
         }
 
-        // A killed predecessor has left its report. A process that still runs writes its own again.
+        // The first write deletes the reports that killed processes have left. A live process writes its report again.
         let mut operations = Vec::new();
         let mut others = keys.others.as_slice();
         if !self.has_written && status.kind != Kind::Once {

@@ -12,7 +12,8 @@ use crate::client::transaction::{Condition, Operation, transaction};
 use crate::limits::TTL_MS_MAX;
 use crate::services::{Fact, KEYS_MAX, Marks, Record, Report, folder_of, host_of};
 
-/// The time to live of a record. Any time to live keeps a key out of the history.
+/// The time to live of a host's record: the longest possible. It has one only because such keys stay out of the
+/// history.
 pub(super) const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 
 /// A key in the folder of a service, as a listing has it.

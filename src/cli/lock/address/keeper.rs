@@ -16,27 +16,30 @@ use crate::client::system::System;
 use crate::os::interfaces::Network;
 use crate::os::network::open_network;
 
-/// How often the main thread must ask for an obstacle. Only a thread that hangs does not report its own.
+/// How often the main thread must poll `AddressKeeper::obstacle`. The address thread wakes it for every problem, except
+/// when that thread hangs.
 pub(in crate::cli::lock) const OBSTACLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The handle to the thread.
+/// The handle to the thread that adds, refreshes and removes the floating addresses.
 pub(in crate::cli::lock) struct AddressKeeper {
     worker: Worker<KeeperState>,
     ttl: Duration,
 }
 
+/// The state that the address thread shares with the main thread and the renewal thread.
 #[derive(Debug, Default)]
 struct KeeperState {
-    /// Counts the additions and removals, so that neither a late renewal nor an old step is taken for a new one.
+    /// The sequence number of the last order to add or remove the addresses. With it, a late renewal or step of an
+    /// earlier order is ignored.
     order: u64,
-    /// The last order is an addition.
+    /// Whether the last order was to add the addresses, and not to remove them.
     are_wanted: bool,
-    /// Set while the addresses are wanted, and the key exists.
+    /// The lock's deadlines. Set while the addresses are wanted, and the lock's key exists.
     deadlines: Option<Deadlines>,
-    /// A step has carried the last order out.
+    /// Whether the last addition or removal of the addresses is complete.
     is_settled: bool,
     obstacle: Option<Obstacle>,
-    /// When the step in progress has begun.
+    /// When the thread began its current calls to the kernel. `None` while it is idle.
     busy_since: Option<BootTime>,
 }
 
@@ -50,7 +53,8 @@ impl KeeperState {
 }
 
 impl AddressKeeper {
-    /// Removes what an earlier process has left, and fails if this host cannot have the addresses at all.
+    /// Starts the thread, after removing the addresses that an earlier process has left. Fails if this host cannot have
+    /// the addresses at all.
     pub(super) fn start(
         addresses: FloatingAddresses,
         ttl: Duration,
@@ -76,7 +80,7 @@ impl AddressKeeper {
         Ok(AddressKeeper { worker, ttl })
     }
 
-    /// Begins to add the addresses. They then follow the lock without the main thread.
+    /// Begins to add the addresses. Each renewal of the lock then extends their lifetime, without the main thread.
     pub(in crate::cli::lock) fn add(&self, renewer: &Renewer) {
         let shared = Arc::clone(&self.worker.shared);
         shared.lock().begin_order(true);
@@ -103,14 +107,14 @@ impl AddressKeeper {
     /// Why this host cannot have the addresses now.
     pub(in crate::cli::lock) fn obstacle(&self) -> Option<Obstacle> {
         let state = self.worker.shared.lock();
-        // A lifetime is at most that long.
+        // The lifetime of an address is at most half the TTL.
         if state.busy_since.is_some_and(|since| since.elapsed() > self.ttl / 2) {
             return Some(Obstacle::Temporary(String::from("the kernel does not answer")));
         }
         state.obstacle.clone()
     }
 
-    /// Fails if the operator must act.
+    /// Fails if this host cannot have the addresses until the operator fixes a problem.
     pub(in crate::cli::lock) fn check_permanent(&self) -> Result<(), Failure> {
         match self.obstacle() {
             Some(Obstacle::Permanent(reason)) => Err(Failure::failed(reason)),
@@ -119,6 +123,7 @@ impl AddressKeeper {
     }
 }
 
+/// The private state of the address thread.
 struct KeeperThread {
     addresses: FloatingAddresses,
     network: Box<dyn Network + Send>,
@@ -173,7 +178,7 @@ fn log_obstacle(obstacle: Option<&Obstacle>) {
         Some(Obstacle::Temporary(reason)) => {
             warn(&format!("{reason}; waiting for the network"));
         }
-        // It is the final message.
+        // The process exits with this error, and prints it then.
         Some(Obstacle::Permanent(_)) => {}
     }
 }

@@ -9,7 +9,8 @@ use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::Member;
 
-/// Asks in a thread of its own, so that a silent node does not delay the lock.
+/// Warns if one of `addresses` belongs to a node. A separate thread asks, so that a silent node does not delay the
+/// lock.
 pub(super) fn warn_later(client: &Client, addresses: Vec<IpAddr>) {
     let mut client = client.another();
     // The lock works without this thread.

@@ -1,4 +1,5 @@
-//! The floating addresses of `keva lock`. `client::lock` makes the decisions; these files give it threads and words.
+//! The floating addresses of `keva lock`. `client::lock` makes the decisions; these files add the options, threads and
+//! messages.
 
 pub(super) mod keeper;
 mod members;

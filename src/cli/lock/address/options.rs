@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses};
 use crate::os::network::open_network;
 
-/// Linux's limit.
+/// The maximum length of an interface's name on Linux.
 const INTERFACE_NAME_BYTES_MAX: usize = 15;
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -44,7 +44,7 @@ impl AddressOptions {
         addresses.check(client.host(), network.as_mut()).map_err(Failure::failed)
     }
 
-    /// `None` without addresses.
+    /// Starts the thread that manages the floating addresses. Returns `None` without `--address`.
     pub(in crate::cli::lock) fn start(
         &self,
         client: &Client,

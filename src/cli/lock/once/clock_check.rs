@@ -1,4 +1,4 @@
-//! Compares this host's clock with those of the nodes. A host that lives in tomorrow would run a daily job a second
+//! Compares this host's clock with those of the nodes. A host whose clock is a day ahead would run a daily job a second
 //! time, and use up tomorrow's run.
 
 use std::sync::mpsc;
@@ -10,7 +10,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::worker::start_thread;
 use crate::client::Client;
 
-/// A node that takes longer has no say.
+/// How long to wait for a node's time. A slower node is left out of the comparison.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Fails if most nodes that answer disagree with the clock that showed `time` at `read_at`. One node is not enough: it

@@ -1,4 +1,4 @@
-//! `keva once`.
+//! `keva once`: runs a command only on the first host that creates a key.
 
 mod clock_check;
 mod period;
@@ -30,7 +30,8 @@ use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
 use crate::client::shutdown::Shutdown;
 use crate::services::{Kind, Reason};
 
-/// The time of a write is in whole seconds, and a key expires a little late.
+/// How much older than its TTL a key may be without a warning. The time of a write is in whole seconds, and a key
+/// expires a little late.
 const AGE_MARGIN: Duration = Duration::from_secs(2);
 
 const HELP: &str = "\
@@ -90,7 +91,7 @@ pub struct Once {
     command: Vec<OsString>,
 }
 
-/// The run of one period.
+/// The period for which `keva once --every` tries to run its job, with the time limits of that run.
 struct PeriodRun {
     name: String,
     latest_start: BootTime,
@@ -98,7 +99,7 @@ struct PeriodRun {
 }
 
 impl PeriodRun {
-    /// `revision` is that of the key, if this host has got it.
+    /// Reports this call of the job for `--service`. `revision` is set if this host has created the period's key.
     fn report_call(&self, revision: Option<u64>) {
         report(|status, now| status.call(now, &self.name, self.late_after, revision));
     }
@@ -201,7 +202,8 @@ impl Once {
         exit?.result()
     }
 
-    /// Cron hears only of a key that is not from a recent run.
+    /// Tells the user why the command was skipped. Without a terminal, as under cron, it warns only of a key that never
+    /// expires or is older than its TTL.
     fn explain_skip(&self, client: &mut Client, key: &str) {
         let listed = look_after(client, Listing::limited(key, 1));
         let shown = quoted(key);
@@ -227,7 +229,8 @@ impl Once {
     }
 }
 
-/// By the wall clock. A cluster without a history does not know it.
+/// The time since `key` was written, by the wall clock. `None` if that is unknown, as in a cluster that keeps no
+/// history.
 fn find_age(listed: &[ListedKey], key: &str) -> Option<Duration> {
     let found = listed.iter().find(|listed| listed.key == key)?;
     let written = found.written.as_ref()?.parse().ok()?;

@@ -17,16 +17,17 @@ use crate::util::files::read_small;
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
 const WEEK: i64 = 7 * DAY;
-/// 5 January 1970.
+/// Monday, 5 January 1970, in Unix time. Periods of whole weeks count from it.
 const FIRST_MONDAY: i64 = 4 * DAY;
-/// Clocks are compared in whole seconds, which is too coarse for a shorter period.
+/// The shortest period. Clocks are compared in whole seconds, which is too coarse for a shorter period.
 const SECONDS_MIN: i64 = 10;
 const SECONDS_MAX: i64 = 366 * DAY;
-/// A run may start this much more than a period late.
+/// The seconds by which the start of a run may be delayed, in addition to the length of one period.
 const DELAY_MAX: i64 = 5 * 60;
 /// The largest difference between two time zones.
 const ZONE_SPREAD: i64 = 26 * HOUR;
 
+/// The length of the period of `--every`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Period {
     seconds: i64,
@@ -42,12 +43,13 @@ impl Period {
         Ok(Period { seconds })
     }
 
-    /// Daylight saving moves a daily job against UTC, but an hourly one must also run in the repeated hour.
+    /// Whether the period follows local time instead of UTC. A daily job must move with daylight saving, as cron does.
+    /// An hourly job uses UTC, because it must also run in the repeated hour.
     fn is_local(self) -> bool {
         self.seconds > HOUR
     }
 
-    /// The beginning of the period that contains `time`.
+    /// The name of the period that contains `time`: the date or time of its beginning.
     pub(super) fn name(self, time: Timestamp, zone: &TimeZone) -> String {
         let mut second = time.as_second();
         if self.is_local() {
@@ -67,13 +69,15 @@ impl Period {
         }
     }
 
-    /// Long enough for the period to end on every host, and for the latest request after that.
+    /// The time to live of a period's key. It is long enough for the period to end on every host, and for the latest
+    /// request after that.
     pub(super) fn ttl(self) -> Duration {
         let spread = if self.is_local() { ZONE_SPREAD } else { 0 };
         Duration::from_secs((self.seconds + spread).unsigned_abs()) + 2 * self.skew_max() + self.delay_max()
     }
 
-    /// After this time, a free key proves nothing: that of another host's run may have expired.
+    /// The longest delay between reading the clock and starting the run. After it, a free key does not prove that the
+    /// job has not run: another host's key may have expired.
     pub(super) fn delay_max(self) -> Duration {
         Duration::from_secs((self.seconds + DELAY_MAX).unsigned_abs())
     }
@@ -89,7 +93,7 @@ impl Period {
     }
 }
 
-/// The zone that the C library would use: tzset(3).
+/// The time zone that the C library would use: tzset(3).
 pub(super) fn local_zone() -> TimeZone {
     let Ok(variable) = env::var("TZ") else { return read_zone("/etc/localtime").unwrap_or(TimeZone::UTC) };
     let name = variable.trim_start_matches(':');
@@ -105,7 +109,7 @@ pub(super) fn local_zone() -> TimeZone {
     })
 }
 
-/// `name` may be an absolute path.
+/// Reads a time zone from its file. `name` is relative to the zoneinfo directory, or an absolute path.
 fn read_zone(name: &str) -> Option<TimeZone> {
     let folder = env::var_os("TZDIR").unwrap_or_else(|| "/usr/share/zoneinfo".into());
     let bytes = read_small(&Path::new(&folder).join(name)).ok()?;

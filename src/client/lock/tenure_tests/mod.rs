@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(30);
 const MOVE_GRACE: Duration = Duration::from_secs(90);
 /// The default of `--grace` for a host that cannot serve.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
-/// More steps than these without a wait are a busy loop.
+/// The maximum number of steps without a wait. More count as a busy loop.
 const STEPS_MAX: usize = 20;
 
 /// The name of an event, whether it can happen now, and its effect.
@@ -76,7 +76,7 @@ const EVENTS: &[Event] = &[
 struct Setup {
     has_command: bool,
     has_stop_command: bool,
-    /// With addresses, another host is the preferred one.
+    /// Whether the lock has floating addresses. If so, another host is the preferred one, and can claim the lock.
     has_addresses: bool,
     grace: Option<Duration>,
 }
@@ -107,7 +107,7 @@ struct Past {
     /// The command had to give way before it had another reason to end.
     has_given_way: bool,
     is_planned_move: bool,
-    /// The reason for that was its check.
+    /// The command had to stop because its health check failed.
     has_failed_check: bool,
     /// The lock's `kill_at`, if the lock was lost while processes ran.
     lost_kill_at: Option<BootTime>,
@@ -122,11 +122,11 @@ struct Past {
     is_detached: bool,
     /// A run of the stop command that began after the last exit has ended.
     has_tried_stop: bool,
-    /// Such a run has succeeded before the lock could expire.
+    /// A run of the stop command that began after the last exit has succeeded before the lock could expire.
     has_stopped: bool,
 }
 
-/// A host that has got the lock.
+/// A simulated host that holds the lock.
 #[derive(Clone)]
 struct World {
     setup: Setup,
@@ -147,7 +147,7 @@ struct World {
     past: Past,
 }
 
-/// The error is the rule that was broken.
+/// The result of checking rules. The error is the rule that was broken.
 type Checked<T = ()> = Result<T, &'static str>;
 
 fn require(holds: bool, rule: &'static str) -> Checked {
