@@ -105,7 +105,7 @@ fn a_program_returns_to_the_preferred_host_unless_it_has_failed_there() {
 
     let _second = site.start(2, "active");
     let _first = site.start(1, "sick (preferred)");
-    site.lan.await_waiter("host1+preferred");
+    site.lan.await_waiter("preferred");
     wait_until("the report of the claim", || site.run("keva get --prefix _services/").contains("+preferred"));
     site.check_failure("drain host2 --wait 1ms", "host1 failed at its last start");
     site.run("rm host1.broken");
