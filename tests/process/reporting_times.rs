@@ -132,6 +132,18 @@ fn a_dead_server_is_sick_until_a_check_or_a_trial_passes() {
 }
 
 #[test]
+fn a_restart_beside_a_dead_server_is_never_active() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    caller.check(&["put", "app/a", "old"], 0, "", "");
+    assert_eq!(caller.start(&["pull", "app/", "files"]).end().0, Some(0));
+    let words = ["pull", "app/", "files", "--watch", "--service=s", "--check=false", "--check-start=100ms"];
+    let _running = caller.start(&words);
+    wait_until("sick", || verdict(&caller).contains("is sick"));
+    assert!(verdict(&caller).contains("never active"));
+}
+
+#[test]
 fn a_repeated_check_has_its_timeout() {
     let follower = Follower::start(FOLLOWERS[0], "1h");
     follower.sicken("hangs");

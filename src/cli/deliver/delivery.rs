@@ -272,9 +272,10 @@ impl<'a, T: Target> Delivery<'a, T> {
     fn await_first_success(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let deadline = BootTime::now() + self.options.check_start;
         loop {
-            let result = self.check(supervisor)?;
-            if result.is_ok() || deadline.has_passed() {
-                return result.map_err(Setback::Fault);
+            let Err(fault) = self.check(supervisor)? else { return Ok(()) };
+            if deadline.has_passed() {
+                self.periodic_check.on_failed_start();
+                return Err(Setback::Fault(fault));
             }
             self.pause_until(deadline.min(BootTime::now() + CHECK_INTERVAL), supervisor)?;
         }

@@ -123,6 +123,14 @@ impl<'a> PeriodicCheck<'a> {
         self.schedule = CheckSchedule::healthy(BootTime::now());
     }
 
+    /// Records that the check has failed for all of `--check-start`. The host is sick at once, so that a restart of the
+    /// wrapper does not make a dead server look well.
+    pub(super) fn on_failed_start(&mut self) {
+        if self.script.is_some() {
+            self.schedule.failures = SICK_AFTER_FAILURES;
+        }
+    }
+
     fn on_failure(&mut self, failure: &RunFailure) {
         if self.schedule.on_failure(BootTime::now()) {
             warn_without_waiting(&format!(
