@@ -31,7 +31,8 @@ fn main() -> io::Result<()> {
     write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
 }
 
-/// See `src/os/mod.rs`. The tests get the same `cfg`.
+/// Sets the `cfg` that selects the back end for the operating system: see `src/os/mod.rs`. The tests get the same
+/// `cfg`.
 fn select_back_end() {
     println!("cargo:rustc-check-cfg=cfg(posix_back_end)");
     let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
@@ -92,7 +93,8 @@ fn write_console_modules(folder: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the lines of a script that have only a comment. With the types in them, they are a fifth of it.
+/// Removes the lines of a script that have only a comment. With their type annotations, those lines are a fifth of the
+/// script.
 fn without_comments(script: &str) -> String {
     let mut code = String::new();
     let mut is_in_block = false;
@@ -289,7 +291,8 @@ impl<'a> CellWriter<'a> {
         }
     }
 
-    /// The text of an item in a tight list has no paragraph that would end it.
+    /// Ends the current row, if it is still open. The text of an item in a tight list has no paragraph that would end
+    /// it.
     fn end_open_row(&mut self) {
         if !self.text.ends_with('\n') {
             self.text += "\t\n";

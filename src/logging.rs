@@ -127,7 +127,8 @@ pub fn start(mut builder: Builder) {
     set_panic_hook();
 }
 
-/// The default hook would block on a full pipe, and a blocked process looks alive to its peers.
+/// Installs a panic hook that does not block. The default hook would block on a full pipe, and a blocked process looks
+/// alive to its peers.
 pub(crate) fn set_panic_hook() {
     std::panic::set_hook(Box::new(write_panic));
 }
@@ -349,7 +350,7 @@ impl<F: AsFd> LineWriter<F> {
 }
 
 impl<F: AsFd> Write for LineWriter<F> {
-    /// `env_logger` passes one whole line per call.
+    /// Writes one log line. `env_logger` passes one whole line per call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         self.put(line);
         Ok(line.len())

@@ -91,7 +91,7 @@ pub struct Responses {
     counts: [Cell<u64>; CLASSES.len()],
     reads: RefCell<Histogram>,
     writes: RefCell<Histogram>,
-    /// A second of `time`, and the searches of the help in it.
+    /// The rate limit for searches of the help: a second of `time`, and the number of searches in that second.
     help_searches: Cell<(u64, u32)>,
     /// The last clock reading. The clock is not read for each request, so a request that is answered before
     /// the next reading has the duration 0.

@@ -151,10 +151,10 @@ fn read_settings(arguments: &NodeArguments, file: &ConfigFile) -> Result<(Settin
     Ok((settings, is_renamed))
 }
 
-/// A node that was started alone has the default name. When it gets a configuration or peers, it takes the
-/// name that it would have with an empty working directory. It keeps the default name if keva.toml has a
-/// table only for that name. A new node with `--join` can take any name: its host name may have turned out to
-/// be that of another host.
+/// The settings under a new name, if this start renames the node. A node that was started alone has the default name.
+/// When it gets a configuration or peers, it takes the name that it would have with an empty working directory. It
+/// keeps the default name if keva.toml has a table only for that name. A new node with `--join` can take any name: its
+/// host name may have turned out to be that of another host.
 fn settings_with_new_name(arguments: &NodeArguments, file: &ConfigFile) -> Option<Settings> {
     let directory = &arguments.working_directory;
     let stored_name = owner(directory)?;
@@ -200,7 +200,7 @@ fn print_authority(files: &ClusterFiles) -> Result<(), Failure> {
     write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
 }
 
-/// `keva check`: the report goes to standard output, the verdict is the exit code.
+/// `keva check`: the report goes to standard output, and the result is the exit code.
 fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
     // An error means that nothing was checked, so it must not have the exit code of a damaged directory.
     let report = check(directory, is_verbose).map_err(Failure::usage)?;

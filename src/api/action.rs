@@ -1,4 +1,4 @@
-//! What a route asks of the node. This is all that the server knows of any protocol.
+//! The actions that a route can ask the node to carry out. The server sees only these, and knows no API protocol.
 
 use std::fmt;
 
@@ -19,11 +19,11 @@ use crate::watch::Subscription;
 /// The response body for a successful write. It is the same as in the original Keva, byte for byte.
 pub(crate) const DONE: &str = "{\"done\":\"true\"}";
 
-/// What a route makes of the head of a request.
+/// The result of routing the head of a request.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "most requests are the large variant")]
 pub enum Routed {
-    /// The head says everything. A body is skipped.
+    /// The head alone determines the action. A body, if there is one, is skipped.
     Ready(Action),
     /// The route continues when the body has arrived.
     NeedsBody(BodyReader),
@@ -67,22 +67,22 @@ pub enum Action {
     Submit(Submission),
     /// Describe the node and its cluster, without asking the replica.
     Describe(Box<dyn Page>),
-    /// Send this. It does not depend on the node's state, and needs no right.
+    /// Send this answer. It does not depend on the node's state, and needs no right.
     Answer(Answer),
     /// Refuse the request because of its token, but only if this node's tokens prove to be up to date.
     Deny(Box<Denial>),
 }
 
-/// A request for the replica, and what becomes of its reply.
+/// A request for the replica, and how its reply is delivered to the client.
 #[derive(Debug)]
 pub struct Submission {
-    /// For `Replica::submit`.
+    /// The request to pass to `Replica::submit`.
     pub request: Request,
     /// The request's timeout. `None`: the node's default.
     pub timeout_ms: Option<u64>,
     /// How the client gets its response.
     pub delivery: Delivery,
-    /// What the response shows.
+    /// What the response reveals, which decides the rights that the client needs.
     pub subject: Subject,
 }
 
@@ -97,7 +97,8 @@ pub enum Delivery {
     Wait(Box<Wait>),
 }
 
-/// What a response shows. Only the first kind gets by with the rights for its [`Request`].
+/// What a response reveals. The first variant needs only the rights for its [`Request`]. The others need further
+/// rights.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
     /// The outcome of the request, or the keys that its stream or wait follows.
@@ -119,7 +120,7 @@ pub enum Effect {
     Write,
     /// The time to live of keys, usually without the log.
     Renewal,
-    /// A key, after the request has waited in line.
+    /// A key, after the request has waited in the queue of a lock.
     Wait,
     /// The leader.
     Transfer,
@@ -132,7 +133,7 @@ pub enum Effect {
 pub struct Stream {
     /// The start of the response.
     pub head: StreamHead,
-    /// What follows it.
+    /// The source of the response's body.
     pub source: StreamSource,
     /// Replaces the form of errors that the request's path selects.
     pub error_form: Option<ErrorForm>,
@@ -155,7 +156,7 @@ pub struct StreamHead {
     response: Response,
     /// The request was `HEAD`, so no body follows.
     pub is_head: bool,
-    /// The client of a watch has asked for frequent bookmarks.
+    /// The client of a watch has asked for frequent bookmarks, which tell it the current revision.
     pub(crate) has_heartbeats: bool,
     /// The client of a watch has asked for server-sent events by name, as a browser's `EventSource` does.
     pub(crate) is_event_source: bool,
@@ -170,8 +171,8 @@ pub struct Wait {
     pub wait_ms: u64,
     /// What to return.
     pub target: WaitTarget,
-    /// Sent when the waiting begins, for a client that takes silence as a failure. Only the body of a
-    /// successful response can follow it.
+    /// A response head that is sent when the waiting begins, for a client that takes silence as a failure. Only the
+    /// body of a successful response can follow it.
     pub head: Option<StreamHead>,
 }
 
@@ -189,7 +190,7 @@ pub enum WaitTarget {
     List {
         /// A page or a count.
         listing: Listing,
-        /// Responds.
+        /// Builds the response.
         waiter: Box<dyn ListWaiter>,
     },
 }
@@ -203,7 +204,7 @@ pub struct RequestOptions {
     pub value_bytes: usize,
     /// The request may read many keys, so the response may be large and slow to build.
     pub reads_many: bool,
-    /// The request is a long poll, or waits in line.
+    /// The request is a long poll, or waits in the queue of a lock.
     pub waits: bool,
     /// The request asks for the node's status or readiness.
     pub is_probe: bool,
@@ -264,7 +265,7 @@ impl Action {
         }
     }
 
-    /// See [`RequestOptions`].
+    /// What the connection needs to know about this request while it is in progress.
     #[must_use]
     pub fn options(&self) -> RequestOptions {
         match self {
@@ -357,7 +358,8 @@ impl Delivery {
 }
 
 impl StreamHead {
-    /// `is_endless`: the stream has no end of its own, and its format depends on `Accept`.
+    /// Creates the head of the stream that answers this request. `is_endless`: the stream has no end of its own, and
+    /// its format depends on `Accept`.
     #[must_use]
     pub fn new(head: &RequestHead<'_, '_>, content_type: &'static str, is_endless: bool) -> StreamHead {
         let response = Response {

@@ -10,7 +10,7 @@ use crate::replica::io::{NotApplied, Refusal};
 /// The code of the error for a write that needs space on a full disk.
 pub(crate) const DISK_FULL: &str = "disk-full";
 
-/// The request had no effect.
+/// The error for a request that had no effect.
 pub(crate) fn not_applied(reason: NotApplied) -> Problem {
     match reason {
         NotApplied::Overloaded => {
@@ -63,7 +63,7 @@ fn unavailable(code: &'static str, detail: &'static str) -> Problem {
     Problem::new(Status::SERVICE_UNAVAILABLE, code, detail)
 }
 
-/// This node's disk is too full to replicate new entries. The leader can still serve the request.
+/// The error when this node's disk is too full to replicate new entries. The leader can still serve the request.
 pub(crate) fn behind(leader: Option<&str>) -> Problem {
     let to = match leader {
         Some(leader) => format!("{leader} or another node"),
@@ -77,7 +77,7 @@ pub(crate) fn behind(leader: Option<&str>) -> Problem {
     Problem::new(Status::SERVICE_UNAVAILABLE, "behind", detail)
 }
 
-/// The write needs a format that these members may not know.
+/// The error when the write needs a format that these members may not know.
 pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
     let detail = format!(
         "nothing was changed, because these nodes run an older Keva or have not been seen with this one: {}; \
@@ -87,21 +87,21 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
     Problem::new(Status::CONFLICT, "nodes-too-old", detail)
 }
 
-/// The request needs a higher format level than the cluster has.
+/// The error when the request needs a higher format level than the cluster has.
 pub(crate) fn upgrade_needed() -> Problem {
     let detail = "this cluster still uses the format of an older Keva, which lacks this feature, so \
                   nothing was changed; when all nodes run this version, run keva upgrade";
     Problem::new(Status::CONFLICT, "upgrade-needed", detail)
 }
 
-/// This node may have missed a change to the stored tokens.
+/// The error when this node may have missed a change to the stored tokens.
 pub(crate) fn tokens_unconfirmed() -> Problem {
     let detail = "this node is behind or has no leader, and cannot tell whether the token allows this, so \
                   the request had no effect; try again, or use another node";
     unavailable("tokens-unconfirmed", detail)
 }
 
-/// The request may have had an effect.
+/// The error for a request that may or may not have had an effect.
 pub(crate) fn outcome_unknown() -> Problem {
     let detail = "the write, or an earlier attempt of it, was not confirmed in time: it may have taken \
                   effect or may still do so; repeat it with the same Idempotency-Key, or, if it had none, \
@@ -109,14 +109,14 @@ pub(crate) fn outcome_unknown() -> Problem {
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// The leader has rejected a retry, because its stored outcome was dropped.
+/// The error when the leader has rejected a retry, because its stored outcome was dropped.
 pub(crate) fn answer_gone() -> Problem {
     let detail = "a write with this Idempotency-Key has taken effect, but the cluster no longer has its answer; this \
                   request was not executed, and a retry will not help: read the key";
     Problem::new(Status::GATEWAY_TIMEOUT, "answer-gone", detail)
 }
 
-/// A write that waits in line may still have its place, or its key.
+/// The error for a queued write whose outcome is unknown: it may still be in the queue, or hold its key.
 pub(crate) fn wait_outcome_unknown() -> Problem {
     let detail = "this node is stopping, is behind, or cannot reach a majority, so the wait has no outcome; \
                   repeat the request, at another node if possible: with the same Idempotency-Key it may keep \
@@ -124,7 +124,7 @@ pub(crate) fn wait_outcome_unknown() -> Problem {
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// The outcome may hold data that the client may no longer see.
+/// The error that replaces an outcome with data that the client may no longer be allowed to see.
 pub(crate) fn outcome_withheld() -> Problem {
     let detail = "the token was removed, replaced or lost a right while the write was waiting, so its \
                   outcome is not shown: it may have taken effect; with a valid token, read the key before \
@@ -132,7 +132,7 @@ pub(crate) fn outcome_withheld() -> Problem {
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// The write was valid, but could not be applied to the stored data.
+/// The error for a valid write that could not be applied to the stored data.
 pub(crate) fn refused(refusal: &Refusal) -> Problem {
     let (status, code, detail) = match refusal {
         Refusal::NotANumber { key } => {
@@ -209,7 +209,7 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
     Problem::new(status, code, detail)
 }
 
-/// An idempotency key was reused for a different request.
+/// The error when an idempotency key was reused for a different request.
 pub(crate) fn key_reused() -> Problem {
     let detail = "this Idempotency-Key was used for another request, so nothing was changed; use a new one \
                   for every write";

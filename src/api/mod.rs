@@ -10,7 +10,7 @@
 //!
 //! | folder | content |
 //! |---|---|
-//! | `keys/` | keys, listings, transactions, renewals, lines, history, watches, backups |
+//! | `keys/` | keys, listings, transactions, renewals, queues, history, watches, backups |
 //! | `status/` | the state of the node and its cluster, the pages for people, changes of the members |
 //! | `auth/` | tokens, and the rights that each request needs |
 //! | `request/` | what routes share to parse a request |

@@ -16,7 +16,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Item, NotApplied, Outcome, Reply, Request, Store, Ticket, Tokens};
 use crate::util::time::LogicalTime;
 
-/// The end of a request. The connection writes a [`Problem`] in the request's [`ErrorForm`].
+/// The result of a request: a response or an error. The connection writes a [`Problem`] in the request's [`ErrorForm`].
 pub type Answer = Result<Response, Problem>;
 
 /// Writes an error in the form that a certain client understands.
@@ -83,7 +83,8 @@ pub trait Responder: Debug {
         false
     }
 
-    /// What the request waits in line for, without its value. It is withdrawn when the rights for that end.
+    /// The lock for which the request waits in a queue, without the value to write. The request is withdrawn when its
+    /// client loses the rights for that lock.
     fn awaited(&self) -> Option<&Acquisition> {
         None
     }
@@ -125,7 +126,7 @@ pub trait ListWaiter: Responder {
 
 /// Describes the node or its cluster.
 pub trait Page: Debug {
-    /// The response.
+    /// Builds the response from the node's status.
     ///
     /// # Errors
     /// The node does not know enough yet.
@@ -149,7 +150,7 @@ pub fn is_failure(outcome: &Outcome) -> bool {
     )
 }
 
-/// The error for such an outcome.
+/// The error for a request that was not carried out, or whose outcome is unknown.
 ///
 /// # Panics
 /// If the outcome is no failure.

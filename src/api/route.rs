@@ -18,7 +18,7 @@ use crate::http::problem::Problem;
 use crate::http::response::Response;
 use crate::http::status::Status;
 
-/// One line for each path. A route gets the rest of its path and the query still percent-encoded.
+/// Finds the route for a path, and calls it. A route gets the rest of its path and the query still percent-encoded.
 fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem> {
     let Target { path, query } = target;
     let head = request.head;

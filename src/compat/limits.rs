@@ -1,4 +1,5 @@
-//! Keeps the public paths of limits that stand beside their only user. A new limit needs no line here.
+//! Re-exports released limits that have moved beside their only user, so that their public paths stay. A new limit
+//! needs no line here.
 
 pub use crate::api::auth::tokens::TOKEN_BODY_BYTES_MAX;
 pub use crate::api::keys::content_type::CONTENT_SNIFF_BYTES_MAX;

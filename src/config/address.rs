@@ -73,8 +73,8 @@ fn has_port(text: &str) -> bool {
     is_number && !is_ipv6
 }
 
-/// Dot-separated labels of letters, digits, dashes and underscores (common, although not in RFC 1123). The
-/// last label must not be a number, so that a mistyped IPv4 address is refused.
+/// Whether the text is a host name: dot-separated labels of letters, digits, dashes and underscores (common, although
+/// not in RFC 1123). The last label must not be a number, so that a mistyped IPv4 address is refused.
 fn is_host_name(name: &str) -> bool {
     let last = name.rsplit('.').next().unwrap_or(name);
     let ends_in_number = last.bytes().all(|byte| byte.is_ascii_digit());

@@ -46,7 +46,7 @@ pub(super) struct Source<'a> {
 
 /// What is wrong in a configuration file.
 pub(super) struct Mistake {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub(super) line: usize,
     pub(super) problem: String,
 }
@@ -333,7 +333,8 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Host names are refused, because a listening socket would not follow a change of their address.
+    /// Parses an address to listen on. Host names are refused, because a listening socket would not follow a change of
+    /// their address.
     fn bind_address(&self, setting: &str, bind_address: &Spanned<String>) -> Result<IpAddr, Mistake> {
         let text = bind_address.get_ref();
         let ip = if text == "localhost" { "127.0.0.1" } else { text };

@@ -10,7 +10,7 @@ use crate::util::loopback::is_localhost;
 /// How clients verify the nodes.
 #[derive(Clone, Default, Debug)]
 pub struct Trust {
-    /// The nodes' keys and their CAs are derived from these.
+    /// The secrets from which the nodes' keys and their CAs are derived.
     pub secrets: Keyring,
     /// The nodes show the operator's certificate.
     pub has_own_certificate: bool,

@@ -11,7 +11,7 @@ use crate::util::text::decode;
 /// A validated configuration file, or the defaults if there is none.
 #[derive(Debug)]
 pub struct ConfigFile {
-    /// Without the secrets, and without what the command line adds.
+    /// The file's settings, without the secrets, and without what the command line adds.
     pub(super) config: Config,
     /// The identities of the nodes whose tables set `wait_time`. [`Config`] is public, and cannot get this field.
     with_wait_time: Vec<String>,

@@ -18,7 +18,7 @@ pub struct NodeConfig {
     pub address: String,
     /// The addresses to listen on, tried in order until one works. The second one is for hosts without IPv6.
     pub bind_addresses: Vec<IpAddr>,
-    /// Like `bind_addresses`, for the client port.
+    /// The addresses to listen on for clients, tried in the same way as `bind_addresses`.
     pub user_bind_addresses: Vec<IpAddr>,
     /// The port for the other nodes.
     pub keva_port: u16,

@@ -112,7 +112,8 @@ fn one_line(error: &toml::de::Error) -> String {
     error.message().replace('\n', ", ")
 }
 
-/// The parser's errors have no kind, so only their text tells them apart.
+/// Whether the error is about an unknown setting. The parser's errors have no kind, so only their text tells them
+/// apart.
 fn is_unknown_setting(error: &toml::de::Error) -> bool {
     error.message().starts_with("unknown field")
 }

@@ -72,7 +72,7 @@ pub fn show_duration_ms(millis: u64) -> String {
     show(millis, &TIMES)
 }
 
-/// A time in its largest unit that fits twice: the number, and the name of the unit.
+/// A rounded duration, in the largest unit that fits into it at least twice: the number, and the name of the unit.
 pub(crate) fn rough_duration(seconds: u64) -> (u64, &'static str) {
     for (length, unit) in [(86_400, "day"), (3_600, "hour"), (60, "minute")] {
         if seconds >= 2 * length {

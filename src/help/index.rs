@@ -7,8 +7,8 @@ use crate::help::find;
 use crate::help::search::{Section, sections, stem, words};
 use crate::util::compressed::{CompressedText, compressed_text};
 
-/// Each line has a page, the heading of one of its sections, and the terms that lead there. A term with several
-/// meanings leads to several sections.
+/// The text of the index. Each line has a page, the heading of one of its sections, and the terms that lead there. A
+/// term with several meanings leads to several sections.
 static INDEX: CompressedText = compressed_text!("index.txt");
 
 /// The sections that the index has for a term, or else for another form of it.
@@ -26,7 +26,8 @@ pub(super) fn look_up(query: &str) -> Vec<Section> {
     sections_with(|term| stem(term) == stem(&wanted) || wanted.strip_suffix('s') == Some(term))
 }
 
-/// `is_wanted` gets each term without spaces and hyphens, so that "readonly" finds "read-only".
+/// The sections that have a term which `is_wanted` accepts. `is_wanted` gets each term without spaces and hyphens, so
+/// that "readonly" finds "read-only".
 fn sections_with(is_wanted: impl Fn(&str) -> bool) -> Vec<Section> {
     let mut found = Vec::new();
     for [page, title, terms] in entries() {
@@ -53,7 +54,7 @@ fn section(page: &str, title: &str) -> Option<Section> {
 mod tests {
     use super::*;
 
-    /// A longer list is no help.
+    /// Most sections for one term. A longer list is no help.
     const MEANINGS_MAX: usize = 3;
 
     fn titles(query: &str) -> Vec<String> {

@@ -7,9 +7,9 @@ const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
 
 /// The answer to a query.
 pub(crate) struct Found {
-    /// The sections that the index has for it.
+    /// The sections that the index has for the query.
     pub(crate) meanings: Vec<Section>,
-    /// The other sections with its words, best first.
+    /// The other sections with the query's words, best first.
     pub(crate) mentions: Vec<Section>,
 }
 
@@ -39,8 +39,8 @@ fn subject_of(query: &str) -> &str {
     query
 }
 
-/// A query that begins with the name of a page asks for a section of that page, if it has one with the other
-/// words.
+/// Searches the text of the manual. A query that begins with the name of a page asks for a section of that page, if it
+/// has one with the other words.
 fn find_sections(query: &str) -> Vec<Section> {
     if let Some((name, rest)) = query.split_once(' ')
         && let Some(page) = find(name)

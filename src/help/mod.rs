@@ -63,7 +63,7 @@ impl Group {
         }
     }
 
-    /// A guide is read from start to end.
+    /// Whether the group's pages are guides, which are read from start to end.
     fn has_guides(self) -> bool {
         matches!(self, Group::Start | Group::Use | Group::Operate)
     }

@@ -1,21 +1,22 @@
-//! Finds the sections of the manual that have some words.
+//! The full-text search of the manual.
 
 use std::cmp::Reverse;
 
 use crate::help::{HelpPage, PAGES, terminal};
 
-/// What a word counts in the heading of a section. In its text, each occurrence counts 1, except in
-/// examples.
+/// The score of a word in the heading of a section. In its text, each occurrence counts 1, except in examples.
 const HEADING_SCORE: usize = 8;
-/// A long section must not win only because it is long.
+/// Most occurrences of a word that count towards a section's score. A long section must not win only because it is
+/// long.
 const OCCURRENCES_MAX: usize = 3;
-/// A guide answers the usual question, and the reference the rare ones.
+/// The bonus for a section of a guide. A guide answers the usual question, and the reference the rare ones.
 const GUIDE_SCORE: usize = 4;
-/// A longer section is the source of a program, which has all sorts of words. Only its heading is searched.
+/// Longest section whose text is searched, in bytes. A longer section is the source of a program, which has all sorts
+/// of words. Only its heading is searched.
 const SECTION_BYTES_MAX: usize = 32 << 10;
-/// Searched without these, "backups" finds "backup", and "deleting" finds "delete".
+/// The endings that are removed from a search word, so that "backups" finds "backup", and "deleting" finds "delete".
 const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
-/// A shorter beginning would match too many words.
+/// Shortest stem that may remain without an ending. A shorter one would match too many words.
 const STEM_BYTES_MIN: usize = 4;
 
 /// A heading, and the text up to the next one.
@@ -56,12 +57,13 @@ impl Section {
         words.join(" ")
     }
 
-    /// See [`for_terminal`](super::for_terminal).
+    /// The section, laid out for a terminal: see [`for_terminal`](super::for_terminal).
     pub(crate) fn for_terminal(&self, columns: usize) -> String {
         terminal::fit(self.cells, columns)
     }
 
-    /// `None` if the section lacks one of the words, or the `name` as it is written.
+    /// How well the section matches the query. `None` if the section lacks one of the words, or the `name` as it is
+    /// written.
     fn score(&self, name: &str, query: &[String]) -> Option<usize> {
         let is_source = self.markdown.len() > SECTION_BYTES_MAX;
         let text = if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() };
@@ -142,7 +144,7 @@ pub(super) fn stem(word: &str) -> &str {
     stems.find(|stem| stem.len() >= STEM_BYTES_MIN).unwrap_or(word)
 }
 
-/// Both forms of a page have the same headings.
+/// Splits a page at its headings, which are the same in its Markdown and its plain text.
 pub(super) fn sections(page: &'static HelpPage) -> Vec<Section> {
     let mut is_code = false;
     let markdown_parts = split_before(page.markdown(), |line| {

@@ -6,7 +6,7 @@ use textwrap::{Options, WordSplitter, wrap};
 /// Spaces between two columns of a table.
 const GAP: usize = 2;
 
-/// See [`for_terminal`](super::for_terminal).
+/// Lays text out for a terminal with this many columns: see [`for_terminal`](super::for_terminal).
 pub(super) fn fit(cells: &str, columns: usize) -> String {
     let columns = if columns == 0 { 80 } else { columns.clamp(40, 100) };
     let lines = cells.trim_end_matches('\n').lines();

@@ -9,7 +9,7 @@ use crate::http::status::Status;
 pub const CHUNK_LINE_BYTES_MAX: usize = 256;
 /// Most bytes of chunk extensions in one body. They do not count as body, so they need their own limit.
 pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
-/// Most bytes of trailers after one body, for the same reason.
+/// Most bytes of trailers after one body. They do not count as body, so they need their own limit.
 pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
 /// The initial buffer size. A client that announces a large body but does not send it must not use much

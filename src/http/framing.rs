@@ -9,7 +9,7 @@ use crate::http::status::Status;
 /// How the end of a body is found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BodyLength {
-    /// Neither header is present, so there is no body.
+    /// Neither `Content-Length` nor `Transfer-Encoding` is present, so there is no body.
     None,
     /// `Content-Length`.
     Bytes(u64),
@@ -51,7 +51,7 @@ impl Framing {
     }
 }
 
-/// RFC 9112, section 3.2: exactly one `Host` in HTTP/1.1, at most one in HTTP/1.0.
+/// Checks that there is exactly one `Host` in HTTP/1.1, and at most one in HTTP/1.0 (RFC 9112, section 3.2).
 fn check_host(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     match head.single("host")? {
         Some(host) if host.iter().all(|byte| is_host_byte(*byte)) => Ok(()),
@@ -66,7 +66,8 @@ pub(crate) fn is_host_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=:[]".contains(&byte)
 }
 
-/// Stricter than RFC 9112, section 6.3: both headers together, or a repeated `Content-Length`, are an error.
+/// Determines the body's length from `Content-Length` and `Transfer-Encoding`. This is stricter than RFC 9112,
+/// section 6.3: both headers together, or a repeated `Content-Length`, are an error.
 fn body_length(head: &RequestHead<'_, '_>) -> Result<BodyLength, Problem> {
     let content_length = head.single("content-length")?;
     let has_coding = head.values("transfer-encoding").next().is_some();
@@ -97,8 +98,8 @@ fn parse_content_length(value: &[u8]) -> Result<u64, Problem> {
     Ok(length)
 }
 
-/// Section 6.1: `chunked` must be the last coding. It must also be the only one, because no other is
-/// supported.
+/// Checks that `chunked` is the only transfer coding. RFC 9112, section 6.1 requires it to be the last one, and Keva
+/// supports no other.
 fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     if head.is_http_10 {
         return Err(malformed("Transfer-Encoding does not exist in HTTP/1.0"));
@@ -120,7 +121,8 @@ fn check_transfer_coding(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Section 9.3: `close` takes precedence. An HTTP/1.0 connection stays open only with `keep-alive`.
+/// Decides whether the connection stays open (RFC 9112, section 9.3). `close` takes precedence. An HTTP/1.0 connection
+/// stays open only with `keep-alive`.
 fn persistence(head: &RequestHead<'_, '_>) -> Persistence {
     let says = |name: &[u8]| head.members("connection").any(|option| option.eq_ignore_ascii_case(name));
     if says(b"close") {

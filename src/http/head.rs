@@ -36,7 +36,7 @@ pub struct RequestHead<'h, 'b> {
     pub method: &'b str,
     /// The request target as sent.
     pub target: &'b str,
-    /// HTTP/1.0. Otherwise HTTP/1.1.
+    /// Whether the request is HTTP/1.0 rather than HTTP/1.1.
     pub is_http_10: bool,
     /// The header lines in order, values without surrounding white space.
     pub headers: &'h [httparse::Header<'b>],

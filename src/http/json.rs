@@ -45,7 +45,8 @@ fn has_long_escape(byte: u8) -> bool {
     byte < b' ' && !matches!(byte, 8 | b'\t' | b'\n' | 12 | b'\r')
 }
 
-/// Each long escape takes six bytes, so text with many of them is sent as base64.
+/// Whether few bytes of the value need a `\u` escape. Each such escape takes six bytes, so text with many of them is
+/// sent as base64.
 fn has_few_long_escapes(value: &[u8]) -> bool {
     let long_escapes = value.iter().filter(|byte| has_long_escape(**byte)).count();
     4 * long_escapes <= value.len().max(1024)

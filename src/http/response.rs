@@ -16,9 +16,9 @@ pub(crate) const JSON_LINES: &str = "application/x-ndjson; charset=utf-8";
 /// Text, and values that are UTF-8.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// `no-store`: a browser would revalidate a cached response with its `ETag`. A `?wait=` request would then
-/// block, although the web page set no condition. `no-transform`: a proxy that compresses a stream delays its
-/// events.
+/// The header that keeps caches and proxies from interfering. `no-store`: a browser would revalidate a cached response
+/// with its `ETag`. A `?wait=` request would then block, although the web page set no condition. `no-transform`: a
+/// proxy that compresses a stream delays its events.
 const CACHE_CONTROL: &[u8] = b"Cache-Control: no-store, no-transform\r\n";
 
 /// The authentication schemes, sent with 401 (RFC 9110, section 11.6.1). `Basic` makes browsers prompt for a
@@ -50,7 +50,7 @@ pub struct Response {
     pub ttl_s: Option<u64>,
     /// `Keva-Writer`: who wrote the key.
     pub writer: Option<String>,
-    /// `Keva-Written`: when that was, in seconds since 1970.
+    /// `Keva-Written`: when the key was written, in seconds since 1970.
     pub written_s: Option<u64>,
     /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
     pub next: Option<String>,

@@ -10,7 +10,7 @@ pub fn write_time(time_s: u64, out: &mut Vec<u8>) {
     DateTimePrinter::new().print_timestamp(&time, out).expect("writing to a Vec cannot fail");
 }
 
-/// The same as a string.
+/// Formats a time like `write_time`, and returns it as a string.
 #[must_use]
 pub fn time_text(time_s: u64) -> String {
     let mut text = Vec::new();

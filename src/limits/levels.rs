@@ -14,30 +14,30 @@ pub(crate) const UPGRADE_LEVEL_MIN: u16 = 3;
 
 // ---- features that need this level in the cluster ---------------------------------------------------------
 
-/// The cluster stores tokens.
+/// The level from which the cluster stores tokens.
 pub const TOKENS_LEVEL: u16 = 2;
 
-/// The cluster has leases and lines.
+/// The level from which the cluster has leases, and queues for locks.
 pub const COORDINATION_LEVEL: u16 = 3;
 /// Writes have an attribution, and keys have versions.
 pub const HISTORY_LEVEL: u16 = 3;
-/// The leader does not send a large value back to the follower that forwarded it.
+/// The level from which the leader does not send a large value back to the follower that forwarded it.
 pub(crate) const ABRIDGED_LEVEL: u16 = 3;
 
-/// The rights of a token can be set without its hash.
+/// The level from which the rights of a token can be set without its hash.
 pub(crate) const RIGHTS_LEVEL: u16 = 4;
-/// The version of a write that changes nothing is a repeat.
+/// The level from which a write that changes nothing leaves only a *repeat*: a version without a value.
 pub(crate) const REPEATS_LEVEL: u16 = 4;
-/// Stored outcomes can expire early.
+/// The level from which stored outcomes can expire early.
 pub(crate) const OUTCOME_EXPIRY_LEVEL: u16 = 4;
-/// Stored outcomes lose forgotten values.
+/// The level from which forgetting a value also removes it from the stored outcomes.
 pub(crate) const OUTCOMES_FORGET_LEVEL: u16 = 4;
-/// The configuration lists removed nodes. An older leader would drop the list.
+/// The level from which the configuration lists removed nodes. An older leader would drop the list.
 pub(crate) const REMOVALS_LEVEL: u16 = 4;
 
 // ---- features that need a peer that supports this level, whatever the level of the cluster ----------------
 
-/// The peer reads reports.
+/// The level from which a peer understands reports about the roles and links of other nodes.
 pub(crate) const REPORTS_LEVEL: u16 = 3;
-/// The peer reads short headers.
+/// The level from which a peer understands the short form of frame headers.
 pub(crate) const SHORT_HEADERS_LEVEL: u16 = 3;

@@ -7,7 +7,7 @@
 const RESERVE_BYTES: u64 = 24 << 20;
 /// The reserve of the smallest `memory_max`. The shares of a smaller one would let no request pass.
 const RESERVE_BYTES_MIN: u64 = 8 << 20;
-/// The parts of all shares together.
+/// The number of equal parts into which the reserve is divided among the shares.
 const PARTS: u64 = 32;
 
 /// A use of memory besides keys and versions, and what happens when its share is used up.
@@ -34,7 +34,7 @@ pub(crate) enum Share {
 }
 
 impl Share {
-    /// The table of shares.
+    /// How many of the reserve's parts this share gets.
     const fn parts(self) -> u64 {
         match self {
             Share::Program => 10,
@@ -64,13 +64,13 @@ pub(crate) fn high_water_bytes(limit: u64) -> u64 {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shares {
     reserve_bytes: u64,
-    /// What keys and versions leave free.
+    /// The bytes that keys and versions leave free, which the shares may borrow.
     free_bytes: u64,
 }
 
 impl Shares {
-    /// The shares of a node that has `data_bytes_max` for keys and versions, which is all that other nodes know
-    /// of its limit. They use `data_bytes`.
+    /// Computes the shares of a node whose keys and versions may use `data_bytes_max`, and do use `data_bytes`. The
+    /// memory limit is not a parameter, because other nodes know only `data_bytes_max`.
     pub(crate) fn new(data_bytes_max: u64, data_bytes: u64) -> Shares {
         let reserve_bytes =
             (RESERVE_BYTES + data_bytes_max.saturating_add(RESERVE_BYTES) / 15).min(data_bytes_max);

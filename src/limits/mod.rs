@@ -62,11 +62,11 @@ pub const RENEWED_KEYS_MAX: usize = EXPIRIES_MAX;
 pub const RENEWED_PREFIX_KEYS_MAX: usize = 10_000;
 /// For this many milliseconds after a renewal was logged, the leader renews the key in memory.
 pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
-/// Largest number of slots.
+/// Most slots of one lock, that is, most holders at a time.
 pub const SLOTS_MAX: u32 = 1_000;
-/// Most waiters in one line.
+/// Most waiters in the queue of one lock.
 pub const LINE_WAITERS_MAX: usize = 1_024;
-/// Most bytes of memory for the waiters of all lines. One entry may grant them all.
+/// Most bytes of memory for the waiters of all queues. One entry may grant them all.
 pub const LINES_BYTES_MAX: u64 = 4 << 20;
 /// How many of the latest grants can be undone because their client is gone. The key of an older one stays
 /// until it expires.
@@ -152,7 +152,7 @@ pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 /// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
 /// must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// A write with more bytes of work than this is large, and may have to wait for its turn.
+/// A write with more bytes of work than this is large, and may have to wait in the queue of large writes.
 pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
 /// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
@@ -161,9 +161,9 @@ pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
 /// Most bytes of committed entries applied in one turn, to keep turns short. At least one entry is always
 /// applied.
 pub const APPLY_BYTES_PER_TURN_MAX: usize = 4 << 20;
-/// Each key that an entry changes counts as at least this many of those bytes.
+/// Each key that an entry changes counts as at least this many bytes of `APPLY_BYTES_PER_TURN_MAX`.
 pub(crate) const APPLY_BYTES_PER_CHANGED_KEY: usize = 1 << 10;
-/// Each key, waiter or version that an entry only looks at counts as this many.
+/// Each key, waiter or version that an entry only looks at counts as this many bytes of `APPLY_BYTES_PER_TURN_MAX`.
 pub(crate) const APPLY_BYTES_PER_SCANNED_KEY: usize = 128;
 
 /// Longest request head (request line and headers), in bytes. Above this, clients get 431.
@@ -235,7 +235,7 @@ pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// Most bytes of events delivered to all watchers in one turn, counting [`WATCH_CHANGE_BYTES`] for each
 /// change examined.
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
-/// The cost of examining one change, in bytes of that budget.
+/// The cost of examining one change, in bytes of `WATCH_BYTES_PER_TURN_MAX`.
 pub const WATCH_CHANGE_BYTES: usize = 64;
 /// Most streams written and waiting requests answered in one turn. Each needs a system call.
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
@@ -244,9 +244,9 @@ pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
 /// A watcher that received nothing for this many milliseconds gets a comment with the revision. Users rely on
 /// one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
-/// The same for a stream whose request has the header `Keva-Heartbeat`.
+/// Replaces `WATCH_COMMENT_MS` for a stream whose request has the header `Keva-Heartbeat`.
 pub(crate) const WATCH_HEARTBEAT_MS: u64 = 750;
-/// These comments are due at multiples of this many milliseconds, so that many watchers share one read
+/// The comments for idle watchers are due at multiples of this many milliseconds, so that many watchers share one read
 /// barrier.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// Bytes of a backup or a streamed listing that are encoded at once. One large value can exceed this.

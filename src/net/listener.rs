@@ -82,7 +82,7 @@ impl Listener {
         registry.register(&mut self.socket, token, Interest::READABLE)
     }
 
-    /// The poll has reported waiting connections.
+    /// Notes that the poll has reported waiting connections.
     pub fn handle_event(&mut self) {
         self.is_ready = true;
     }
@@ -108,8 +108,8 @@ impl Listener {
         self.paused_until = now.after(ACCEPT_PAUSE_MS);
     }
 
-    /// The process is most likely out of file descriptors or memory. No new event will come, and an immediate
-    /// retry would spin.
+    /// Pauses accepting after an error, and logs a warning. The process is most likely out of file descriptors or
+    /// memory. No new event will come, and an immediate retry would spin.
     fn handle_accept_error(&mut self, now: Millis, error: &io::Error) {
         self.pause(now);
         if self.warnings.permits(now) {

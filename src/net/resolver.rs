@@ -42,14 +42,14 @@ pub struct PeerAddress {
     lookup_pause: u64,
     /// A failed lookup has been logged since the last successful one.
     is_failure_logged: bool,
-    /// The first result is no news: see [`PeerAddress::mute_first_lookup`].
+    /// The first result is logged only for debugging: see [`PeerAddress::mute_first_lookup`].
     is_muted: bool,
     /// Receives the result of the lookup in progress.
     answer: Option<Receiver<io::Result<Vec<SocketAddr>>>>,
 }
 
 impl PeerAddress {
-    /// `host` is an IP address or a name.
+    /// Creates the address of a peer. `host` is an IP address or a name.
     #[must_use]
     pub fn new(host: &str, port: u16) -> PeerAddress {
         let addresses = known_addresses(host, port);
@@ -141,7 +141,7 @@ impl PeerAddress {
         }
     }
 
-    /// The current socket address failed. Moves to the next one, and from the last back to the first.
+    /// Notes that the current socket address failed. Moves to the next one, and from the last back to the first.
     pub fn handle_failure(&mut self, now: Millis) {
         self.failures = self.failures.saturating_add(1);
         self.begin_attempt(now);
@@ -153,7 +153,7 @@ impl PeerAddress {
         self.trying_since = None;
     }
 
-    /// The current socket address works, and is tried first from now on.
+    /// Notes that the current socket address works, and is tried first from now on.
     pub fn handle_success(&mut self) {
         self.failures = 0;
         self.trying_since = None;
@@ -330,7 +330,7 @@ mod tests {
         assert_eq!(address.of_several_hosts(), None);
     }
 
-    /// Otherwise the same addresses would be tried again and again, and others never.
+    /// Addresses that only change their order do not restart the attempts. If they did, some might never be tried.
     #[test]
     fn a_rotated_answer_is_no_change() {
         let first = socket("10.0.0.1:370");

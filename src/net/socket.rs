@@ -41,8 +41,8 @@ pub trait Socket: Read + Debug {
     /// If a system call fails.
     fn register(&mut self, source: Source, silence_ms: u64) -> io::Result<()>;
 
-    /// Also fails the connection if the other side accepts no sent data for `silence_ms`, whether its host is
-    /// gone or it only stopped reading.
+    /// Makes the connection fail if the other side accepts no sent data for `silence_ms`, whether its host is gone or
+    /// it only stopped reading.
     ///
     /// # Errors
     /// If the system call fails.

@@ -21,7 +21,8 @@ pub const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
 /// response.
 pub const TLS_WRITE_BYTES_MAX: usize = 16 << 10;
 
-/// A larger buffer is freed when all is sent, because the connection may be idle then.
+/// Largest buffer for ciphertext that a connection keeps, in bytes. A larger buffer is freed when all is sent, because
+/// the connection may be idle then.
 const CIPHERTEXT_KEPT_BYTES_MAX: usize = 1 << 10;
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1). No HTTP request starts with it.
@@ -35,6 +36,7 @@ pub struct TlsSocket {
     protocol: Protocol,
 }
 
+/// Whether a client speaks TLS or plaintext.
 #[derive(Debug)]
 enum Protocol {
     /// Nothing has been received yet.
@@ -55,7 +57,7 @@ struct Session {
     overhead_bytes: usize,
     /// Plaintext bytes that are decrypted but not yet read.
     unread: usize,
-    /// See [`Socket::take_effort`].
+    /// The work done since the last [`Socket::take_effort`], as an equivalent number of bytes.
     effort: usize,
     /// Shut down the writing half after `ciphertext` is sent.
     is_ending: bool,
@@ -85,8 +87,8 @@ impl Session {
         })
     }
 
-    /// Returns `WouldBlock` only when no plaintext is buffered, because no event would announce buffered
-    /// data.
+    /// Reads decrypted bytes. Returns `WouldBlock` only when no plaintext is buffered, because no event would announce
+    /// buffered data.
     fn read(&mut self, socket: &mut dyn Socket, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             match self.tls.reader().read(buffer) {
@@ -356,7 +358,7 @@ mod tests {
         }
     }
 
-    /// For example, after an idle timeout.
+    /// A node drops a socket after an idle timeout, for example.
     #[test]
     fn dropping_the_socket_sends_close_notify() {
         let secret = Secret::random();

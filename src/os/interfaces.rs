@@ -1,4 +1,4 @@
-//! All that floating addresses need from the kernel. The simulator supplies its own.
+//! The kernel's operations for floating addresses, as a trait. The simulator has its own implementation.
 
 use std::io;
 use std::net::IpAddr;
@@ -9,11 +9,11 @@ use std::time::Duration;
 pub struct Interface {
     pub index: u32,
     pub name: String,
-    /// `None` if it is not an Ethernet interface.
+    /// The hardware address. `None` if it is not an Ethernet interface.
     pub mac_address: Option<[u8; 6]>,
-    /// It is up, and connected.
+    /// The interface is up, and connected.
     pub has_carrier: bool,
-    /// It forwards IPv6 packets.
+    /// The interface forwards IPv6 packets.
     pub is_router: bool,
 }
 
@@ -23,9 +23,9 @@ pub struct AssignedAddress {
     pub address: IpAddr,
     pub prefix_length: u8,
     pub interface_index: u32,
-    /// The host does not choose it as the source of new connections.
+    /// The host does not choose this address as the source of new connections.
     pub is_deprecated: bool,
-    /// The time until the kernel removes it. `None` if it is permanent.
+    /// The time until the kernel removes the address. `None` if it is permanent.
     pub lifetime: Option<Duration>,
 }
 

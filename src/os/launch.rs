@@ -63,7 +63,7 @@ pub(crate) struct Launch {
     has_own_path: bool,
     streams: [Stream; 3],
     pub(crate) has_own_group: bool,
-    /// Its working directory is `/`, so that it keeps no file system busy.
+    /// The process's working directory is `/`, so that it keeps no file system busy.
     pub(crate) starts_in_root: bool,
     pub(crate) mark: Mark,
 }
@@ -201,8 +201,8 @@ struct ExecPlan {
     paths: Vec<CString>,
     /// The shell, followed by the program and its arguments.
     shell_words: Vec<CString>,
-    /// A script without `#!` runs in the shell. Users rely on that where the standard library does it: on macOS, and
-    /// for a program that is found in a changed `PATH`.
+    /// Whether a script without `#!` runs in the shell. Users rely on that where the standard library does it: on
+    /// macOS, and for a program that is found in a changed `PATH`.
     may_use_shell: bool,
     variables: Vec<CString>,
     streams: [Option<OwnedFd>; 3],
@@ -260,7 +260,8 @@ impl ExecPlan {
 pub(crate) struct PendingExec(PipeReader);
 
 impl PendingExec {
-    /// `None` while the program is being loaded. An error is returned only once. A child that was killed reports none.
+    /// Takes the result of the `exec`. `None` while the program is being loaded. An error is returned only once. A
+    /// child that was killed reports none.
     pub(crate) fn take_result(&self) -> Option<Result<(), Errno>> {
         let mut bytes = [0; size_of::<i32>()];
         match rustix::io::read(&self.0, &mut bytes) {
@@ -308,8 +309,8 @@ pub(crate) fn unblock_child_signal() {
     }
 }
 
-/// Closes now what the `exec` would close. The guard and the kill switches wait for the last copy of their descriptors
-/// to close, so a child that hangs must have none.
+/// Closes now what the `exec` would close. The guard process and the kill switches wait for the last copy of their
+/// descriptors to close, so a child that hangs must have none.
 fn close_own_descriptors(result_pipe: c_int) {
     for number in 3..result_pipe + HIGHER_DESCRIPTORS_MAX {
         // SAFETY: only the child calls this, and it uses no other descriptor afterwards. A closed number is refused.

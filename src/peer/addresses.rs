@@ -1,4 +1,4 @@
-//! The addresses of one peer, which are tried in turn.
+//! The addresses of one peer, which are tried one after the other.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -18,14 +18,15 @@ enum AddressKind {
     Observed,
 }
 
-/// At most one address of each kind. When one has failed for a while, the next one is dialled.
+/// The known addresses of one peer: at most one address of each kind. When one has failed for a while, the next one is
+/// dialled.
 ///
 /// The primary address comes first even if the peer reports another one: the operator may have put a tunnel
 /// or address translation between the nodes. A report never replaces an observation, because a process that
 /// has moved keeps reporting the address that it had at its start.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    /// From this node's configuration file, or else the first address that this node learned.
+    /// The address from this node's configuration file, or else the first address that this node learned.
     primary: PeerAddress,
     /// The latest other address that the peer, another node or the log has reported.
     reported: Option<PeerAddress>,
@@ -145,8 +146,8 @@ impl Addresses {
         }
     }
 
-    /// The peer has dialled this node from the host of `source`, which was added before. If its previous hello
-    /// came from another address, it has moved and is dialled at `source` next. Otherwise it is dialled at the
+    /// Notes that the peer has dialled this node from the host of `source`, which was added before. If its previous
+    /// hello came from another address, it has moved and is dialled at `source` next. Otherwise it is dialled at the
     /// address that worked last.
     pub(super) fn handle_hello(&mut self, source: SocketAddr) {
         let has_moved = self.source_ip.is_some_and(|before| before != source.ip());
@@ -162,13 +163,13 @@ impl Addresses {
         }
     }
 
-    /// A link came up at the current address.
+    /// Notes that a link came up at the current address.
     pub(super) fn handle_success(&mut self) {
         self.current().handle_success();
         self.worked = Some(self.current);
     }
 
-    /// An attempt at the current address failed. Returns whether that address has timed out, and if so,
+    /// Notes that an attempt at the current address failed. Returns whether that address has timed out, and if so,
     /// switches to the next one.
     ///
     /// The timeout is short if the peer is known to be running (`has_incoming`). It is also short if the last

@@ -186,8 +186,8 @@ impl Peers {
         }
     }
 
-    /// The contact `dialled` leads to this node. If that is news, all other peers are greeted again to learn
-    /// it.
+    /// Records which entry of the `--join` list is this node, after the contact `dialled` has led back to it. If that
+    /// is new, all other peers are greeted again, so that they learn it.
     pub(super) fn claim_position(&mut self, now: Millis, dialled: NodeId) {
         let name = self.peer_mut(dialled).listed_name().to_owned();
         let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));

@@ -21,10 +21,10 @@
 //!
 //! # When and where a peer is dialled
 //!
-//! A new peer is dialled at once. After a failure it is redialled with exponential backoff (`redial_pause`),
-//! or after the longest pause if one node refused the other. A hello from the peer ends the pause. Each peer
-//! has up to three addresses, which are tried in turn: see [`Addresses`](super::addresses::Addresses). Once
-//! connected, `handshake.rs` takes over.
+//! A new peer is dialled at once. After a failure it is redialled with exponential backoff (`redial_pause`), or after
+//! the longest pause if one node refused the other. A hello from the peer ends the pause. Each peer has up to three
+//! addresses, which are tried in order: see [`Addresses`](super::addresses::Addresses). Once connected, `handshake.rs`
+//! takes over.
 //!
 //! # When a peer is lost
 //!
@@ -60,8 +60,8 @@ const COMPARISON_PAUSE_MS: u64 = 100;
 impl Peers {
     // ---- searching ------------------------------------------------------------------------------
 
-    /// The peer `id` cannot be reached. A host of the list that a new node has never met has no other
-    /// address, and a search would only replace the links with the hosts that are there.
+    /// Starts a search for the unreachable peer `id`. A new node does not search for a host of its `--join` list that
+    /// it has never met. That host has no other address, and a search would only replace the working links.
     fn search_for(&mut self, now: Millis, id: NodeId) {
         let is_waiting = self.identity.membership.is_none() && self.identity.claim.is_some();
         if is_waiting && self.peer_mut(id).is_contact() {
@@ -70,8 +70,9 @@ impl Peers {
         self.add_contacts(now);
     }
 
-    /// A peer cannot be reached. If both hosts have new addresses, only a name leads to it. The usual search would
-    /// begin after [`ADDRESS_TIMEOUT_MS`], which is longer than a client can keep its lock.
+    /// Searches for an unreachable peer at once, by the host names of `--join`. If both hosts have new addresses, only
+    /// a name leads to the peer. The usual search would begin after [`ADDRESS_TIMEOUT_MS`], which is longer than a
+    /// client can keep its lock.
     fn search_by_names(&mut self, now: Millis) {
         let is_name =
             |other: &Member| is_contact_name(&other.name) && other.address.parse::<IpAddr>().is_err();
@@ -236,7 +237,7 @@ impl Peers {
         }
     }
 
-    /// The link to a peer ended before it was up.
+    /// Handles a link to a peer that ended before it was up.
     pub(super) fn dial_failed(&mut self, now: Millis, id: NodeId, remote: SocketAddr, error: LinkError) {
         if matches!(error, LinkError::Replaced) {
             // This node closed the link itself.
@@ -349,7 +350,7 @@ impl Peers {
 
     // ---- when a link ends -----------------------------------------------------------------------
 
-    /// The link to a peer ended after it was up.
+    /// Handles a link to a peer that ended after it was up.
     ///
     /// If the link was stable or timed out, the peer or the network has failed. A series of brief links has
     /// another cause: two processes that run with this node's identity keep replacing each other's link.
@@ -386,7 +387,7 @@ impl Peers {
         self.redial_later(now, id, &error);
     }
 
-    /// A link from a peer ended after it was up.
+    /// Handles a link from a peer that ended after it was up.
     pub(super) fn incoming_closed(&mut self, now: Millis, key: Key, id: NodeId, error: LinkError) {
         // Drop its requests to join. If this node was slow to read them, the peer may have joined and been
         // removed since.

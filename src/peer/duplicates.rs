@@ -1,4 +1,4 @@
-//! The nodes that run twice, for the status.
+//! Tracks the nodes that run twice, as an original and a clone, so that the status can show them.
 //!
 //! A refused process that keeps trying is accepted as soon as the other one stops, so the operator must know of it
 //! before a reboot. It is not stopped, because it may be the original: see `succession.rs`.
@@ -18,6 +18,7 @@ const SILENCE_MS_MAX: u64 = 10 * PEER_REDIAL_MS_MAX;
 #[derive(Default, Debug)]
 pub(crate) struct Duplicates(BTreeMap<NodeId, Refusals>);
 
+/// The recent refusals of one node's second process.
 #[derive(Debug)]
 struct Refusals {
     latest: Duplicate,

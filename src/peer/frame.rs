@@ -33,7 +33,7 @@ use crate::util::pack::unpack_compact;
 /// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
 const PAYLOAD_PREFIX_BYTES: usize = 8;
-/// Enough for the lengths and any short header.
+/// Most bytes that are copied together to compute their checksum in one call. The lengths and any short header fit.
 const JOINED_CRC_BYTES_MAX: usize = 64;
 
 /// Why bytes are not a valid frame. The link must be closed, because the start of the next frame is unknown.

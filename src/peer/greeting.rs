@@ -82,18 +82,19 @@ impl Hello {
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Additions {
-    /// The sender stops if `living` shows that it is a copy: see `succession.rs`.
+    /// The sender stops if `living` shows that it is a clone: see `succession.rs`.
     pub(super) yields: bool,
-    /// This welcome is a refusal, because another process with the receiver's ID still answers.
+    /// Another process with the receiver's ID that still answers. If it is set, this welcome is a refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) living: Option<ProcessId>,
     /// The sender's files were deleted while it ran.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) lost_files: bool,
-    /// The sender's path leads to another directory than the one that it writes to.
+    /// The path of the sender's working directory now leads to another directory than the one that it writes to.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) replaced_directory: bool,
-    /// This hello is a probe, for this reason. A clone never dials its original, which learns of it only in this way.
+    /// Set if this hello is a probe: the two processes that use one ID. A clone never dials its original, which learns
+    /// of it only in this way.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) duplicate: Option<Duplicate>,
 }
@@ -126,7 +127,7 @@ struct Body<'a> {
 /// One greeting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Greeting {
-    /// From the node that dialled.
+    /// The first greeting, from the node that dialled.
     Hello(Hello),
     /// From the node that accepted: the link is up.
     Welcome(Hello),
@@ -163,15 +164,15 @@ pub enum GreetingError {
 pub struct Identity {
     /// This node.
     pub own: Member,
-    /// See [`Hello::membership`].
+    /// The cluster that this node's data belongs to: see [`Hello::membership`].
     pub membership: Option<Membership>,
-    /// See [`Hello::cluster_name`].
+    /// The cluster's name in this node's configuration, if any.
     pub cluster_name: Option<String>,
-    /// See [`Hello::digest`].
+    /// A hash of the node names in this node's configuration.
     pub digest: u64,
-    /// See [`Hello::claim`].
+    /// This node's `--join` list, while it has no cluster.
     pub claim: Option<ListClaim>,
-    /// See [`Hello::has_lost_data`].
+    /// This node has set aside files from an earlier run.
     pub has_lost_data: bool,
     /// A peer must know one of these secrets, if there are any.
     pub secrets: Keyring,
@@ -305,7 +306,8 @@ fn check_level(membership: Option<Membership>, node: &Member) -> Result<(), Stri
     Ok(())
 }
 
-/// The start of a refusal. Other nodes match on this text, so it must stay the same in every release.
+/// The start of the refusal for a node that `keva recover` has left out. Other nodes match on this text, so it must
+/// stay the same in every release.
 pub(super) fn went_on_without(node: &str) -> String {
     format!("the cluster went on without {node} (keva recover)")
 }
@@ -384,7 +386,7 @@ impl Additions {
         FileFaults { has_lost_files: self.lost_files, is_directory_replaced: self.replaced_directory }
     }
 
-    /// Those in the bytes of a valid greeting.
+    /// Decodes the additional fields from the bytes of a valid greeting.
     pub(super) fn of(greeting: &[u8]) -> Additions {
         if !matches!(u16_at(greeting, 6), KIND_HELLO | KIND_WELCOME) {
             return Additions::default();
@@ -393,7 +395,8 @@ impl Additions {
     }
 }
 
-/// The text of a refusal is untrusted, and may be shown on a terminal.
+/// Converts bytes to text without control characters. The text of a refusal is untrusted, and may be shown on a
+/// terminal.
 fn printable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * char::REPLACEMENT_CHARACTER.len_utf8());
     for chunk in bytes.utf8_chunks() {

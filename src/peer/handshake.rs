@@ -62,7 +62,7 @@ impl Peers {
         }
     }
 
-    /// The node that this node dialled has accepted its secret.
+    /// Completes the encryption handshake after the dialled node has accepted the secret, and sends the hello.
     fn handle_answer(&mut self, now: Millis, key: Key, answer: &[u8]) -> Result<(), LinkError> {
         let link = self.link_mut(key);
         link.finish_seal(answer).map_err(|_| LinkError::Seal)?;
@@ -96,7 +96,7 @@ impl Peers {
         }
     }
 
-    /// A peer that this node dialled has refused it.
+    /// Handles a refusal from a peer that this node dialled.
     fn handle_refusal(&mut self, peer: NodeId, is_sealed: bool, reason: &str) {
         if !is_sealed {
             // The peer may accept another secret: the cluster may be in the middle of replacing it.
@@ -170,7 +170,7 @@ impl Peers {
         member.id == self.identity.own.id && member.process_id == self.identity.own.process_id
     }
 
-    /// Another node has dialled this one.
+    /// Handles the hello of a node that has dialled this one.
     fn handle_hello(&mut self, now: Millis, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let Member { id, process_id, .. } = hello.member;
         let mut source = self.link_mut(key).remote;
@@ -246,7 +246,7 @@ impl Peers {
         self.flush_link(now, key);
     }
 
-    /// A peer has reached this node at `reached_at`. Peers try the configured address first, so a difference
+    /// Notes that a peer has reached this node at `reached_at`. Peers try the configured address first, so a difference
     /// means that this node has moved.
     fn update_own_address(&mut self, reached_at: IpAddr) {
         self.own_address = match self.identity.own.address.parse::<IpAddr>() {
@@ -306,7 +306,7 @@ impl Peers {
         peer.dial_at(now);
     }
 
-    /// The node that this node dialled has answered.
+    /// Handles the welcome from a node that this node dialled.
     fn handle_welcome(
         &mut self,
         now: Millis,
@@ -431,8 +431,9 @@ impl Peers {
         self.peer_mut(id).version = Some(hello.version);
     }
 
-    /// A process of the peer has answered. If the link from the peer belongs to an earlier process, closes it
-    /// and drops its unread input. Fails if that link belongs to another process that is not earlier.
+    /// Checks the incoming link after a process of the peer has answered. If the link from the peer belongs to an
+    /// earlier process, closes it and drops its unread input. Fails if that link belongs to another process that is not
+    /// earlier.
     fn drop_stale_link(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
         if let Some(known) = self.process_id_of(incoming) {
@@ -449,7 +450,7 @@ impl Peers {
         Ok(())
     }
 
-    /// An incoming connection ended before it was up. If it was refused, sends the reason, as far as the
+    /// Handles an incoming connection that ended before it was up. If it was refused, sends the reason, as far as the
     /// socket accepts it.
     pub(super) fn refuse_unknown_sender(&mut self, now: Millis, mut link: Link, error: &LinkError) {
         let remote = link.remote;

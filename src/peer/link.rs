@@ -112,9 +112,9 @@ pub(super) struct Link {
     pub(super) stage: LinkStage,
     /// When the handshake times out.
     pub(super) greeting_deadline: Millis,
-    /// From the other side's hello or welcome.
+    /// The additional fields from the other side's hello or welcome.
     pub(super) additions: Additions,
-    /// That greeting, while it waits for a probe.
+    /// The other side's greeting, while a probe checks whether its sender is a clone.
     pub(super) held: Option<Box<Hello>>,
     /// Where the other side listens, as far as its greeting shows that.
     pub(super) listener: SocketAddr,
@@ -213,7 +213,7 @@ impl Link {
         }
     }
 
-    /// The socket is writable or has failed. Completes a pending connect, then sends the queued bytes.
+    /// Handles a socket that is writable or has failed. Completes a pending connect, then sends the queued bytes.
     pub(super) fn handle_writable(&mut self) -> Result<(), LinkError> {
         if self.stage == LinkStage::Connecting {
             if !self.socket.is_connected()? {
@@ -294,7 +294,7 @@ impl Link {
         self.push(received.as_slice()).map_err(|_| SealError::Broken)
     }
 
-    /// The greeting was accepted. Any bytes after it are the first frames.
+    /// Marks the link as up. Any bytes after the accepted greeting are the first frames.
     pub(super) fn handle_greeted(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
         self.up_since = Some(now);
         self.stage = LinkStage::Up(peer, process_id);

@@ -40,7 +40,8 @@ impl PeerKind {
     }
 }
 
-/// A contact is named `host:port`. The name of a node cannot contain a colon.
+/// Whether the name is that of a contact: an address whose node is not known yet. A contact is named `host:port`. The
+/// name of a node cannot contain a colon.
 pub(super) fn is_contact_name(name: &str) -> bool {
     name.contains(':')
 }
@@ -57,12 +58,12 @@ pub(super) struct Peer {
     /// The node's ID, or a random placeholder while `is_id_known` is false.
     pub(super) id: NodeId,
     pub(super) is_id_known: bool,
-    /// Change it with [`Peer::set_name`], which keeps `kind` consistent.
+    /// The node's name, or `host:port` for a contact. Change it with [`Peer::set_name`], which keeps `kind` consistent.
     pub(super) name: String,
     pub(super) addresses: Addresses,
-    /// On a contact for one address of a name: the contact for that name.
+    /// If this contact is one of several addresses of a host name: the name of the contact that it was split from.
     pub(super) split_from: Option<String>,
-    /// On a contact for a name with several hosts: the addresses that have got contacts of their own.
+    /// If this contact is a name with several hosts: the addresses that have got contacts of their own.
     pub(super) split_into: Vec<SocketAddr>,
     pub(super) outgoing: Outgoing,
     /// The link from the peer, once its hello is accepted.
@@ -74,7 +75,7 @@ pub(super) struct Peer {
     pub(super) process_id: Option<ProcessId>,
     /// The last new process whose predecessor did not answer a probe.
     pub(super) successor: Option<ProcessId>,
-    /// From its last greeting.
+    /// What has happened to the peer's files, from its last greeting.
     pub(super) file_faults: FileFaults,
     /// The peer's program version, from its last greeting.
     pub(super) version: Option<String>,
@@ -136,7 +137,7 @@ impl Peer {
         self.kind = PeerKind::of(&self.name, is_wanted);
     }
 
-    /// With the name of a node, a contact becomes a member and a spent contact becomes a guest.
+    /// Renames the peer. With the name of a node, a contact becomes a member and a spent contact becomes a guest.
     pub(super) fn set_name(&mut self, name: &str) {
         self.kind = PeerKind::of(name, self.is_wanted());
         self.name = name.to_owned();

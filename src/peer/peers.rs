@@ -94,13 +94,14 @@ pub(super) struct ForeignCall {
     pub(super) refusal: String,
 }
 
-/// The question whether the predecessor of one newcomer still runs: see `succession.rs`.
+/// A check whether a node's known process still runs, after a new process has greeted with the same ID: see
+/// `succession.rs`.
 #[derive(Debug)]
 pub(super) struct Probe {
     pub(super) peer: NodeId,
     pub(super) newcomer: ProcessId,
     pub(super) duplicate: Duplicate,
-    /// `None` if it could not be opened.
+    /// The link to the known process. `None` if it could not be opened.
     pub(super) link: Option<Key>,
     pub(super) until: Millis,
 }
@@ -116,7 +117,7 @@ pub struct Peers {
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
     pub(super) probes: Vec<Probe>,
-    /// The other processes with this node's ID that peers have found alive in this turn, each with the
+    /// Clones: the other processes with this node's ID that peers have found alive in this turn, each with the
     /// membership of that peer.
     pub(crate) rivals: Vec<(ProcessId, Membership)>,
     pub(crate) duplicates: Duplicates,

@@ -65,8 +65,8 @@ impl Peers {
         true
     }
 
-    /// A node of a related cluster answered at the address of the member `dialled`. This counts as a
-    /// separation only if the member itself has no link to this node. A node at any other address never
+    /// Reports that the member `dialled` has left for a recovered cluster, after a node of that cluster has answered at
+    /// its address. This counts only if the member itself has no link to this node. A node at any other address never
     /// counts: it may run on a copy of the member's working directory.
     pub(super) fn handle_separation(&mut self, dialled: NodeId, theirs: Option<Membership>) {
         let Some(own) = self.identity.membership else { return };

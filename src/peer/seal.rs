@@ -27,7 +27,7 @@ pub const SEALED_MESSAGES_PER_KEY: u64 = 1 << 16;
 const PATTERN: &str = "Noise_NNpsk0_25519_ChaChaPoly_SHA256";
 const PROLOGUE: &[u8] = b"keva peers 1";
 const ID_BYTES: usize = 8;
-/// A public key and a tag.
+/// The length of a handshake message: a public key and a tag.
 const HANDSHAKE_BYTES: usize = 48;
 /// The length field before each message.
 const PREFIX_BYTES: usize = 2;
@@ -155,7 +155,8 @@ impl Channel {
     }
 }
 
-/// The ciphers of `ring` give the same bytes as the default ones, with a fifth of the instructions.
+/// The implementations of the ciphers. The ciphers of `ring` give the same bytes as the default ones, with a fifth of
+/// the instructions.
 #[cfg(feature = "tls")]
 fn ciphers() -> BoxedCryptoResolver {
     use snow::resolvers::{FallbackResolver, RingResolver};
@@ -167,8 +168,8 @@ fn ciphers() -> BoxedCryptoResolver {
     Box::new(DefaultResolver)
 }
 
-/// The prologue binds the protocol version and the secret's ID to the handshake, so an attacker cannot
-/// substitute others.
+/// Creates the state of a Noise handshake. The prologue binds the protocol version and the secret's ID to the
+/// handshake, so an attacker cannot substitute others.
 fn handshake(secret: &Secret, is_dialling: bool, ciphers: BoxedCryptoResolver) -> HandshakeState {
     let prologue = [PROLOGUE, &PROTOCOL_VERSION.to_le_bytes(), &secret.id().0].concat();
     let key = secret.peer_key();

@@ -16,12 +16,13 @@ pub(super) struct SendQueue {
     shared: VecDeque<SharedPiece>,
 }
 
+/// Bytes that are queued without a copy, and the bytes that follow them.
 #[derive(Debug)]
 struct SharedPiece {
     bytes: Arc<Vec<u8>>,
     /// How many of them have moved to the front.
     taken: usize,
-    /// What was queued after them.
+    /// The bytes that were queued after the shared ones.
     after: Buffer,
 }
 

@@ -55,7 +55,7 @@ pub(super) fn encode_short_header(envelope: &Envelope, out: &mut Vec<u8>) -> boo
     true
 }
 
-/// The envelope, still without its tail. `None` if the header is invalid.
+/// Decodes a short header into an envelope, still without its tail. `None` if the header is invalid.
 pub(super) fn decode_short_header(header: &[u8], from: NodeId, to: NodeId) -> Option<Envelope> {
     let (&letter, mut rest) = header.split_first()?;
     let term = Term(counter(take_varint(&mut rest)?)?);
@@ -102,7 +102,8 @@ fn message_of(letter: u8, fields: &[u64]) -> Option<Message> {
     Some(message)
 }
 
-/// The receiver must be able to increment a counter without overflow.
+/// Returns the number if it is at most `COUNTER_MAX`. The receiver must be able to increment a counter without
+/// overflow.
 fn counter(number: u64) -> Option<u64> {
     if number <= COUNTER_MAX { Some(number) } else { None }
 }

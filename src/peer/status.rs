@@ -37,7 +37,7 @@ impl Peers {
         })
     }
 
-    /// This node's own entry, in the same form.
+    /// This node's own entry, in the same form as that of a peer.
     #[must_use]
     pub fn own_status(&self) -> PeerLinkStatus<'_> {
         let own = &self.identity.own;

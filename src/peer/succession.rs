@@ -1,4 +1,4 @@
-//! A process that still answers is not succeeded.
+//! Clone detection: a new process of a peer replaces the known one only if that no longer answers.
 //!
 //! A clone of a running host greets with the ID of the original and one start more, exactly as the original would
 //! after a power cut. The links with the original prove nothing, because they outlive a power cut by seconds. So
@@ -28,7 +28,7 @@ use crate::util::time::Millis;
 /// How long a process has to show that it lives, in milliseconds. A restart is delayed by that at most.
 const PROBE_TIMEOUT_MS: u64 = 1_000;
 
-/// The process that has a link under the ID of a newcomer.
+/// The known process of a node, which still has a link when a new process greets with the same ID.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Predecessor {
     process_id: ProcessId,
@@ -90,7 +90,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Some node has answered a probe. The result always closes its link.
+    /// Handles the answer to a probe, from whichever node. The result always closes its link.
     pub(super) fn handle_probe_welcome(
         &mut self,
         now: Millis,

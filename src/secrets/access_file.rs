@@ -18,7 +18,8 @@ use crate::util::text::decode;
 const BEARER: &str = "Authorization: Bearer ";
 /// Skips curl's checks of names and dates. curl still checks the pinned key.
 const INSECURE: &str = "insecure\n";
-/// Without this, curl would send the token unencrypted to an address that lacks `https://`.
+/// The line that makes HTTPS curl's default. Without it, curl would send the token unencrypted to an address that lacks
+/// `https://`.
 const HTTPS_BY_DEFAULT: &str = "proto-default = https\n";
 
 /// The scheme that curl uses with an access file, for an address that has none.
@@ -44,7 +45,7 @@ impl DefaultScheme {
 /// The content of a credentials file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessFile {
-    /// Sent with each request.
+    /// The token, which is sent with each request.
     pub token: Token,
     /// The nodes' public keys. If empty, their certificates must be signed by a trusted CA.
     pub pins: Vec<Pin>,
@@ -231,7 +232,7 @@ impl AccessFile {
     }
 }
 
-/// `name` is what the first comment calls the file.
+/// The content of a new access file. `name` is what the first comment calls the file.
 fn new_text(
     name: &str,
     token_line: &str,

@@ -33,7 +33,8 @@ impl Authority {
     }
 }
 
-/// The pin has no `sha256//` here, because scripts count the pins of a file by that text.
+/// Formats the CA for an access file. The pin has no `sha256//` here, because scripts count the pins of a file by that
+/// text.
 impl fmt::Display for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.pin.to_base64(), BASE64.encode(&self.certificate))

@@ -27,7 +27,7 @@ pub(super) enum TokenOption {
 }
 
 impl CurlLine {
-    /// Dashes, `=`, `:` and quotes are optional.
+    /// Parses one line. Dashes, `=`, `:` and quotes are optional.
     pub(super) fn parse(line: &str) -> CurlLine {
         let is_separator = |character: char| character.is_whitespace() || matches!(character, '=' | ':');
         let line = line.trim();
@@ -44,7 +44,7 @@ impl CurlLine {
         }
     }
 
-    /// An option whose value has no token concerns only curl.
+    /// Classifies an option that can carry a token. If its value has none, the line concerns only curl.
     fn of_token(option: TokenOption, token: Option<Token>) -> CurlLine {
         match token {
             Some(token) => CurlLine::Token(option, token),
@@ -89,7 +89,7 @@ fn parse_value(text: &str) -> String {
     }
 }
 
-/// A value without quotes ends at a comment.
+/// Parses a value without quotes, which ends at a comment.
 fn parse_unquoted(text: &str) -> String {
     let mut marks = text.match_indices('#').map(|(position, _)| position);
     let comment = marks.find(|position| text[..*position].ends_with(char::is_whitespace));
@@ -97,7 +97,8 @@ fn parse_unquoted(text: &str) -> String {
     text[..end].trim_end().trim_end_matches('"').to_owned()
 }
 
-/// `quoted` follows the opening quote. The value ends at the closing one, and may have escapes.
+/// Parses a value in quotes. `quoted` follows the opening quote. The value ends at the closing one, and may have
+/// escapes.
 fn parse_quoted(quoted: &str) -> String {
     let mut value = String::new();
     let mut characters = quoted.chars();
@@ -124,7 +125,8 @@ fn unescape(character: char) -> char {
     }
 }
 
-/// The name of the header and the scheme are case-insensitive (RFC 9110, sections 5.1 and 11.1).
+/// The token in an `Authorization` header. The name of the header and the scheme are case-insensitive (RFC 9110,
+/// sections 5.1 and 11.1).
 fn token_of_header(header: &str) -> Option<Token> {
     let (name, value) = header.split_once(':')?;
     if !name.eq_ignore_ascii_case("authorization") {

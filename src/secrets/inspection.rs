@@ -49,7 +49,8 @@ fn state_of_refused(error: &io::Error) -> Option<CertificateState> {
     })
 }
 
-/// An intermediate certificate can expire before the server's own. One that has expired already was not needed.
+/// Tells whether a verified chain is due for renewal. An intermediate certificate can expire before the server's own.
+/// One that has expired already was not needed.
 fn state_of_accepted(chain: &[CertificateDer<'_>]) -> CertificateState {
     let now = UnixTime::now().as_secs();
     let periods = chain.iter().filter_map(|bytes| Certificate::parse(bytes)?.validity());

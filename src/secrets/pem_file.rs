@@ -61,7 +61,7 @@ fn needs_password(text: &str, wanted: &Wanted) -> bool {
     is_protected && wanted.label == KEY.label
 }
 
-/// For a file that only has the wrong format: what is wrong, and the command that converts it.
+/// Describes a file that only has the wrong format: what is wrong, and the command that converts it.
 fn conversion(bytes: &[u8], text: &str, wanted: &Wanted) -> Option<(String, &'static str)> {
     let name = wanted.name;
     if needs_password(text, wanted) {

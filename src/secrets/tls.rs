@@ -42,7 +42,8 @@ const NAME_AUTHORITY: &str = "give --access-file, or save the output of keva ca 
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
      update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
-/// The same, if the certificate is not derived from any secret. A rotation cannot be the cause then.
+/// Advice for a node whose key is not pinned, and whose certificate is not derived from any secret. A rotation cannot
+/// be the cause then.
 const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy there ends TLS, let it pass TLS \
      through, or use a copy of the access file without the lines pinnedpubkey and insecure. If the nodes have \
      got a certificate_file, update the file with keva access add NAME FILE --config-file keva.toml \
@@ -114,8 +115,8 @@ pub fn connect(stream: TcpStream, host: &str, pins: &[Pin]) -> io::Result<Client
     Ok(stream)
 }
 
-/// The first half of [`connect`]. It sends nothing. Without pins, the certificate may have one of `other_names`
-/// instead of `host`.
+/// Prepares a TLS connection, as the first half of [`connect`]. It sends nothing. Without pins, the certificate may
+/// have one of `other_names` instead of `host`.
 pub(crate) fn client_stream(
     stream: TcpStream,
     host: &str,
@@ -140,7 +141,7 @@ pub(crate) fn client_stream(
     Ok(StreamOwned::new(connection, stream))
 }
 
-/// The second half of [`connect`]. It can be called again after `WouldBlock`.
+/// Runs the TLS handshake, as the second half of [`connect`]. It can be called again after `WouldBlock`.
 pub(crate) fn advance_handshake(stream: &mut ClientStream, pins: &[Pin]) -> io::Result<()> {
     while stream.conn.is_handshaking() {
         stream.conn.complete_io(&mut stream.sock).map_err(|error| explain(error, pins))?;

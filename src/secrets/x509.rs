@@ -18,7 +18,7 @@ pub(super) struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    /// `None` if this is not such a certificate in DER.
+    /// Parses a certificate. `None` if it is not of version 3, or not in DER.
     pub(super) fn parse(bytes: &'a [u8]) -> Option<Certificate<'a>> {
         let certificate = AnyRef::from_der(bytes).ok()?;
         let [signed_part, _algorithm, _signature] = children(certificate)?[..] else { return None };
@@ -32,7 +32,7 @@ impl<'a> Certificate<'a> {
         Some(Certificate { validity, subject, extensions })
     }
 
-    /// `None` if a date is malformed, or before 1970.
+    /// The validity period. `None` if a date is malformed, or before 1970.
     pub(super) fn validity(&self) -> Option<Validity> {
         let [not_before, not_after] = children(self.validity)?[..] else { return None };
         Some(Validity { begins: seconds(not_before)?, ends: seconds(not_after)? })
@@ -48,7 +48,7 @@ impl<'a> Certificate<'a> {
         self.common_name()
     }
 
-    /// The last one of the subject.
+    /// The last common name in the certificate's subject.
     pub(super) fn common_name(&self) -> Option<&'a [u8]> {
         let mut name = None;
         for attributes in children(self.subject)? {
@@ -64,7 +64,7 @@ impl<'a> Certificate<'a> {
         name
     }
 
-    /// `None` if the extensions are malformed.
+    /// The IDs of the certificate's extensions. `None` if the extensions are malformed.
     fn extension_ids(&self) -> Option<Vec<ObjectIdentifier>> {
         let Some(extensions) = self.extensions else { return Some(Vec::new()) };
         let [list] = children(extensions)?[..] else { return None };

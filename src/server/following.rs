@@ -57,7 +57,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// If no further listing may begin, ends one of a client that has clearly more of them.
+    /// Ends a listing of a client that has clearly more of them than this one, if the limit of listings is reached.
     fn make_room_for_listing(&mut self, ticket: Ticket) {
         if self.scans.listings() < LISTINGS_MAX {
             return;

@@ -1,9 +1,9 @@
-//! Makes large writes take turns.
+//! The queue of large writes, which applies backpressure before they enter the log.
 //!
-//! Every read and renewal waits for the entries before it, and every node holds copies of them. So the large
-//! writes in progress may have only a few turns of work together: the *window*. The others wait here, before they
-//! get a place in the log, and clients start them in turn. Small writes never wait here. The number of
-//! connections and of pipelined requests bounds those.
+//! Every read and renewal waits for the entries before it, and every node holds copies of them. So the large writes in
+//! progress may have only a few turns of work together: the *window*. The others wait here, before they get a place in
+//! the log, and clients start them round robin. Small writes never wait here. The number of connections and of
+//! pipelined requests bounds those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub(super) struct LargeWrites {
     waiting: BTreeMap<Ticket, WaitingWrite>,
     queue: FairQueue<Ticket>,
     by_deadline: BTreeSet<(Millis, Ticket)>,
-    /// The work of each write that has had its turn, and waits for a read barrier, in bytes.
+    /// The work of each write that has left the queue, and waits for a read barrier, in bytes.
     at_barrier: BTreeMap<Ticket, usize>,
 }
 

@@ -21,11 +21,12 @@ use crate::util::time::Millis;
 /// Milliseconds between two looks for members that have moved, and for the results of lookups.
 const PUBLISH_PAUSE_MS: u64 = 1_000;
 
+/// The host names under which clients may reach the members.
 #[derive(Debug)]
 pub(super) struct MemberNames {
     /// The names after `--join`.
     given: Vec<HostName>,
-    /// The members' own names. One counts only if it leads to its member.
+    /// The members' node names, tried as host names. Such a name is used only if it resolves to its member.
     guessed: Vec<HostName>,
     /// The configuration that was published last, and when it is published again.
     published: Index,
@@ -36,12 +37,12 @@ pub(super) struct MemberNames {
 struct HostName {
     host: PeerAddress,
     keva_port: u16,
-    /// The member keeps the name when it moves.
+    /// The member that this name belongs to. It keeps the name when its address changes.
     member: Option<NodeId>,
 }
 
 impl HostName {
-    /// `None` for an address.
+    /// Creates the entry for a host name. `None` if `name` is an IP address.
     fn new(name: &str, keva_port: u16) -> Option<HostName> {
         let host = PeerAddress::new(name, keva_port);
         if !host.is_name() || name.parse::<IpAddr>().is_ok() {
@@ -50,7 +51,7 @@ impl HostName {
         Some(HostName { host, keva_port, member: None })
     }
 
-    /// By default, a node is named after its host. That needs no lookup.
+    /// Whether the member is named after this host, as it is by default. That needs no lookup.
     fn is_name_of(&self, member: &Member) -> bool {
         HostNames::forms_of(self.host.host()).iter().any(|form| form.eq_ignore_ascii_case(&member.name))
     }
@@ -89,7 +90,7 @@ fn assign_where(names: &mut [HostName], member: &Member, fits: impl Fn(&mut Host
 }
 
 impl MemberNames {
-    /// `contacts`: the hosts and ports after `--join`.
+    /// Creates the table from `contacts`, the hosts and ports after `--join`.
     pub(super) fn new(contacts: &[(String, u16)]) -> MemberNames {
         let given = contacts.iter().filter_map(|(name, keva_port)| HostName::new(name, *keva_port)).collect();
         MemberNames { given, guessed: Vec::new(), published: Index(0), publish_at: Millis(0) }
@@ -131,7 +132,7 @@ impl MemberNames {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Call it in every turn.
+    /// Keeps the list of members that clients get up to date. Call it in every turn.
     pub(super) fn publish_members(&mut self) {
         self.context.access.cluster.set(OwnCluster(self.replica.membership()));
 

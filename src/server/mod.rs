@@ -183,7 +183,7 @@ impl<S: NodeStorage> EventLoop<S> {
         Ok(woken_at)
     }
 
-    /// The wall clock is only shown to people, so a wrong one does no harm.
+    /// Updates the wall-clock time. The wall clock is only shown to people, so a wrong one does no harm.
     fn update_date(&mut self, now: Millis) {
         let Ok(since_epoch) = SystemTime::now().duration_since(UNIX_EPOCH) else { return };
         self.node.context.set_date(since_epoch.as_secs());

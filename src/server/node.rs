@@ -467,7 +467,7 @@ impl<S: NodeStorage> Node<S> {
         is_complete || stop_by <= now
     }
 
-    /// Call this after the last turn. Returns the storage, fully synced.
+    /// Ends the node after its last turn, and returns the storage, fully synced.
     ///
     /// # Errors
     /// If the storage fails.

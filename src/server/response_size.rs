@@ -68,7 +68,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// The size of these values as JSON, or 0 if they certainly fit.
     fn bytes_to_find(&self, values: &[&[u8]]) -> usize {
-        /// JSON needs at most this many bytes for one of a large value.
+        /// JSON needs at most this many bytes for each byte of a large value.
         const ESCAPED_BYTES_MAX: usize = 3;
 
         let bytes: usize = values.iter().map(|value| value.len()).sum();

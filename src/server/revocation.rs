@@ -47,7 +47,7 @@ use crate::watch::Outlets;
 /// Milliseconds between the read barriers that renew the trust in the applied tokens, so that requests do not
 /// have to wait for one.
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
-/// The trust is renewed for this many milliseconds after a client's request.
+/// The trust in this node's copy of the tokens is renewed for this many milliseconds after a client's request.
 const TOKENS_IN_USE_MS: u64 = 5_000;
 
 /// The ticket for the barriers in the background. Clients' tickets never get this high.
@@ -62,7 +62,7 @@ pub(super) struct Revocation {
     trusted_until: Millis,
     /// When the barrier in the background started, if one is running.
     renewing_since: Option<Millis>,
-    /// When the next one is due.
+    /// When the next barrier in the background is due.
     renew_at: Millis,
     /// Until when barriers in the background are worth their traffic.
     in_use_until: Millis,
@@ -80,8 +80,8 @@ pub(super) struct RequestAtBarrier {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Keeps the trust renewed for the requests that may follow this one. The status does not count: a
-    /// monitor asks for it day and night, but too rarely to gain from that.
+    /// Keeps the trust in the stored tokens renewed for the requests that may follow this one. The status does not
+    /// count: a monitor asks for it day and night, but too rarely to gain from that.
     pub(super) fn note_token_use(&mut self, ticket: Ticket, action: &Action) {
         if matches!(action, Action::Submit(_)) && self.clients.waiting[&ticket].revocable().is_some() {
             self.revocation.in_use_until = self.now.after(TOKENS_IN_USE_MS);
@@ -255,7 +255,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Returns whether the tokens are confirmed as of `since`, when the barrier started.
+    /// Handles the outcome of a read barrier. Returns whether the tokens are confirmed as of `since`, when the barrier
+    /// started.
     fn on_barrier(&mut self, since: Millis, outcome: &Outcome) -> bool {
         let until = since.after(TOKENS_TRUSTED_MS);
         // A cluster that was given up changes no tokens, and the operator must still be able to remove
@@ -298,7 +299,7 @@ impl<S: NodeStorage> Node<S> {
         self.replica.last_contact(self.now).is_some_and(|contact| self.now - contact < TOKENS_TRUSTED_MS)
     }
 
-    /// When the leader's silence becomes longer than that between two heartbeats can be.
+    /// When the leader's next heartbeat is overdue.
     fn heartbeat_overdue_at(&self) -> Millis {
         let Some(contact) = self.replica.last_contact(self.now) else { return Millis(0) };
         let interval_ms = self.replica.raft().configuration().heartbeat_interval_ms();
@@ -348,7 +349,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Without stored tokens, contact with a majority prolongs a trust that has not lapsed.
+    /// Prolongs the trust in the tokens through contact with a majority. That works only if the cluster stores no
+    /// tokens, and the trust has not lapsed.
     fn renew_trust_by_contact(&mut self) {
         if !self.trusts_tokens() || self.replica.is_catching_up() {
             return;
@@ -388,8 +390,8 @@ impl<S: NodeStorage> Node<S> {
 
         let mut ended = BTreeMap::new();
         for (ticket, pending) in &self.clients.waiting {
-            // A change that was admitted may take effect, so it waits for its outcome. A write that waits in
-            // line can be withdrawn. A request at a barrier is checked later.
+            // A change that was admitted may take effect, so it waits for its outcome. A write that waits in a queue
+            // can be withdrawn. A request at a barrier is checked later.
             let can_be_ended = matches!(pending.effect, Effect::None | Effect::Wait);
             if !can_be_ended
                 || self.revocation.at_barrier.contains_key(ticket)
@@ -408,7 +410,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// A write keeps its place in line as long as it has the rights that it needs itself.
+    /// Checks that a request in progress may continue with its client's current rights. A write keeps its place in a
+    /// queue as long as it has the rights that it needs itself.
     fn check_continuing(&self, ticket: Ticket, pending: &PendingRequest) -> Result<(), Problem> {
         if let Some(Delivery::Once(responder)) = &pending.delivery
             && let Some(acquisition) = responder.awaited()

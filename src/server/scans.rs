@@ -45,6 +45,7 @@ struct Scan {
     piece: Vec<u8>,
 }
 
+/// Serializes the keys of a stream, as a backup or as a listing.
 #[derive(Debug)]
 enum Writer {
     Backup(BackupWriter),
@@ -52,7 +53,7 @@ enum Writer {
 }
 
 impl Scans {
-    /// `piece_bytes` is the size of a piece. A long last value can exceed it.
+    /// Creates an empty table of streams. `piece_bytes` is the size of a piece. A long last value can exceed it.
     #[must_use]
     pub fn new(piece_bytes: usize) -> Scans {
         Scans {
@@ -76,7 +77,7 @@ impl Scans {
         self.running.len() - usize::from(self.has_backup())
     }
 
-    /// The requests of these listings.
+    /// The tickets of the listings that are being sent.
     pub(super) fn listing_tickets(&self) -> impl Iterator<Item = Ticket> {
         self.running.iter().filter(|(_, scan)| scan.id != ScanId::Backup).map(|(ticket, _)| *ticket)
     }
@@ -150,7 +151,7 @@ impl Scans {
         if self.is_stopping { Err(not_applied(NotApplied::Stopping)) } else { Ok(()) }
     }
 
-    /// A client's stream has opened, or its buffer has drained to half of the limit.
+    /// Notes that a client's stream has opened, or its buffer has drained to half of the limit.
     pub fn drained(&mut self, ticket: Ticket) {
         if self.running.contains_key(&ticket) && !self.ready.contains(&ticket) {
             self.ready.push_back(ticket);

@@ -214,7 +214,8 @@ impl<S> NodeSetup<'_, S> {
         self.contacts().into_keys().collect()
     }
 
-    /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// The hash by which new nodes compare their configurations: see
+    /// [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     fn digest(&self) -> u64 {
         let may_bootstrap = self.config.contacts.is_empty() && self.node.votes;
         if may_bootstrap { digest(&self.config.nodes) } else { 0 }

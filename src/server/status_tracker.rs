@@ -31,7 +31,7 @@ pub(super) struct StatusTracker {
 }
 
 impl StatusTracker {
-    /// `members` are the nodes of the configuration file, with this node first.
+    /// Creates the tracker. `members` are the nodes of the configuration file, with this node first.
     #[must_use]
     pub(super) fn new(members: Vec<Member>) -> StatusTracker {
         set_log_names(&members);
@@ -95,7 +95,7 @@ impl StatusTracker {
         self.update_role(raft.role(), raft.term(), raft.leader())
     }
 
-    /// A write was refused for lack of memory. If it was large, the status does not show that.
+    /// Logs that a write was refused for lack of memory. If the write was large, the status does not show a shortage.
     pub(super) fn log_out_of_memory(&mut self, now: Millis) {
         if self.memory_warnings.permits(now) {
             log::warn!(
@@ -104,7 +104,7 @@ impl StatusTracker {
         }
     }
 
-    /// Replaying a long log at startup takes time, so the progress is logged.
+    /// Logs the progress of the replay at startup, which takes time with a long log.
     fn log_replay(&mut self, now: Millis, applied: Index, committed: Index) {
         let Some(logged_at) = self.replay_logged_at else { return };
         if applied >= committed {
@@ -190,7 +190,7 @@ impl StatusTracker {
     }
 }
 
-/// Raft logs node IDs. This lets the logger replace them with names.
+/// Gives the members' names to the logger, which puts them in place of the node IDs in Raft's lines.
 fn set_log_names(members: &[Member]) {
     let names = members.iter().map(|member| (member.id.to_string(), member.name.clone()));
     logging::set_names(names.collect());

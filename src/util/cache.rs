@@ -14,10 +14,11 @@ use arrayvec::ArrayVec;
 
 /// Most lookups that are prefetched together. Their memory must stay in the cache until they are done.
 pub(crate) const BATCH_LEN_MAX: usize = 32;
-/// Fewer lookups gain less than the passes cost.
+/// Fewest lookups that are prefetched together. Fewer lookups gain less than the passes cost.
 pub(crate) const BATCH_LEN_MIN: usize = 4;
 const CACHE_LINE_BYTES: usize = 64;
-/// More lines of one slice would take the time and the cache that the others of its batch need.
+/// Most cache lines of one slice that are prefetched. More would take the time and the cache that the rest of the batch
+/// needs.
 const TOUCHED_LINES_MAX: usize = 24;
 
 /// One element for each lookup.

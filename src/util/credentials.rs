@@ -11,12 +11,13 @@ pub(crate) const TOKEN_PREFIX: &str = "keva_";
 const TOKEN_CHARS: usize = 43;
 /// The hexadecimal digits of a secret.
 const SECRET_DIGITS: usize = 64;
-/// In an access file, this comes before the token, which may then have any form.
+/// The word before the token in an access file. What follows it is hidden, whatever its form.
 const BEARER: &str = "Bearer ";
 /// Longest name of a file on Linux.
 const FILE_NAME_BYTES_MAX: usize = 255;
 const HIDDEN: &str = "[hidden]";
-/// The message if [`is_content`]. It follows the name of the option.
+/// The error for a file's content that was given instead of its name: see [`is_content`]. It follows the name of the
+/// option.
 pub(crate) const CONTENT_INSTEAD_OF_PATH: &str =
     "has the content of a file instead of its path; save the content in a private file, and name that file";
 
@@ -38,7 +39,7 @@ pub fn hide_credentials(text: &str) -> String {
     shown
 }
 
-/// For a file that cannot be read: whether its content was probably given instead of its name.
+/// Whether the path of an unreadable file is probably the file's content, given instead of its name.
 pub(crate) fn is_content(path: &Path) -> bool {
     let has_lines = path.to_string_lossy().contains('\n');
     let name = path.file_name().unwrap_or_default().to_string_lossy();

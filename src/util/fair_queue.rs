@@ -1,4 +1,4 @@
-//! A queue in which clients take turns.
+//! A queue that serves its clients round robin.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,7 +10,7 @@ use crate::util::hash::fnv1a_64;
 pub(crate) struct ClientId(u64);
 
 impl ClientId {
-    /// `writer` is the name of the token, or the address.
+    /// The ID of a client. `writer` is the name of its token, or else its address.
     pub(crate) fn of(writer: &str) -> ClientId {
         ClientId(fnv1a_64(writer.as_bytes()))
     }
@@ -19,7 +19,7 @@ impl ClientId {
 /// Serves clients round robin, and the elements of each client in order. Its user bounds it.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
-    /// No queue is empty.
+    /// The elements of each client. No queue is empty.
     queues: BTreeMap<ClientId, VecDeque<T>>,
     /// The clients of `queues`, the next one first.
     order: VecDeque<ClientId>,

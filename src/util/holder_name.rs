@@ -4,7 +4,7 @@ pub(crate) fn is_plain(character: char) -> bool {
     character.is_ascii_alphanumeric() || "-._".contains(character)
 }
 
-/// A host's name, as it stands there.
+/// A host's name in the form that it has in `HOST:PID:RANDOM`.
 pub(crate) fn plain_name(name: &str) -> String {
     name.replace(|character| !is_plain(character), "-")
 }

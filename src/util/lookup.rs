@@ -29,7 +29,8 @@ pub(crate) fn lacks_interface(address: &SocketAddr) -> bool {
     matches!(address, SocketAddr::V6(address) if address.ip().is_unicast_link_local() && address.scope_id() == 0)
 }
 
-/// Complete addresses come first, because an attempt on a wrong interface ends only with a timeout.
+/// Adds the possible interfaces to link-local addresses that have none. Complete addresses come first, because an
+/// attempt on a wrong interface ends only with a timeout.
 fn with_interfaces(found: Vec<SocketAddr>, interfaces: &BTreeSet<u32>) -> Vec<SocketAddr> {
     let (incomplete, mut addresses): (Vec<_>, Vec<_>) = found.into_iter().partition(lacks_interface);
     for address in incomplete {

@@ -10,11 +10,13 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use crate::compat::pack::unpack;
 
-/// More than any message, command or outcome nests. Deeper input would only use up the stack.
+/// Deepest nesting that is decoded. No message, command or outcome reaches it, and deeper input would only use up the
+/// stack.
 const DEPTH_MAX: usize = 32;
-/// Each element of a list follows its length, a little-endian `u32`.
+/// The size of the length before each element of a list, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;
-/// A [`short_list`] usually has one element for each node at most.
+/// Most elements for which memory is reserved in advance. A [`short_list`] usually has one element for each node at
+/// most.
 const RESERVED_ELEMENTS_MAX: usize = 9;
 
 type SliceDecoder<'a> = rmp_serde::Deserializer<ReadRefReader<'a, [u8]>>;
@@ -40,7 +42,8 @@ fn shallow_decoder(bytes: &[u8]) -> SliceDecoder<'_> {
     decoder
 }
 
-/// This decoder does not expose its position. Reading `()` fails with this error only at the end of the input.
+/// Whether the decoder has consumed all input. This decoder does not expose its position. Reading `()` fails with this
+/// error only at the end of the input.
 pub(crate) fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
     matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)))
 }

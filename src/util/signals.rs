@@ -24,7 +24,7 @@ impl IgnoredSignals {
         IgnoredSignals(ignored_here())
     }
 
-    /// Those that another process ignores now.
+    /// The signals that another process ignores now.
     pub(crate) fn of(process: Pid) -> IgnoredSignals {
         IgnoredSignals(ignored_by(process))
     }

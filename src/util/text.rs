@@ -49,7 +49,7 @@ fn decode_characters(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
     }
 }
 
-/// `unit` reads a code unit in the text's byte order.
+/// Decodes UTF-16. `unit` reads a code unit in the text's byte order.
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, EncodingError> {
     let units = bytes.chunks(2).map(|pair| {
         let second = pair.get(1).copied().unwrap_or_default();

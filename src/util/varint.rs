@@ -2,7 +2,7 @@
 
 /// The length of the largest number.
 pub(crate) const VARINT_BYTES_MAX: usize = 10;
-/// Set in each byte of a number but the last.
+/// The bit that is set in each byte of a number but the last.
 const CONTINUES: u8 = 1 << 7;
 
 /// Passes the bytes of `number` to `push`.

@@ -35,14 +35,14 @@ pub struct Access {
     stored: RefCell<Tokens>,
     /// How clients verify the nodes.
     pub(super) trust: Trust,
-    /// Where clients find the nodes.
+    /// The addresses of the members, as they are published to clients.
     pub(crate) members: RefCell<MemberList>,
-    /// The cluster that clients must mean.
+    /// This node's cluster. Requests that name another cluster are refused.
     pub(crate) cluster: Cell<OwnCluster>,
 }
 
-/// A refusal that rests on the stored tokens. The token may just have been added, or have been given more
-/// rights.
+/// A refusal that is based on this node's copy of the stored tokens. It is not final yet: the token may just have been
+/// added, or have been given more rights.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Denial {
     /// The response, if the refusal holds.
@@ -52,7 +52,7 @@ pub struct Denial {
     rights: Option<Rights>,
 }
 
-/// Authentication is off: every client has all rights.
+/// By default, authentication is off: every client has all rights.
 impl Default for Access {
     fn default() -> Access {
         let anonymous = Rc::new(Grant { rights: Some(Rights::all()), ..Grant::default() });
@@ -229,7 +229,7 @@ impl Access {
         self.grant_of(hash).map(Some)
     }
 
-    /// The grant that the token of `grant` has now. That of a removed token allows nothing.
+    /// The grant that the token of `grant` has now. The grant of a removed token allows nothing.
     pub(crate) fn renewed(&self, grant: &Rc<Grant>) -> Rc<Grant> {
         match self.current(grant) {
             Ok(Some(current)) => current,
@@ -284,7 +284,7 @@ impl Access {
         self.local_tokens().any(|(_, token)| token.hash == hash)
     }
 
-    /// The refusal of a request with this token, if newer stored tokens could lift it.
+    /// Turns a refusal into a `Denial`, if a newer state of the stored tokens could allow the request.
     pub(super) fn denial(&self, token: TokenHash, problem: &Problem) -> Option<Denial> {
         let is_about_token = problem.code == TOKEN_UNKNOWN || problem.code == NOT_ALLOWED;
         if !is_about_token || self.is_local(token) {

@@ -1,4 +1,4 @@
-//! `/v1/access?file`: an access file for this cluster, to which the client adds a token of its own making.
+//! `/v1/access?file`: an access file for this cluster, to which the client adds a token that it generates itself.
 
 use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;

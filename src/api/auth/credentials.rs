@@ -7,11 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::secrets::TokenHash;
 
-/// Longer credentials are hashed each time, so that a connection keeps little memory.
+/// Longest credentials that a connection caches, in bytes. Longer credentials are hashed each time, so that a
+/// connection keeps little memory.
 const KEPT_BYTES_MAX: usize = 256;
 
-/// The last credentials of a connection, with the hash of their token. Clients send them in each request, and
-/// a processor without instructions for SHA-256 needs a twentieth of a read to hash them.
+/// Caches the last credentials of a connection, with the hash of their token. Clients send them in each request.
+/// Without processor instructions for SHA-256, hashing them takes a twentieth of the time of a read.
 #[derive(Default)]
 pub struct LastToken(Option<(Box<[u8]>, TokenHash)>);
 
@@ -38,7 +39,8 @@ impl fmt::Debug for LastToken {
     }
 }
 
-/// Its time does not show where the bytes differ: behind a proxy, several clients share a connection.
+/// Compares two credentials in a time that does not show where they differ. That matters behind a proxy, where several
+/// clients share a connection.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
     let differences = one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other));
     std::hint::black_box(differences) == 0 && one.len() == other.len()

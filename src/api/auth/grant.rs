@@ -17,10 +17,10 @@ pub(super) const NOT_ALLOWED: &str = "not-allowed";
 pub struct Grant {
     /// The name of the token, empty for a request without one. `None`: authentication is off.
     pub(super) name: Option<String>,
-    /// `None`: no rights, not even to read the cluster's status.
+    /// What the client may do with keys. `None`: no rights, not even to read the cluster's status.
     pub(super) rights: Option<Rights>,
-    /// Set for plaintext requests from other hosts, which must not carry a token: the node's `https://`
-    /// address.
+    /// The node's `https://` address. It is set only for plaintext requests from other hosts, which must not carry a
+    /// token.
     pub(super) https_address: Option<String>,
     /// The token, if there is one.
     pub(super) token: Option<KnownToken>,
@@ -35,7 +35,7 @@ pub struct Grant {
 pub(crate) struct KnownToken {
     pub(crate) hash: TokenHash,
     pub(crate) source: Source,
-    /// Its own rights, without those of anonymous clients.
+    /// The token's own rights, without those of anonymous clients.
     pub(crate) rights: Rights,
 }
 
@@ -48,7 +48,7 @@ pub(crate) enum Source {
     DerivedRoot,
     /// The token that proves possession of the secret.
     Secret,
-    /// The cluster stores it, since the entry with this index.
+    /// The token is in the replicated state, since the entry with this index.
     Cluster(Index),
 }
 
@@ -112,8 +112,8 @@ impl Grant {
         self.name.as_ref().is_some_and(String::is_empty)
     }
 
-    /// The right to write all keys is not enough: a client could give itself a token that outlives its own
-    /// removal.
+    /// Checks that the client may manage the stored tokens. The right to write all keys is not enough: a client could
+    /// give itself a token that outlives its own removal.
     pub(crate) fn check_administrator(&self) -> Result<(), Problem> {
         if self.is_administrator {
             return Ok(());
@@ -136,8 +136,8 @@ impl Grant {
         }
     }
 
-    /// A change of the whole cluster that cannot be undone needs the administrator, unless authentication is
-    /// off. `action` names it in the error.
+    /// Checks that the client may make an irreversible change to the whole cluster. Only the administrator may, unless
+    /// authentication is off. `action` names the change in the error.
     pub(crate) fn may_administer(&self, action: &str) -> Result<(), Problem> {
         match self.name.as_deref() {
             _ if self.is_administrator => Ok(()),
@@ -165,7 +165,8 @@ impl Grant {
         self.may("write", prefix, Rights::may_write)
     }
 
-    /// A client that only reads must not find a secret that was replaced or deleted.
+    /// Checks that the client may see the history below `prefix`, which needs the right to write there. A client that
+    /// only reads must not find a secret that was replaced or deleted.
     pub(crate) fn may_see_history(&self, prefix: &str) -> Result<(), Problem> {
         self.may_write(prefix).map_err(|problem| {
             let detail = format!("the history of a key needs the right to write it: {}", problem.detail);
@@ -191,8 +192,8 @@ impl Grant {
         Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
     }
 
-    /// 401 makes browsers prompt for a password and scripts send one. Plaintext would expose it, so that gets
-    /// 403.
+    /// The error for a request without a token. It is a 401, which makes browsers prompt for a password and scripts
+    /// send one. A plaintext request from another host gets a 403 instead, because it would expose the password.
     pub(super) fn token_needed(&self) -> Problem {
         let detail = "this needs a token: create FILE with keva access add, then use curl -K FILE \
                       https://... or keva --access-file FILE";

@@ -13,19 +13,21 @@ use crate::raft::types::{ClusterId, Index};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemberList {
     nodes: Vec<String>,
-    /// Empty until this node has a cluster.
+    /// The value of the header `Keva-Members`. Empty until this node has a cluster.
     text: String,
     /// How often `nodes` has changed.
     pub(crate) changes: u64,
 }
 
 impl MemberList {
-    /// The status needs a token too, and shows the same.
+    /// Whether the request asks for the list of members, and has a token. Any token is enough, as for the status, which
+    /// shows the same addresses.
     pub(crate) fn is_asked_for(head: &RequestHead<'_, '_>, grant: &Grant) -> bool {
         grant.has_token() && head.values("keva-members").next().is_some()
     }
 
-    /// `revision` lets a client ignore a node that is behind. Returns whether the nodes have changed.
+    /// Replaces the list. `revision` lets a client ignore a node that is behind. Returns whether the nodes have
+    /// changed.
     pub(crate) fn set(&mut self, cluster: ClusterId, revision: Index, nodes: Vec<String>) -> bool {
         self.text = format!("{} {revision} {}", cluster.0, nodes.join(","));
         if nodes == self.nodes {
@@ -36,12 +38,12 @@ impl MemberList {
         true
     }
 
-    /// The header with its line end, or nothing.
+    /// The header `Keva-Members` with its line end. Empty if there is no list yet.
     pub(crate) fn header_line(&self) -> String {
         if self.text.is_empty() { String::new() } else { format!("Keva-Members: {}\r\n", self.text) }
     }
 
-    /// The line for a watch.
+    /// The list as a line in the stream of a watch.
     pub(crate) fn event_line(&self) -> String {
         format!("{}\n", json!({"event": "members", "members": self.text}))
     }

@@ -1,4 +1,4 @@
-//! Who may do what: the rights of tokens, and the routes that store tokens.
+//! Authentication and authorization: the rights of tokens, and the routes that store tokens.
 
 pub(crate) mod access;
 mod access_file;

@@ -13,7 +13,7 @@ const OTHER_CLUSTER: &str = "other-cluster";
 /// The header `Keva-Cluster` of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ExpectedCluster {
-    /// The client only asks for the ID.
+    /// The client accepts any cluster, and only asks for its ID.
     Any,
     Only(ClusterId),
 }
@@ -66,8 +66,9 @@ impl OwnCluster {
         Err(Problem::new(Status::SERVICE_UNAVAILABLE, "no-cluster", detail))
     }
 
-    /// The check of `Keva-Members`, which is all that the clients of older releases send. It admits a stored token,
-    /// because those clients have no other way to follow a restore.
+    /// Refuses a request whose header `Keva-Members` names another cluster. Clients of older releases name their
+    /// cluster only there. A request with a stored token passes, because those clients have no other way to follow a
+    /// restore.
     pub(crate) fn check_learned(self, head: &RequestHead<'_, '_>, grant: &Grant) -> Result<(), Problem> {
         let value = head.values("keva-members").next().unwrap_or_default();
         let Ok(expected) = String::from_utf8_lossy(value).parse().map(ClusterId) else { return Ok(()) };
@@ -79,7 +80,7 @@ impl OwnCluster {
         Err(Problem::new(Status::MISDIRECTED_REQUEST, OTHER_CLUSTER, detail))
     }
 
-    /// The header with its line end, or nothing.
+    /// The header `Keva-Cluster` with its line end. Empty if this node has no cluster yet.
     pub(crate) fn header_line(self) -> String {
         match self.0 {
             Some(Membership { cluster, before: Some(before), .. }) => {

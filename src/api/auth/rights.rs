@@ -31,7 +31,7 @@ impl Access {
         }
     }
 
-    /// Checks a write that waits in line against the rights that the token of `grant` has now.
+    /// Checks a write that waits in a queue against the rights that the token of `grant` has now.
     pub(crate) fn check_acquisition(&self, grant: &Grant, acquisition: &Acquisition) -> Result<(), Problem> {
         match self.current(grant)? {
             Some(current) => current.check_acquisition(acquisition),
@@ -131,7 +131,8 @@ impl Grant {
         }
     }
 
-    /// The outcome of a write with slots reveals how many keys its prefix has.
+    /// Checks the rights to acquire a lock. Taking a slot also needs the right to read its prefix, because the outcome
+    /// reveals how many keys the prefix has.
     fn check_acquisition(&self, acquisition: &Acquisition) -> Result<(), Problem> {
         self.may_write(&acquisition.key)?;
         if acquisition.slots.is_some() {

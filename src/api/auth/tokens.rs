@@ -29,7 +29,7 @@ pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BodyJson {
-    /// `None` with `?rights`.
+    /// The hash of the token. `None` with `?rights`, which changes only the rights.
     sha256: Option<String>,
     #[serde(default)]
     read: Vec<String>,
@@ -37,7 +37,7 @@ struct BodyJson {
     write: Vec<String>,
 }
 
-/// An element of the list.
+/// One token in the response to `GET /v1/access`.
 #[derive(Serialize)]
 struct TokenJson<'a> {
     name: &'a str,
@@ -150,8 +150,8 @@ impl Responder for ChangeResponder {
         WriteResponder::default().respond(reply, node)
     }
 
-    /// The check needs the current tokens. The replica, too, may refuse the change by what this node knows of
-    /// the members' format levels.
+    /// Always true: checking the change needs the current tokens. The replica, too, may refuse the change by what this
+    /// node knows of the members' format levels.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }

@@ -15,7 +15,7 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 
-/// The response. A token and `[anonymous]` may name the same prefix, so these are sets.
+/// The body of the response. The prefixes are sets, because a token and `[anonymous]` may name the same prefix.
 #[derive(Serialize, Debug)]
 struct Caller {
     name: Option<String>,

@@ -17,7 +17,8 @@ pub(crate) fn guessed_content_type(value: &[u8]) -> &'static str {
     }
 }
 
-/// Long values are not parsed, because this runs in the event loop for every read.
+/// Whether the text looks like a JSON object or array. Long values are not parsed, because this runs in the event loop
+/// for every read.
 fn is_json_container(text: &str) -> bool {
     let trimmed = text.trim_ascii().as_bytes();
     let has_brackets =

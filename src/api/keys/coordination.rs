@@ -1,4 +1,4 @@
-//! Renewals, writes that take a slot or wait in line, and `?waiters`.
+//! Renewals, writes that take a slot or wait in the queue of a lock, and `?waiters`.
 
 use std::io::Write as _;
 
@@ -26,7 +26,7 @@ use crate::limits::SLOTS_MAX;
 use crate::replica::io::{KeyRange, ListedWaiter, Listing, Outcome, Reply, Request};
 use crate::util::percent::{percent_encode, percent_encode_value};
 
-/// `POST /v1/storage/key/KEY?renew`.
+/// The route for `POST /v1/storage/key/KEY?renew`.
 pub(super) fn renew_key(
     head: &RequestHead<'_, '_>,
     key: String,
@@ -43,7 +43,7 @@ pub(super) fn renew_key(
     renew(RenewalTarget::Key { key, condition }, query, Some(precondition))
 }
 
-/// `POST /v1/storage/keys?renew`.
+/// The route for `POST /v1/storage/keys?renew`.
 pub(super) fn renew_prefix(
     head: &RequestHead<'_, '_>,
     prefix: String,
@@ -53,7 +53,7 @@ pub(super) fn renew_prefix(
     renew(RenewalTarget::Prefix { prefix }, query, None)
 }
 
-/// An `Idempotency-Key` is ignored: a repetition must renew again, and does no harm.
+/// Builds the action for a renewal. An `Idempotency-Key` is ignored: a retry must renew again, and does no harm.
 fn renew(
     target: RenewalTarget,
     query: &Query<'_>,
@@ -69,7 +69,7 @@ fn renew(
     Ok(Action::once(Request::Write(command.into()), query.timeout_ms()?, responder))
 }
 
-/// A put with `slots` or `wait`.
+/// Routes a put with `slots` or `wait`, which acquires a lock.
 pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {
     let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
     let slots = slots(query, &key)?;
@@ -123,7 +123,7 @@ fn slots(query: &Query<'_>, key: &str) -> Result<Option<u32>, Problem> {
     Ok(Some(slots))
 }
 
-/// Answers a write that takes a slot or waits in line.
+/// Answers a write that takes a slot or waits in a queue.
 #[derive(Debug)]
 struct AcquisitionResponder {
     write: WriteResponder,
@@ -155,7 +155,7 @@ impl Responder for AcquisitionResponder {
     }
 }
 
-/// `GET /v1/storage/key/KEY?waiters`.
+/// The route for `GET /v1/storage/key/KEY?waiters`.
 pub(super) fn list_waiters(
     head: &RequestHead<'_, '_>,
     key: String,
@@ -168,6 +168,7 @@ pub(super) fn list_waiters(
     Ok(Action::once(request, query.timeout_ms()?, responder))
 }
 
+/// Lists the waiters for one lock.
 #[derive(Debug)]
 struct WaitersResponder {
     is_json: bool,
@@ -226,7 +227,7 @@ fn write_waiters(waiters: &[ListedWaiter], node: &dyn NodeState, grant: &Grant, 
     });
 }
 
-/// `GET /v1/storage/keys?waiters`.
+/// The route for `GET /v1/storage/keys?waiters`.
 pub(super) fn list_lines(
     head: &RequestHead<'_, '_>,
     range: KeyRange,
@@ -239,6 +240,7 @@ pub(super) fn list_lines(
     Ok(Action::once(request, query.timeout_ms()?, LinesResponder))
 }
 
+/// Lists the queues of several locks.
 #[derive(Debug)]
 struct LinesResponder;
 

@@ -24,11 +24,11 @@ use crate::replica::io::{
 };
 use crate::util::percent::{percent_encode, percent_encode_value};
 
-/// The parameters of other reads, which mean nothing for the past.
+/// The parameters that apply only to reads of current values, not to reads of the history.
 const OF_THE_PRESENT: [&str; 9] =
     ["count", "end", "if_absent", "missing", "since", "start", "wait", "waiters", "watch"];
 
-/// `GET /v1/storage/key/KEY?history`.
+/// The route for `GET /v1/storage/key/KEY?history`.
 pub(super) fn key_history(
     head: &RequestHead<'_, '_>,
     key: String,
@@ -37,8 +37,8 @@ pub(super) fn key_history(
     list(head, HistoryScope::Key(key), query)
 }
 
-/// `GET /v1/storage/keys?history`. Without a prefix, it lists all that the client may write. So a token with
-/// limited rights can find and undo its own writes.
+/// The route for `GET /v1/storage/keys?history`. Without a prefix, it lists all that the client may write. So a token
+/// with limited rights can find and undo its own writes.
 pub(super) fn prefix_history(
     request: &HttpRequest<'_>,
     prefix: Option<String>,
@@ -76,7 +76,8 @@ fn revision(query: &Query<'_>) -> Result<Option<Index>, Problem> {
     Ok(Some(revision))
 }
 
-/// An empty cursor is ignored, so that `after=$next` also works for the first page.
+/// Parses the parameter `after`: the position at which a page continues. An empty cursor is ignored, so that
+/// `after=$next` also works for the first page.
 fn cursor(query: &Query<'_>) -> Result<Option<Position>, Problem> {
     let text = query.get("after").unwrap_or_default();
     if text.is_empty() {
@@ -95,7 +96,8 @@ fn cursor(query: &Query<'_>) -> Result<Option<Position>, Problem> {
     )))
 }
 
-/// It names no key, because the page may end at a change that the client may not see.
+/// Formats a position as the cursor for the next page. It names no key, because the page may end at a change that the
+/// client may not see.
 fn cursor_text(position: Position) -> String {
     format!("{}.{}", position.revision, position.number)
 }
@@ -213,7 +215,7 @@ fn text(page: &HistoryPage) -> Vec<u8> {
     body
 }
 
-/// `GET /v1/storage/key/KEY?rev=R`.
+/// The route for `GET /v1/storage/key/KEY?rev=R`.
 pub(super) fn read_at(head: &RequestHead<'_, '_>, key: String, query: &Query<'_>) -> Result<Action, Problem> {
     query.refuse_with("rev", &OF_THE_PRESENT)?;
     refuse_conditions(head, "leave them out to read an earlier value")?;
@@ -251,7 +253,7 @@ impl Responder for PastValueResponder {
     }
 }
 
-/// `POST /v1/cluster/history?keep=SIZE`.
+/// The route for `POST /v1/cluster/history?keep=SIZE`.
 pub(crate) fn keep(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, "POST")?;
     let query = Query::parse(query, &["keep", "timeout"])?;
@@ -270,13 +272,15 @@ pub(crate) fn keep(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
     Ok(Action::once(request, query.timeout_ms()?, KeepResponder { bytes }))
 }
 
-/// A size needs its unit. A bare 20 is meant as a number of changes, and would drop the whole history.
+/// Parses the size in `?keep`, which must have a unit. A user who writes a bare 20 means 20 changes, but 20 bytes would
+/// drop the whole history.
 fn parse_keep(text: &str) -> Option<u64> {
     let bytes = parse_bytes(text).ok()?;
     let has_unit = text.contains(char::is_alphabetic);
     if bytes == 0 || (has_unit && bytes <= VERSIONS_BYTES_MAX) { Some(bytes) } else { None }
 }
 
+/// Answers a request to set the size of the history.
 #[derive(Debug)]
 struct KeepResponder {
     bytes: u64,

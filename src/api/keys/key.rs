@@ -131,7 +131,7 @@ enum KeyOperation {
     Delete,
 }
 
-/// Only `POST` can have the parameters that select a kind.
+/// Determines the kind of write from the method and the parameters. Only `POST` can have `append`, `add` or `delete`.
 fn key_operation(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<KeyOperation, Problem> {
     let deletes = head.method == "DELETE" || query.flag("delete")?;
     let appends = query.flag("append")?;

@@ -155,7 +155,7 @@ fn listing(query: &Query<'_>) -> Result<Listing, Problem> {
     Ok(Listing::Count)
 }
 
-/// Only JSON has a place for values.
+/// Chooses the format of a listing. Values and previews need JSON.
 fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Problem> {
     let is_json = query.flag("values")? || query.flag("preview")? || prefers_json(head);
     Ok(if is_json { ListingForm::Json } else { ListingForm::Text })
@@ -229,7 +229,7 @@ fn deleted_prefix(query: &Query<'_>) -> Result<String, Problem> {
 struct ListingResponder {
     listing: Listing,
     form: ListingForm,
-    /// As for a key, but compared with the revision of the listing.
+    /// The request's `If-Match` and `If-None-Match`, which are compared with the revision of the listing.
     condition: Condition,
 }
 
@@ -260,8 +260,8 @@ impl Responder for ListingResponder {
 }
 
 impl ListWaiter for ListingResponder {
-    /// The client's listing is still right, although writes to other keys may have raised the revision. Only
-    /// `If-Match` can make this anything but 304.
+    /// Answers a long poll during which no listed key has changed. The client's listing is still right, although writes
+    /// to other keys may have raised the revision. Only `If-Match` can make this anything but 304.
     fn unchanged(&self, revision: Index) -> Response {
         if let Some(refusal) = check_read_conditions(&self.condition, Some(revision), "listing") {
             return tagged(refusal, revision);
@@ -275,7 +275,7 @@ fn next(page: &Page) -> Option<&str> {
     if page.has_more { page.last_key() } else { None }
 }
 
-/// `time` is the logical time, from which the remaining TTLs are computed.
+/// Builds a page of a listing as JSON. `time` is the logical time, from which the remaining TTLs are computed.
 fn json(page: &Page, revision: Index, time: LogicalTime, grant: &Grant) -> Response {
     json_page(revision, next(page), |body| {
         write_list("keys", page.iter(), body, |listed, body| write_key(&listed, time, grant, body));

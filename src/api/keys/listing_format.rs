@@ -1,4 +1,4 @@
-//! The bytes of a listing: one key of it, a page, and the whole stream of `?limit=all`.
+//! Serializes listings: a single key, a page, and the whole stream of `?limit=all`.
 //!
 //! ```text
 //! {"key":"app/x","revision":8419,"size":4,"value":"text"}
@@ -40,7 +40,7 @@ pub struct StreamedListing {
     pub range: KeyRange,
     pub(super) form: ListingForm,
     pub(super) with_values: bool,
-    /// As for a page.
+    /// The request's `If-Match` and `If-None-Match`, which are compared with the revision of the listing.
     pub(super) condition: Condition,
 }
 
@@ -53,8 +53,8 @@ impl StreamedListing {
     }
 }
 
-/// The `ETag` of a listing is the store's revision, so every write changes it. It is weak, because text and
-/// JSON share it and because remaining TTLs decrease without a write.
+/// Adds the `ETag` to the response for a listing. The `ETag` of a listing is the store's revision, so every write
+/// changes it. It is weak, because text and JSON share it and because remaining TTLs decrease without a write.
 #[must_use]
 pub fn tagged(response: Response, revision: Index) -> Response {
     Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
@@ -98,7 +98,7 @@ pub struct ListingWriter {
 }
 
 impl ListingWriter {
-    /// For the state at `revision` and `time`, and a client with these rights.
+    /// Creates a writer for the state at `revision` and `time`, and a client with these rights.
     #[must_use]
     pub fn new(
         listing: &StreamedListing,
@@ -165,8 +165,8 @@ pub(super) fn write_key_with_preview(
     out.push(b'}');
 }
 
-/// The whole characters in the `beginning` of a value of `size` bytes. `None` if they are not text. The rest
-/// of the value has no say, because it may be long.
+/// The whole characters in the `beginning` of a value of `size` bytes. `None` if they are not text. The rest of the
+/// value is not examined, because it may be long.
 fn preview(beginning: &[u8], size: u64) -> Option<&str> {
     if beginning.contains(&0) {
         return None;

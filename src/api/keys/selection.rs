@@ -46,7 +46,7 @@ pub(super) fn text(page: &SelectedPage) -> Response {
     text_page(names.into_iter(), page.next.as_deref())
 }
 
-/// `time` is the logical time, from which the remaining TTLs are computed.
+/// Builds a page of selected keys as JSON. `time` is the logical time, from which the remaining TTLs are computed.
 pub(super) fn json(
     page: &SelectedPage,
     selection: &Selection,

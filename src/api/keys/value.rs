@@ -22,7 +22,7 @@ pub(crate) struct ValueResponder {
 }
 
 impl ValueResponder {
-    /// For a read without conditions.
+    /// Creates a responder for a read without conditions.
     pub(crate) fn new(key: &str) -> ValueResponder {
         ValueResponder { key: key.to_owned(), missing_is_error: false, condition: Condition::default() }
     }

@@ -20,7 +20,7 @@ use crate::replica::io::{Applied, OperationResult, Outcome, ReadResult, Reply, T
 pub(crate) struct WriteResponder {
     /// The write sets the value of one key: a put, an append or an add. Its revision becomes the `ETag`.
     pub(crate) is_put: bool,
-    /// For the text of a 412.
+    /// The conditions of the write, kept to explain a 412.
     pub(crate) precondition: Option<Box<Precondition>>,
 }
 

@@ -66,7 +66,8 @@ pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
     head.values("keva-heartbeat").any(|value| value == b"?1")
 }
 
-/// Earlier releases ignore that header, so the response echoes it.
+/// Echoes the header `Keva-Heartbeat` in the response. The client needs that confirmation, because earlier releases
+/// ignore the header.
 pub(crate) fn confirm_heartbeat(response: &mut Response) {
     response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
 }
@@ -112,7 +113,7 @@ fn quality(parameters: &str) -> Quality {
     QUALITY_MAX
 }
 
-/// `0`, `1`, or one of them with up to three decimals (RFC 9110, section 12.4.2).
+/// Parses a quality value: `0`, `1`, or one of them with up to three decimals (RFC 9110, section 12.4.2).
 fn parse_quality(text: &str) -> Option<Quality> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     if decimals.len() > 3 || !decimals.bytes().all(|byte| byte.is_ascii_digit()) {

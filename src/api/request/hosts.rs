@@ -24,7 +24,8 @@ pub struct HostNames {
 }
 
 impl HostNames {
-    /// `nodes`: the names of the nodes and of this host. `configured`: `host_names` and `--host-names`.
+    /// Collects the accepted names. `nodes`: the names of the nodes and of this host. `configured`: `host_names` and
+    /// `--host-names`.
     #[must_use]
     pub fn new(nodes: &[&str], configured: &[String]) -> HostNames {
         let nodes = nodes.iter().flat_map(|name| HostNames::forms_of(name)).collect();
@@ -107,9 +108,10 @@ impl HostNames {
         Err(Problem::new(Status::FORBIDDEN, "cross-site", detail))
     }
 
-    /// `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it is present, but without TLS browsers send it only
-    /// to localhost. `Origin` (RFC 6454) comes with every write and is compared with `Host`. A proxy may have
-    /// rewritten `Host`, so origins that the operator lists in `host_names` are accepted too.
+    /// Whether a web page of another site has sent the request. `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it is
+    /// present, but without TLS browsers send it only to localhost. `Origin` (RFC 6454) comes with every write and is
+    /// compared with `Host`. A proxy may have rewritten `Host`, so origins that the operator lists in `host_names` are
+    /// accepted too.
     fn is_cross_site(&self, head: &RequestHead<'_, '_>) -> bool {
         let has_fetch_site = head.values("sec-fetch-site").next().is_some();
         if has_fetch_site {
@@ -120,7 +122,7 @@ impl HostNames {
         head.values("origin").any(|origin| !self.is_own_origin(origin, node))
     }
 
-    /// `node` is the host and port that the request names.
+    /// Whether pages from `origin` count as this node's own. `node` is the host and port that the request names.
     fn is_own_origin(&self, origin: &[u8], node: &[u8]) -> bool {
         let page = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
         let Some(page) = page else { return false };
@@ -141,8 +143,8 @@ fn host_of(authority: &[u8]) -> &[u8] {
     host.strip_suffix(b".").unwrap_or(host)
 }
 
-/// A name never ends with a numeric label: no such top-level domain exists, and browsers read `127.1` as an
-/// address.
+/// Whether the host is an IP address rather than a name. A name never ends with a numeric label: no such top-level
+/// domain exists, and browsers read `127.1` as an address.
 fn is_address(host: &[u8]) -> bool {
     let last = host.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
     let is_numeric = !last.is_empty() && last.iter().all(u8::is_ascii_digit);

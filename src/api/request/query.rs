@@ -117,7 +117,7 @@ impl<'a> Query<'a> {
         )))
     }
 
-    /// `limit`: the most lines of a page.
+    /// `limit`: the most items on a page.
     ///
     /// # Errors
     /// It is not a number or out of bounds.
@@ -136,7 +136,7 @@ impl<'a> Query<'a> {
         )))
     }
 
-    /// `consistency`.
+    /// The value of the parameter `consistency`.
     ///
     /// # Errors
     /// The value is neither `linearizable` nor `stale`.

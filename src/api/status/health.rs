@@ -114,13 +114,15 @@ pub(super) fn check_cluster_health(verbose: bool, view: &NodeView<'_>) -> Result
     Err(Problem::new(Status::SERVICE_UNAVAILABLE, "not-healthy", detail))
 }
 
-/// A rolling restart or replacement must wait until this node votes, so a learner is not ready. The exception
-/// is a cluster with one voter: there, the learner gets its vote only together with a third node.
+/// Whether this node is not ready because it still waits for its vote. A rolling restart or replacement must wait until
+/// this node votes, so a learner is not ready. The exception is a cluster with one voter: there, the learner gets its
+/// vote only together with a third node.
 fn awaits_vote(view: &NodeView<'_>) -> bool {
     view.status.member_status == MemberStatus::Learner && view.voters().count() > 1
 }
 
-/// Every reason is reported as 503 `not-ready`, which is the status that readiness probes expect.
+/// The error of a failed readiness check. Every reason is reported as 503 `not-ready`, which is the status that
+/// readiness probes expect.
 fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem {
     if !verbose {
         let detail = "not ready; GET /readyz?verbose says why";

@@ -15,9 +15,10 @@ use crate::metrics::Responses;
 /// The parameters of `/help`.
 pub(super) const PARAMETERS: [&str; 2] = ["search", "timeout"];
 
-/// A search reads the whole manual on the loop's thread, and needs no token. So all clients share a small number.
+/// Most searches per second, for all clients together. A search reads the whole manual on the loop's thread, and needs
+/// no token.
 const SEARCHES_PER_SECOND_MAX: u32 = 8;
-/// Each word is one more pass over the manual.
+/// Most words in a search. Each word is one more pass over the manual.
 const WORDS_MAX: usize = 10;
 const RESULTS_MAX: usize = 20;
 const EXCERPT_WORDS_MAX: usize = 30;
@@ -49,7 +50,7 @@ pub(super) fn results(query: &str, is_html: bool) -> Response {
     manual(&format!("help {query}"), query, &as_html(query))
 }
 
-/// The best sections first. The name of a page leads to its beginning.
+/// The sections that match the query, best first. The name of a page leads to its beginning.
 fn find(query: &str) -> Vec<Section> {
     if words(query).len() > WORDS_MAX {
         return Vec::new();
@@ -78,7 +79,7 @@ fn as_text(query: &str) -> String {
     sections.iter().map(|section| format!("{}  {}\n", link(section), section.title())).collect()
 }
 
-/// An HTML `article`.
+/// The results as an HTML `article`.
 fn as_html(query: &str) -> String {
     let mut items = String::new();
     for section in find(query) {

@@ -1,4 +1,4 @@
-//! What the links between the voters mean for the next failure.
+//! Computes how missing links between the voters reduce the number of failures that the cluster survives.
 //!
 //! A cluster certainly survives if a majority of healthy voters is left in which each is linked to each. One
 //! voter that reaches a majority is not enough: its log may be too old to win an election.

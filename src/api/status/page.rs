@@ -80,8 +80,8 @@ fn modules() -> String {
     )
 }
 
-/// The modules as one, so that a hash can allow it. A policy that allowed scripts from this node would also
-/// allow every value with the type of a script.
+/// The console's modules, joined into one script, so that the Content-Security-Policy can allow it by its hash. A
+/// policy that allowed all scripts from this node would also allow every stored value with the type of a script.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| without_imports(&modules()));
 /// Forbids external resources, form submission and framing. Only the style and script above are allowed, by
 /// SHA-256.
@@ -93,7 +93,7 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 });
-/// The help has no script, and its search is a form.
+/// The Content-Security-Policy of the help pages. The help has no script, and its search is a form.
 static MANUAL_POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = sha256_base64(STYLE.as_bytes());
     format!(

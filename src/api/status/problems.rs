@@ -43,7 +43,7 @@ pub(crate) struct ClusterProblem<'a> {
     code: ProblemCode,
     /// The name of the node that has the problem. `None`: it is not about one node.
     node: Option<&'a str>,
-    /// A sentence without a final period.
+    /// The description for people: a sentence without a final period.
     pub(crate) text: String,
 }
 
@@ -341,7 +341,7 @@ mod tests {
 
     use super::*;
 
-    /// Serde numbers the variants, so a new one cannot be missed here.
+    /// All problem codes. Serde numbers the variants, so a new one cannot be missed here.
     fn all_codes() -> Vec<ProblemCode> {
         let variant = |number| ProblemCode::deserialize(U32Deserializer::<serde_json::Error>::new(number));
         (0..).map_while(|number| variant(number).ok()).collect()

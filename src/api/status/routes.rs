@@ -78,7 +78,7 @@ fn status_page(head: &RequestHead<'_, '_>, query: &str, page: StatusPage) -> Res
     Ok(Action::Describe(Box::new(page)))
 }
 
-/// `/`.
+/// The route for `/`.
 pub(crate) fn root(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     if !prefers_html(head) {
         return constant(head, query, page::text(page::ROOT));
@@ -86,7 +86,7 @@ pub(crate) fn root(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
     status_page(head, query, StatusPage::Html)
 }
 
-/// `/help`.
+/// The route for `/help`.
 pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
     let query = Query::parse(query, &help_search::PARAMETERS)?;
@@ -99,7 +99,7 @@ pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Acti
     Ok(Action::Answer(Ok(response)))
 }
 
-/// `/help/TOPIC`.
+/// The route for `/help/TOPIC`.
 pub(crate) fn help_topic(head: &RequestHead<'_, '_>, topic: &str, query: &str) -> Result<Action, Problem> {
     let Some(response) = page::help_topic(topic, prefers_html(head)) else {
         return Err(no_such_path(&format!("/help/{topic}")));
@@ -107,32 +107,32 @@ pub(crate) fn help_topic(head: &RequestHead<'_, '_>, topic: &str, query: &str) -
     constant(head, query, response)
 }
 
-/// `/v1/version`.
+/// The route for `/v1/version`.
 pub(crate) fn version(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     constant(head, query, Response::new(Status::OK, JSON, VERSION))
 }
 
-/// `/v1/openapi.json`.
+/// The route for `/v1/openapi.json`.
 pub(crate) fn openapi(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     constant(head, query, Response::new(Status::OK, JSON, OPENAPI.get()))
 }
 
-/// `/livez`.
+/// The route for `/livez`.
 pub(crate) fn live(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     constant(head, query, Response::new(Status::OK, TEXT, "ok\n"))
 }
 
-/// `/metrics`.
+/// The route for `/metrics`.
 pub(crate) fn metrics(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     status_page(head, query, StatusPage::Metrics)
 }
 
-/// `/v1/cluster`.
+/// The route for `/v1/cluster`.
 pub(crate) fn cluster(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     status_page(head, query, StatusPage::Cluster)
 }
 
-/// `/readyz`.
+/// The route for `/readyz`.
 pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, ALLOW_READ)?;
     let query = Query::parse(query, &["strict", "timeout", "verbose"])?;
@@ -149,6 +149,7 @@ pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
     Ok(Action::Submit(Submission { subject, ..submission }))
 }
 
+/// Answers `/readyz`.
 #[derive(Debug)]
 struct Readiness {
     is_verbose: bool,
@@ -178,7 +179,7 @@ impl Responder for Readiness {
     }
 }
 
-/// `/v1/cluster/leader`.
+/// The route for `/v1/cluster/leader`.
 pub(crate) fn leader(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     if head.method != "POST" {
         check_plain_read(head, query, "GET, HEAD, POST")?;
@@ -190,6 +191,7 @@ pub(crate) fn leader(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, 
     Ok(Action::once(Request::TransferLeader { to: None }, timeout_ms, Transfer { to }))
 }
 
+/// Answers a request to transfer leadership.
 #[derive(Debug)]
 struct Transfer {
     /// The name of the new leader. `None`: any suitable node.
@@ -206,13 +208,14 @@ impl Responder for Transfer {
         self.respond(reply, node)
     }
 
-    /// An unknown name may belong to a member that was just added.
+    /// Whether the request needs an up-to-date list of members. An unknown name may belong to a member that was just
+    /// added.
     fn depends_on_state(&self, node: &dyn NodeState) -> bool {
         let Some(name) = &self.to else { return false };
         node.members().iter().all(|member| member.name != *name)
     }
 
-    /// The replica knows its peers by ID.
+    /// Replaces the name of the new leader with its ID, which the replica needs.
     fn resolve(
         &mut self,
         request: &mut Request,
@@ -231,13 +234,14 @@ impl Responder for Transfer {
     }
 }
 
-/// `/v1/cluster/upgrade`.
+/// The route for `/v1/cluster/upgrade`.
 pub(crate) fn upgrade(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     check_method(head, "POST")?;
     let timeout_ms = Query::parse(query, &["timeout"])?.timeout_ms()?;
     Ok(Action::once(Request::Write(Command::Upgrade.into()), timeout_ms, Upgrade))
 }
 
+/// Answers a request to raise the format level.
 #[derive(Debug)]
 struct Upgrade;
 
@@ -247,13 +251,13 @@ impl Responder for Upgrade {
         Ok(Response::new(Status::OK, JSON, body).at(reply.revision))
     }
 
-    /// The replica may refuse the upgrade by what this node knows of the members.
+    /// Always true: the replica may refuse the upgrade by what this node knows of the members.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }
 }
 
-/// `/v1/cluster/members/NAME`. As for keys, clients that cannot send `DELETE` can use `POST ...?delete`.
+/// The route for `/v1/cluster/members/NAME`. As for keys, clients that cannot send `DELETE` can use `POST ...?delete`.
 pub(crate) fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Result<Action, Problem> {
     check_method(head, "DELETE, POST")?;
     let is_post = head.method == "POST";
@@ -268,6 +272,7 @@ pub(crate) fn remove(head: &RequestHead<'_, '_>, name: &str, query: &str) -> Res
     Ok(Action::once(request, timeout_ms, Removal { name: name.to_owned() }))
 }
 
+/// Answers a request to remove a member.
 #[derive(Debug)]
 struct Removal {
     name: String,
@@ -284,7 +289,8 @@ impl Responder for Removal {
     }
 }
 
-/// After `keva recover`, every request is sent to the new cluster with the same words.
+/// Fails if `keva recover` has replaced this cluster. All routes then give the same error, which points to the new
+/// cluster.
 fn refuse_if_given_up(reply: &Reply, node: &dyn NodeState) -> Result<(), Problem> {
     if reply.outcome == Outcome::NotApplied(NotApplied::GivenUp) {
         return Err(failure(&reply.outcome, node));

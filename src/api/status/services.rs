@@ -33,6 +33,7 @@ enum Format {
     Prometheus,
 }
 
+/// Answers `GET /v1/services`.
 #[derive(Debug)]
 struct Services {
     names: BTreeSet<String>,
@@ -124,15 +125,16 @@ impl Responder for Services {
     }
 }
 
-/// The waiting values, by the name of the lock and whether it has slots.
+/// The values of the waiters in each queue, by the name of the lock and whether it has slots.
 type Queues<'a> = BTreeMap<(String, bool), BTreeSet<&'a [u8]>>;
 
+/// This node's keys and queues, from which the health of services is computed.
 struct NodeCluster<'a> {
     store: &'a Store,
     now: u64,
     node_name: &'a str,
     summary: Summary<'a>,
-    /// Each is read once, however many reports name it.
+    /// A cache of the queues, so that each is read once, however many reports name it.
     queues: RefCell<Queues<'a>>,
 }
 

@@ -16,7 +16,7 @@ pub(crate) struct Summary<'a> {
     /// Reads and writes work, but one more failure stops them. A single node is not degraded: it never had a
     /// reserve.
     pub(crate) is_degraded: bool,
-    /// Empty if all is well.
+    /// What needs the operator's attention. Empty if all is well.
     pub(crate) problems: Vec<ClusterProblem<'a>>,
     /// Harmless observations: sentences without a final period.
     pub(crate) notes: Vec<String>,

@@ -42,7 +42,7 @@ pub struct NodeView<'a> {
     pub watchers: usize,
     /// Listings with `limit=all` that are being sent.
     pub listings: usize,
-    /// Such listings that were aborted because their revision could not be kept.
+    /// Listings with `limit=all` that were aborted because their revision could not be kept.
     pub aborted_listings: u64,
     /// Answered requests.
     pub responses: &'a Responses,
@@ -143,13 +143,13 @@ pub struct Member<'a> {
     #[serde(serialize_with = "as_text")]
     pub(crate) number: NodeId,
     pub(crate) votes: bool,
-    /// Shown only if it is `false`.
+    /// Whether the member may stay leader. Shown only if it is `false`.
     #[serde(skip_serializing_if = "bool::clone")]
     pub(crate) leads: bool,
     /// The public name for `status` and `is_lost`.
     pub(crate) state: &'static str,
-    /// This node knows its own role and the leader. While there is a leader, other connected members are
-    /// shown as followers. `None` for a member that is not connected.
+    /// The member's Raft role. This node knows its own role and the leader. While there is a leader, other connected
+    /// members are shown as followers. `None` for a member that is not connected.
     pub(crate) role: Option<&'static str>,
     pub(crate) address: &'a str,
     /// The name after this node's `--join` that leads to `address`.
@@ -168,7 +168,7 @@ pub struct Member<'a> {
     pub(crate) seen: Seen<'a>,
     #[serde(skip)]
     pub(crate) status: MemberStatus,
-    /// It is a voter that lost its data. A new node with the same name is about to replace it.
+    /// The member is a voter that lost its data. A new node with the same name is about to replace it.
     #[serde(skip)]
     pub(crate) is_lost: bool,
     /// The reason, if the connection was refused by either side.
@@ -180,13 +180,14 @@ pub struct Member<'a> {
     /// A node of this name is connected, and has an empty working directory.
     #[serde(skip)]
     pub(crate) runs_without_data: bool,
-    /// Its files were deleted while it ran.
+    /// The member's files were deleted while it ran.
     #[serde(skip)]
     pub(crate) has_lost_files: bool,
-    /// Its path leads to another directory than the one that it writes to.
+    /// The path of the member's working directory now leads to another directory than the one that it writes to.
     #[serde(skip)]
     pub(crate) is_directory_replaced: bool,
-    /// The address of its accepted process, and that of a second one which keeps being refused.
+    /// Set if the member runs twice: the address of its accepted process, and that of a clone which keeps being
+    /// refused.
     #[serde(skip)]
     pub(crate) runs_twice_at: Option<[SocketAddr; 2]>,
     /// Whether the member lacks a committed entry of the current term, and so can answer only stale reads.
@@ -196,19 +197,21 @@ pub struct Member<'a> {
     /// The problems that the leader reports for the member.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
-    /// Known only for this node.
+    /// How long the member waits for a silent leader. Known only for this node.
     #[serde(skip)]
     pub(crate) patience: Option<Patience>,
-    /// Known only for this node.
+    /// The cluster's name in the member's settings. Known only for this node.
     #[serde(skip)]
     pub(crate) cluster_name: Option<&'a str>,
 }
 
-/// What every node knows of a member alike. All is null if it is down, or runs a release without reports.
+/// The facts about a member that nodes report to each other, so that every node shows the same. All fields are null if
+/// the member is down, or runs a release without such reports.
 #[derive(Clone, Default, Serialize, Debug)]
 pub(crate) struct Seen<'a> {
     role: Option<&'static str>,
-    /// The entries that it lacks, as the leader says. 0 while it keeps up, so that writes cause no reports.
+    /// The number of entries that the member lacks, according to the leader. 0 while it keeps up, so that writes cause
+    /// no reports.
     behind: Option<u64>,
     disk_full: Option<bool>,
     /// The members to which its link is up.
@@ -348,7 +351,7 @@ fn state_name(status: MemberStatus, is_lost: bool) -> &'static str {
     }
 }
 
-/// See [`Member::role`].
+/// The role to show for a member: see [`Member::role`].
 fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'static str> {
     if id == status.id {
         return Some(status.role.as_str());
@@ -361,7 +364,8 @@ fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'stat
     Some(if id == leader { "leader" } else { "follower" })
 }
 
-/// A node that moved may still announce its old address. A loopback address is useless to other hosts.
+/// The address to show for a member. A node that has moved may still announce its old address, so the address of its
+/// link is preferred. The exception is a loopback address, which is useless to other hosts.
 fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &'a str {
     if let Some(link) = link
         && let Some([earlier, current]) = link.moved
@@ -374,8 +378,8 @@ fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &
     &node.address
 }
 
-/// A leader that was not told its address learns of its own move only from the peers. An address of the other
-/// family is no move.
+/// Whether both addresses are IPv4, or both IPv6. A leader without a configured address learns that it has moved only
+/// from its peers. An address of the other family does not show a move.
 fn is_same_family(one: &str, other: &str) -> bool {
     matches!(
         (one.parse(), other.parse()),
@@ -383,7 +387,7 @@ fn is_same_family(one: &str, other: &str) -> bool {
     )
 }
 
-/// IDs are written as strings, because many JSON parsers lose precision on 64-bit numbers.
+/// Serializes a node ID as a string, because many JSON parsers lose precision on 64-bit numbers.
 fn as_text<S: Serializer>(number: &NodeId, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(number)
 }

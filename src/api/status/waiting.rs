@@ -18,7 +18,7 @@ pub(crate) fn for_founding(view: &NodeView<'_>) -> Option<String> {
     Some(obstacle.clone())
 }
 
-/// The voters that are missing, if the others are no majority.
+/// Describes the missing voters, if the remaining ones are not a majority.
 pub(crate) fn for_majority(view: &NodeView<'_>) -> Option<String> {
     if view.has_majority() {
         return None;

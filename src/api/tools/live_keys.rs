@@ -1,12 +1,12 @@
-//! The keys of tools that describe the present, such as locks. `keva restore` does not write them into a
-//! cluster that is in use. Most tools need no entry: a time to live protects their keys.
+//! The keys of tools that hold live state, such as locks. `keva restore` does not write them into a cluster that is in
+//! use. Most tools need no entry: a time to live protects their keys.
 
 /// Where Terraform keeps its states and locks.
 pub(crate) const TERRAFORM_PREFIX: &str = "terraform/";
 /// Where Patroni keeps its directories by default.
 pub(crate) const PATRONI_PREFIX: &str = "service/";
 
-/// The tools whose keys need more care than a look at their time to live.
+/// The tools whose live keys a restore cannot recognize by a time to live alone.
 pub(crate) static LIVE_KEYS: [Tool; 2] = [
     Tool {
         keys: ToolKeys::Locks(Locks { prefix: TERRAFORM_PREFIX, names: &["lock", "lock-id"] }),
@@ -33,7 +33,7 @@ pub(crate) struct Tool {
     pub(crate) reason: &'static str,
 }
 
-/// The keys of a tool that describe the present.
+/// The keys in which a tool holds live state, such as locks.
 pub(crate) enum ToolKeys {
     Locks(Locks),
     Directories(Directories),
@@ -51,6 +51,7 @@ pub(crate) struct Directories {
     pub(crate) default_prefix: &'static str,
     /// The part of a directory in which each member keeps a key alive.
     pub(crate) members: &'static str,
-    /// Other programs have members too. Those of this tool publish JSON with one of these fields.
+    /// The JSON fields that identify a member of this tool. One is enough. Other programs may have keys for members
+    /// too.
     pub(crate) member_fields: &'static [&'static str],
 }

@@ -19,6 +19,7 @@ use crate::http::problem::Problem;
 /// Parses the head of a request. Path and query are still percent-encoded.
 type Route = fn(&HttpRequest<'_>, Target<'_>) -> Result<Routed, Problem>;
 
+/// The functions that implement one tool's protocol.
 struct Tool {
     /// Whether the path is one of the tool's.
     serves: fn(&str) -> bool,

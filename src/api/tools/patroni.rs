@@ -46,7 +46,8 @@ const INVALID: u16 = 209;
 const TRY_AGAIN: u16 = 300;
 const WAIT_ENDED: u16 = 400;
 
-/// Patroni asks for `/version` and `/v3` if its store has the type `etcd3`. The error tells how to change it.
+/// Whether this module handles the path. Patroni asks for `/version` and `/v3` if its store has the type `etcd3`. The
+/// error tells how to change it.
 pub(super) fn serves(path: &str) -> bool {
     path.starts_with(PATH) || path == "/version" || path.starts_with("/v3")
 }
@@ -88,7 +89,7 @@ fn key_of(path: &str, is_recursive: bool) -> Result<String, Problem> {
     Ok(key.to_owned())
 }
 
-/// Never 404, which the client would take for a missing key.
+/// The error for a part of etcd's API that Keva lacks. It is never 404, which the client would take for a missing key.
 fn unsupported(what: &str) -> Problem {
     let detail = format!(
         "{what} is not supported: /v2/ serves only the requests of Patroni (see /help/patroni); other \
@@ -252,7 +253,7 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
     Ok((command, PatroniChange { key, value: Some(value.to_owned()), is_new }))
 }
 
-/// The form gives `ttl` in seconds.
+/// Parses the form's `ttl`, which is in seconds, into milliseconds.
 fn parse_ttl_ms(form: &Query<'_>) -> Result<Option<u64>, Problem> {
     let Some(seconds) = parsed::<u64>(form, "ttl", "a number of seconds")? else { return Ok(None) };
     let ttl_ms = seconds.saturating_mul(1000);
@@ -299,7 +300,7 @@ impl Responder for PatroniChange {
         Ok(with_index(response, revision))
     }
 
-    /// Until the cluster is upgraded, every `PUT` is a write.
+    /// Turns a renewal into an ordinary write, if the cluster's format level has no renewals yet.
     fn resolve(
         &mut self,
         request: &mut Request,

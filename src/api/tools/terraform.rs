@@ -45,7 +45,7 @@ const PATH: &str = "/v1/terraform/";
 #[derive(Clone, Debug)]
 struct StateChange {
     verb: Verb,
-    /// `terraform/NAME/`.
+    /// The prefix of the state's keys: `terraform/NAME/`.
     prefix: String,
     /// The ID of the client's lock. Empty if it names none.
     id: String,
@@ -53,6 +53,7 @@ struct StateChange {
     parent: Option<String>,
 }
 
+/// What a request does to a state or its lock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Verb {
     Store,
@@ -70,7 +71,7 @@ enum Verb {
 struct Lock {
     #[serde(rename = "ID")]
     id: String,
-    /// Empty from `force-unlock`.
+    /// The holder of the lock. Empty in a request from `force-unlock`.
     #[serde(rename = "Who", default)]
     who: String,
 }
@@ -277,7 +278,7 @@ impl Responder for StateChange {
         }
     }
 
-    /// The meaning of `NAME/lock` depends on which states exist.
+    /// Whether the request needs up-to-date keys. The meaning of `NAME/lock` depends on which states exist.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         self.parent.is_some()
     }
@@ -339,8 +340,8 @@ fn redirect(change: &mut StateChange, redirected: &mut Transaction, parent: Stri
     }
 }
 
-/// The first save shows that the address names a state after all. Its run has locked the parent, so that lock
-/// moves here.
+/// Adds operations to `save` that move the lock from the parent state to this one. An address such as `NAME/lock` was
+/// first taken for the lock of NAME. The first save shows that it names a state of its own.
 fn take_over_lock(change: &StateChange, save: &mut Transaction, parent: String, holder: Vec<u8>) {
     let unlock_parent = StateChange { verb: Verb::Unlock, prefix: parent, ..change.clone() };
     let release = transaction(&unlock_parent, Vec::new());

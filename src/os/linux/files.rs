@@ -108,7 +108,7 @@ pub(crate) fn create_scratch(name: &str) -> io::Result<File> {
     Ok(memfd_create(name, MemfdFlags::CLOEXEC)?.into())
 }
 
-/// Keeps all of `source` where it never reaches a file system. Also returns its length.
+/// Reads all of `source` into memory, so that it never reaches a file system. Also returns its length.
 pub(crate) fn read_into_memory(name: &str, source: &mut dyn Read) -> io::Result<(impl FileExt + use<>, u64)> {
     let mut file = create_scratch(name)?;
     let length = io::copy(source, &mut file)?;

@@ -1,4 +1,4 @@
-//! A SIGKILL for the user's command when this process dies.
+//! The kill switch, which sends SIGKILL to the user's command when this process dies.
 
 #![allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 
@@ -24,7 +24,7 @@ pub(crate) struct KillSwitch {
 }
 
 impl KillSwitch {
-    /// `target` is a process ID, or the negative ID of a process group.
+    /// Arms a kill switch for `target`, which is a process ID, or the negative ID of a process group.
     pub(crate) fn new(target: i32) -> io::Result<KillSwitch> {
         let switch = KillSwitch::unarmed()?;
         switch.arm(target)?;

@@ -14,7 +14,8 @@ const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
 #[cfg(target_env = "gnu")]
 const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
 
-/// Both sizes while memory is tight. Large values are slower then, and leave no gaps.
+/// Replaces `OWN_PAGES_BYTES_MIN` and `HEAP_KEPT_BYTES_MAX` while memory is tight. Large values are slower then, and
+/// leave no gaps.
 #[cfg(target_env = "gnu")]
 const TIGHT_BLOCK_BYTES: i32 = 64 << 10;
 
@@ -36,8 +37,9 @@ pub(crate) fn process_bytes() -> u64 {
     anonymous_pages(&statm).unwrap_or(0) * page_size() as u64
 }
 
-/// Left alone, glibc adapts both sizes to the last block that was freed. It then puts copies of the largest
-/// values into the heap, where they leave holes, and asks the system for new pages for each smaller value.
+/// Sets glibc's thresholds for `mmap` and for trimming the heap. By default, glibc adapts both to the last block that
+/// was freed. It then puts copies of the largest values into the heap, where they leave holes, and asks the system for
+/// new pages for each smaller value.
 #[cfg_attr(not(target_env = "gnu"), allow(unused_variables, reason = "only glibc is tuned"))]
 pub(crate) fn tune_allocator(is_tight: bool) {
     #[cfg(target_env = "gnu")]
@@ -64,8 +66,8 @@ unsafe extern "C" {
     safe fn mallopt(parameter: std::ffi::c_int, value: std::ffi::c_int) -> std::ffi::c_int;
 }
 
-/// glibc's allocator keeps all freed memory below the highest block in use. musl's allocator returns it
-/// without help.
+/// Returns free memory to the operating system. glibc's allocator keeps all freed memory below the highest block in
+/// use. musl's allocator returns it without help.
 #[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 pub(crate) fn trim() {
     #[cfg(target_env = "gnu")]

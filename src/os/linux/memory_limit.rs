@@ -17,7 +17,7 @@ const ADDRESSABLE_BYTES_MAX: Option<u64> =
 /// systemd creates this file if it has booted a container.
 const CONTAINER_FILE: &str = "run/systemd/container";
 
-/// Where the limits are.
+/// Reads the system's memory limits from its files.
 #[derive(Debug)]
 pub(super) struct SystemMemory {
     /// The root of the file system.
@@ -28,7 +28,7 @@ pub(super) struct SystemMemory {
 /// A mounted hierarchy of control groups.
 #[derive(Debug)]
 struct Mount {
-    /// Version 1 has one hierarchy for memory alone.
+    /// Whether this is cgroup version 1, which has a separate hierarchy for memory.
     is_version_1: bool,
     /// The group at the top of the mount. In a container, it is often the container's own.
     group: PathBuf,
@@ -123,7 +123,7 @@ fn host_bytes() -> u64 {
     bytes.min(ADDRESSABLE_BYTES_MAX.unwrap_or(u64::MAX))
 }
 
-/// A file that cannot be read sets no limit.
+/// The content of a file. Empty if it cannot be read, so that it sets no limit.
 fn read(path: &Path) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }

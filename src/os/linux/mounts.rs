@@ -16,7 +16,7 @@ use crate::os::records::NamedProcess;
 /// A line of `mountinfo`: see proc(5).
 #[derive(PartialEq, Eq, Debug)]
 struct Mount {
-    /// It is unique among all namespaces, but is reused after an unmount.
+    /// The ID of the mount. It is unique among all namespaces, but is reused after an unmount.
     id: u64,
     /// The file system's number, as `major:minor`. A bind mount shares it with its origin.
     device: String,

@@ -27,16 +27,16 @@ pub(crate) fn adopt_orphans() {
     let _ = set_child_subreaper(Some(getpid()));
 }
 
-/// The kernel follows the descendants of a new command by itself.
+/// Does nothing on Linux: the kernel follows the descendants of a new command by itself.
 pub(crate) fn follow(_command: Pid) {}
 
-/// A list needs no wait.
+/// Does nothing on Linux: listing processes waits for no other program, so it needs no deadline.
 pub(crate) fn answer_by(_deadline: Duration) {}
 
-/// No process is known without a list.
+/// Does nothing on Linux: this back end remembers no processes from earlier lists.
 pub(crate) fn kill_known(_unrelated: &[Pid]) {}
 
-/// All orphans are real children.
+/// Always false on Linux: orphans become real children of this process, so none needs to be tracked.
 pub(crate) fn has_followed_orphans() -> bool {
     false
 }
@@ -56,7 +56,7 @@ pub(crate) fn list() -> Vec<Process> {
     entries.flatten().filter_map(|entry| read_process(&entry)).collect()
 }
 
-/// `None` if the entry is not a process, has no parent, or is gone.
+/// Reads a process from its entry in `/proc`. `None` if the entry is not a process, has no parent, or is gone.
 fn read_process(entry: &DirEntry) -> Option<Process> {
     let number = entry.file_name().to_str()?.parse().ok()?;
     let pid = Pid::from_raw(number)?;

@@ -23,13 +23,13 @@ pub(crate) struct Mappings {
 }
 
 impl Mappings {
-    /// Empty without `/proc`.
+    /// Reads the mappings of this process. Empty without `/proc`.
     pub(crate) fn read() -> Mappings {
         let maps = fs::read("/proc/self/maps").unwrap_or_default();
         Mappings::parse(&String::from_utf8_lossy(&maps), page_size())
     }
 
-    /// See `maps` in proc(5).
+    /// Parses the text of `/proc/self/maps`: see proc(5).
     fn parse(maps: &str, page_bytes: usize) -> Mappings {
         let mut mappings = Mappings::default();
         for line in maps.lines() {
@@ -77,7 +77,7 @@ fn parse_range(text: &str) -> Option<Range<usize>> {
     Some(usize::from_str_radix(start, 16).ok()?..usize::from_str_radix(end, 16).ok()?)
 }
 
-/// An error is ignored: the process then works as it does without the lock.
+/// Locks a range of addresses into memory. An error is ignored: the process then works as it does without the lock.
 #[allow(unsafe_code, reason = "no safe crate has this function; see the SAFETY comment")]
 fn lock_range(range: &Range<usize>, flags: libc::c_uint) {
     // SAFETY: locking changes no contents, and the kernel refuses a range that is no longer mapped.

@@ -18,7 +18,8 @@ pub(crate) fn link_local_interfaces() -> BTreeSet<u32> {
     table.lines().filter_map(link_local_interface).collect()
 }
 
-/// A line of the table begins with an address and the number of its interface, both hexadecimal.
+/// The interface in a line of `ADDRESS_TABLE`, if its address is link-local. A line of the table begins with an address
+/// and the number of its interface, both hexadecimal.
 fn link_local_interface(line: &str) -> Option<u32> {
     if !line.starts_with("fe80") {
         return None;

@@ -7,10 +7,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;
 use rustix::time::Timespec;
 
-/// The timeout of `poll` stands still during a suspend. So a wait ends at most this long after the host has woken.
+/// Longest single wait. The timeout of `poll` stands still during a suspend. So a wait ends at most this long after the
+/// host has woken.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// On macOS, this clock counts a suspend. `CLOCK_MONOTONIC` does too, but can step back with the wall clock.
+/// The time since the host booted. On macOS, this clock counts a suspend. `CLOCK_MONOTONIC` does too, but can step back
+/// with the wall clock.
 #[allow(unsafe_code, reason = "rustix lacks this clock on macOS; see the SAFETY comment")]
 pub(crate) fn uptime() -> Duration {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

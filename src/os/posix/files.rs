@@ -84,7 +84,7 @@ pub(crate) fn drop_cached_pages(
     Ok(())
 }
 
-/// Keeps all of `source` where it never reaches a file system. Also returns its length.
+/// Reads all of `source` into memory, so that it never reaches a file system. Also returns its length.
 pub(crate) fn read_into_memory(
     _name: &str,
     source: &mut dyn Read,
@@ -142,7 +142,7 @@ pub(crate) fn copy_access_list(old: &File, new: &File) -> io::Result<()> {
     if Errno::from_io_error(&error) == Some(Errno::NOTSUP) { Ok(()) } else { Err(error) }
 }
 
-/// POSIX has no access control lists.
+/// Does nothing. POSIX has no access control lists.
 #[cfg(not(target_os = "macos"))]
 pub(crate) fn copy_access_list(_old: &File, _new: &File) -> io::Result<()> {
     Ok(())
@@ -152,7 +152,8 @@ pub(crate) fn is_mount_root(_folder: &File, _path: &Path) -> Option<bool> {
     None
 }
 
-/// On macOS, `/dev/fd/2` is the same description, whose flags other processes share.
+/// Always `None`. On macOS, opening `/dev/fd/2` gives the same open file description, whose flags other processes
+/// share.
 pub(crate) fn reopen_standard_error() -> Option<OwnedFd> {
     None
 }

@@ -1,4 +1,4 @@
-//! A SIGKILL for the user's command when this process dies.
+//! The kill switch, which sends SIGKILL to the user's command when this process dies.
 
 use std::io::{self, PipeWriter, Write as _, pipe};
 use std::os::unix::process::CommandExt as _;
@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 use crate::os::launch::Launch;
 use crate::os::posix::processes::GUARD_SCRIPT;
 
-/// The shell that does the work is an orphan, so that it is never taken for a process of the command. Without the
-/// copy of standard input, it would read from `/dev/null`.
+/// The script that starts the kill switch's shell. That shell is an orphan, so that it is never taken for a process of
+/// the command. Without the copy of standard input, it would read from `/dev/null`.
 const LAUNCHER: &str = "exec 3<&0; parent=none rounds=100; (eval \"$SCRIPT\") <&3 &";
 
 /// Makes a shell kill a process or a process group if this process ends while the value exists, even by `kill -9`.
@@ -18,7 +18,7 @@ pub(crate) struct KillSwitch {
 }
 
 impl KillSwitch {
-    /// `target` is a process ID, or the negative ID of a process group.
+    /// Arms a kill switch for `target`, which is a process ID, or the negative ID of a process group.
     pub(crate) fn new(target: i32) -> io::Result<KillSwitch> {
         let switch = KillSwitch::unarmed()?;
         switch.arm(target)?;

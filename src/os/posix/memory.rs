@@ -20,7 +20,7 @@ pub(crate) fn may_hide_limit() -> bool {
     false
 }
 
-/// 0 stands for unknown.
+/// Always 0, which means that the memory use is unknown.
 pub(crate) fn process_bytes() -> u64 {
     0
 }

@@ -1,4 +1,4 @@
-//! POSIX cannot list mounts, so no unmount can be verified.
+//! Stubs for the functions on mounts. POSIX cannot list mounts, so no unmount can be verified.
 
 use std::io;
 use std::path::{Path, PathBuf};

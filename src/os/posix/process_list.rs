@@ -11,7 +11,7 @@ use rustix::process::{Pid, getpid};
 use crate::os::posix::clock::{poll_readable, uptime};
 
 const COLUMNS: [&str; 6] = ["pid=", "ppid=", "pgid=", "stat=", "lstart=", "args="];
-/// The start time looks like `Mon Jan  4 09:30:00 2027`.
+/// The number of words in a start time, which looks like `Mon Jan 4 09:30:00 2027`.
 const START_WORDS: usize = 5;
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 
@@ -21,13 +21,14 @@ pub(super) struct Row {
     pub(super) pid: Pid,
     pub(super) parent: Pid,
     pub(super) group: Pid,
-    /// It tells this process from a later one with the same ID.
+    /// When the process started. It tells this process from a later one with the same ID.
     pub(super) start_time: String,
     /// The words after the name of the program, separated by spaces.
     pub(super) arguments: String,
 }
 
-/// `None` if `ps` is missing, as it may be in a sandbox, or fails, or has not answered by this [`uptime`].
+/// Runs `ps`, and parses its output. `None` if `ps` is missing, as it may be in a sandbox, or fails, or has not
+/// answered by this [`uptime`].
 pub(super) fn read_rows(deadline: Duration) -> Option<Vec<Row>> {
     let mut command = Command::new("/bin/ps");
     command.args(["-A", "-ww"]);
@@ -71,7 +72,8 @@ fn read_output(pipe: ChildStdout, deadline: Duration) -> io::Result<Vec<u8>> {
     }
 }
 
-/// `None` for a zombie. A process without a parent or a group counts as a child or a member of process 1.
+/// Parses one line from `ps`. `None` for a zombie. A process without a parent or a group counts as a child or a member
+/// of process 1.
 fn parse_row(line: &str) -> Option<Row> {
     let mut words = line.split_whitespace();
     let mut next_number = || words.next()?.parse::<i32>().ok();

@@ -22,12 +22,13 @@ pub(crate) const FINDS_DAEMONS: bool = false;
 
 /// How long a list is used. The exit of `ps` wakes this process, which would otherwise ask again at once.
 const LIST_AGE_MAX: Duration = Duration::from_millis(100);
-/// The same for questions that are asked all the time while a command runs.
+/// How long a list of processes is reused for the frequent checks while a command runs.
 const IDLE_LIST_AGE_MAX: Duration = Duration::from_millis(900);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 static FOLLOWER: Mutex<Follower> = Mutex::new(Follower::new());
 
+/// Tracks the descendants of this process from one list of `ps` to the next.
 #[derive(Debug)]
 struct Follower {
     /// The latest list, in which each orphan has its nearest ancestor as its parent. Empty if `ps` has failed.
@@ -37,7 +38,7 @@ struct Follower {
     descendants: Vec<Row>,
     /// The command's process group, until it is empty: its ID may be reused then.
     group: Option<Pid>,
-    /// See [`answer_by`].
+    /// The uptime after which no call waits for `ps`: see [`answer_by`].
     deadline: Duration,
 }
 
@@ -83,7 +84,7 @@ impl Follower {
         self.descendants = self.rows.iter().filter(|row| descendants.contains(&row.pid)).cloned().collect();
     }
 
-    /// The nearest comes first.
+    /// The ancestors that a process had in the previous list, the nearest first.
     fn former_ancestors(&self, pid: Pid) -> impl Iterator<Item = Pid> {
         let parent_of = |pid: &Pid| self.descendants.iter().find(|row| row.pid == *pid).map(|row| row.parent);
         iter::successors(parent_of(&pid), parent_of).take(self.descendants.len())
@@ -127,7 +128,8 @@ fn follower(age_max: Duration) -> MutexGuard<'static, Follower> {
     follower
 }
 
-/// No question waits for `ps` beyond this [`uptime`], because a command must be stopped then. It gets no list instead.
+/// Sets the [`uptime`] beyond which no call waits for `ps`, because a command must be stopped then. A call that reaches
+/// this deadline gets no list.
 pub(crate) fn answer_by(deadline: Duration) {
     lock().deadline = deadline;
 }
@@ -150,7 +152,7 @@ pub(crate) fn running_image() -> String {
     std::env::current_exe().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// POSIX cannot: see [`follow`].
+/// Does nothing, because POSIX cannot adopt orphans: see [`follow`].
 pub(crate) fn adopt_orphans() {}
 
 /// Takes note of a command that has just started.
@@ -202,12 +204,13 @@ pub(crate) fn has_arguments(pid: Pid, words: &[&str]) -> bool {
     follower(LIST_AGE_MAX).row(pid).is_some_and(|row| row.arguments.starts_with(&words.join(" ")))
 }
 
-/// Without control groups, only a shutdown signals the processes of several groups, and that reaches all.
+/// Always true. Without control groups, only a system shutdown signals several process groups, and it reaches every
+/// process.
 pub(crate) fn is_in_own_service(_pid: Pid) -> bool {
     true
 }
 
-/// There are no marks.
+/// Does nothing: this back end cannot mark processes.
 pub(crate) fn set_mark(_mark: Mark) {}
 
 pub(crate) fn restore_mark(_pid: Pid) {}
@@ -222,7 +225,8 @@ mod tests {
         Pid::from_raw(number).unwrap()
     }
 
-    /// Each process is its ID, its parent, its group and its start time. Returns the descendants.
+    /// Gives the follower a new list. Each process is its ID, its parent, its group and its start time. Returns the
+    /// descendants.
     fn see(follower: &mut Follower, listed: &[[i32; 4]]) -> Vec<i32> {
         let row = |&[number, parent, group, start_time]: &[i32; 4]| Row {
             pid: pid(number),

@@ -20,10 +20,11 @@ pub const ENDING: [Signal; 11] = [
     Signal::XFSZ,
 ];
 
-/// Only the usual signals ask a node to stop.
+/// The signals besides the usual ones that ask a node to stop. POSIX has none.
 pub(crate) const SHUTDOWN: [i32; 0] = [];
 
-/// None is caught, because macOS does not tell a real fault from a signal that a process has sent.
+/// The fault signals to catch. None is caught, because macOS does not tell a real fault from a signal that a process
+/// has sent.
 pub(crate) const FAULTS: [Signal; 0] = [];
 
 /// The highest signal that all systems have.
@@ -52,7 +53,8 @@ pub(crate) fn ignored_here() -> u64 {
     mask
 }
 
-/// That is unknown. So each process that has got a signal may be handling it.
+/// The signals that another process ignores. POSIX does not tell, so the mask is empty: each process that has got a
+/// signal may be handling it.
 pub(crate) fn ignored_by(_process: Pid) -> u64 {
     0
 }

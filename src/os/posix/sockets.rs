@@ -5,12 +5,13 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::net::SocketAddr;
 
-/// None are known, so a link-local address works only if it names its interface.
+/// The interfaces with a link-local address. None are known, so a link-local address works only if it names its
+/// interface.
 pub(crate) fn link_local_interfaces() -> BTreeSet<u32> {
     BTreeSet::new()
 }
 
-/// TCP's own limit applies, which is some minutes.
+/// Does nothing. TCP's own limit applies, which is some minutes.
 pub(crate) fn limit_unacknowledged_time(_socket: impl AsFd, _timeout_ms: u32) -> io::Result<()> {
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use crate::os::records::ProcessUse;
 
-/// POSIX tells only the peak of the memory, and does not count descriptors.
+/// Always `None`. POSIX tells only the peak of the memory, and does not count descriptors.
 pub(crate) fn process_use() -> Option<ProcessUse> {
     None
 }

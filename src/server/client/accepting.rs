@@ -149,7 +149,7 @@ impl Clients {
         if self.regular_count() >= self.connections_max {
             let owner = self.table.get(key).expect("it has a request").owner();
             let regular = self.table.iter().filter(|(_, client)| !client.connection.is_surplus);
-            // The newest request goes: it is the last in its line.
+            // The newest request goes: it is the last in its queue.
             let places = regular.map(|(key, client)| {
                 (client.owner(), (client.tickets.first().copied().unwrap_or(Ticket(u64::MAX)), key))
             });
@@ -165,7 +165,7 @@ impl Clients {
         self.table.count() - self.surplus.len()
     }
 
-    /// The one of `others` that must end in favour of this request, if any.
+    /// The request among `others` that must end to make space for the request `ticket`, if any.
     pub(crate) fn displaced_by(
         &self,
         ticket: Ticket,
@@ -188,7 +188,8 @@ impl Clients {
     }
 }
 
-/// The last place of the client that has most, unless that client would then have fewer than `newcomer`.
+/// Chooses what to evict for `newcomer`: the last of the `places` of the client that has most. `None` if that client
+/// would then have fewer than `newcomer`.
 fn place_to_give_up<T: Ord>(newcomer: ClientId, places: impl Iterator<Item = (ClientId, T)>) -> Option<T> {
     let mut by_client: BTreeMap<ClientId, Vec<T>> = BTreeMap::new();
     for (client, place) in places {

@@ -39,7 +39,7 @@ const PIPELINED_IN_PROGRESS_MAX: usize = 2_048;
 const DESCRIPTIONS_PER_TURN_MAX: usize = 64;
 /// About this many bytes are written to all clients in one turn.
 const CLIENTS_WRITE_BYTES_PER_TURN: usize = 16 << 20;
-/// A connection may always read and write this many bytes in its turn.
+/// The smallest quota of a connection: it may always read and write this many bytes when it is served.
 const TRANSFER_BYTES_MIN: usize = 16 << 10;
 
 /// All client connections.
@@ -406,7 +406,8 @@ impl Clients {
         self.table.count()
     }
 
-    /// Call this after a connection's state has changed: it may have new complete requests or new output.
+    /// Queues the complete requests of a connection. Call this after a connection's state has changed: it may have new
+    /// complete requests or new output.
     fn collect_calls(&mut self, now: Millis, key: Key) {
         self.table.get_mut(key).expect("the connection is open").collect_calls(now);
         self.list_if_has_call(key);

@@ -61,9 +61,10 @@ pub struct ClientConnection {
     /// The connection is over the limit for their number, and gets only one response. Even a refusal waits for
     /// the request, because many clients treat an earlier response as a broken connection.
     pub(crate) is_surplus: bool,
-    /// Only [`ClientConnection::surplus`] sets this. A node decides for each request whether it serves it.
+    /// The connection serves only health checks. Only [`ClientConnection::surplus`] sets this: a running node decides
+    /// for each request instead.
     pub(crate) serves_only_probes: bool,
-    /// The connections have little memory, so a request is read only after the previous response has left.
+    /// Backpressure while memory is short: a request is read only after the previous response has been sent.
     pub(super) is_frugal: bool,
     stage: ConnectionStage,
 }
@@ -130,13 +131,13 @@ impl ClientConnection {
         self.inbox.receive(now, bytes);
     }
 
-    /// The end of the input (FIN) has been read. The client may still read.
+    /// Notes that the end of the input (FIN) has been read. The client may still read.
     pub fn receive_end(&mut self, now: Millis) {
         self.input_ended = true;
         self.announce_end(now);
     }
 
-    /// The client has closed its side (FIN), but some of its data may still be unread. The client may still
+    /// Notes that the client has closed its side (FIN), but some of its data may still be unread. The client may still
     /// read.
     pub fn announce_end(&mut self, now: Millis) {
         self.end_announced = true;
@@ -227,7 +228,8 @@ impl ClientConnection {
         self.outbox.send_piece(now, piece);
     }
 
-    /// Returns whether this is a watch that has got a new list of members.
+    /// Sends the list of members, if this connection is a watch that follows it and the list has changed. Returns
+    /// whether it was sent.
     pub(super) fn announce_members(&mut self, now: Millis) -> bool {
         self.outbox.announce_members(now, &self.context)
     }
@@ -438,7 +440,7 @@ impl ClientConnection {
         self.advance_output(now);
     }
 
-    /// The body has waited for memory, which does not count as the client's time.
+    /// Restarts the timeout of a body that had to wait for memory. That wait does not count against the client.
     pub(super) fn resume_upload(&mut self, now: Millis) {
         if !self.inbox.expects_continue() {
             self.inbox.start_body(now);

@@ -10,7 +10,7 @@ use crate::net::throttle::Throttle;
 use crate::secrets::Validity;
 use crate::util::time::Millis;
 
-/// Shared by all client connections of a node, behind an `Rc`.
+/// The state that is shared by all client connections of a node, behind an `Rc`.
 #[derive(Debug, Default)]
 pub struct ClientContext {
     /// Size limits and timeouts.

@@ -1,7 +1,7 @@
 //! Notices a waiting client that has gone silent without closing its connection.
 //!
 //! A request with `Keva-Waiter: NAME TIME` promises that other requests bring `Keva-Waiter: NAME` to this node at least
-//! that often. Otherwise the node closes the connection, and so the client leaves its line. Heartbeats are whole
+//! that often. Otherwise the node closes the connection, and so the client leaves its queue. Heartbeats are whole
 //! requests because a proxy passes nothing else on, and a frozen process still answers TCP's keepalives.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,12 +52,14 @@ impl WaiterHeader {
 pub(super) struct Heartbeats {
     promises: BTreeMap<Ticket, Promise>,
     names: BTreeMap<Rc<str>, Sender>,
-    /// One for each promise. A heartbeat does not move it, so it may be too early.
+    /// One timer for each request that has promised heartbeats. A heartbeat does not move the timer, so it may fire too
+    /// early.
     timers: BTreeSet<(Millis, Ticket)>,
     /// Silence before this time does not count, because this node stood still.
     pub(super) awake_since: Millis,
 }
 
+/// A waiting request's promise that its client sends heartbeats.
 #[derive(Debug)]
 struct Promise {
     name: Rc<str>,
@@ -65,6 +67,7 @@ struct Promise {
     timer: Millis,
 }
 
+/// A client that sends heartbeats under one name.
 #[derive(Debug, Default)]
 struct Sender {
     heard_at: Millis,
@@ -72,7 +75,8 @@ struct Sender {
 }
 
 impl Heartbeats {
-    /// Only a request that `waits` can promise heartbeats. Any request is one.
+    /// Counts a request with `Keva-Waiter` as a heartbeat. If the request `waits`, also records its promise of further
+    /// heartbeats.
     pub(super) fn on_request(&mut self, now: Millis, ticket: Ticket, header: WaiterHeader, waits: bool) {
         let WaiterHeader { name, silence_ms } = header;
         if waits && let Some(silence_ms) = silence_ms {
@@ -86,7 +90,7 @@ impl Heartbeats {
         }
     }
 
-    /// The request is answered, or its connection is closed.
+    /// Stops tracking a request that is answered, or whose connection is closed.
     pub(super) fn forget(&mut self, ticket: Ticket) {
         let Some(promise) = self.promises.remove(&ticket) else { return };
         self.timers.remove(&(promise.timer, ticket));

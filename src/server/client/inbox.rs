@@ -54,7 +54,7 @@ pub(crate) struct ResponseForm {
 }
 
 impl ResponseForm {
-    /// For a request whose head could not be parsed.
+    /// The form for a request whose head could not be parsed.
     const UNKNOWN: ResponseForm = ResponseForm {
         persistence: Persistence::Close,
         is_head: false,
@@ -86,9 +86,9 @@ pub(crate) struct Inbox {
     pub(crate) is_tls: bool,
     /// The client of the latest request with a valid token.
     pub(crate) token_owner: Option<ClientId>,
-    /// Of the latest request that was admitted.
+    /// The header `Keva-Waiter` of the latest request that was admitted.
     pub(crate) waiter: Option<WaiterHeader>,
-    /// That request was a frequent check or renewal. It is cheap to retry on a new connection.
+    /// The latest admitted request was a frequent check or renewal. It is cheap to retry on a new connection.
     pub(crate) is_expendable: bool,
     last_token: LastToken,
 }
@@ -96,7 +96,8 @@ pub(crate) struct Inbox {
 /// A request whose body is being read.
 #[derive(Debug)]
 struct PartialRequest {
-    /// `None`: the request is already refused, and its body is only being discarded.
+    /// What the accepted head has asked for. `None`: the request is already refused, and its body is only being
+    /// discarded.
     accepted: Option<Accepted>,
     form: ResponseForm,
     decoder: BodyDecoder,
@@ -250,7 +251,7 @@ impl Inbox {
         self.partial.as_ref().is_some_and(|partial| partial.expects_continue)
     }
 
-    /// `100 Continue` has been queued, so the timeout for the body starts.
+    /// Starts the timeout for the body, for example after `100 Continue` has been queued.
     pub(crate) fn start_body(&mut self, now: Millis) {
         if let Some(partial) = &mut self.partial {
             partial.expects_continue = false;

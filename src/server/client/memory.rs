@@ -1,4 +1,4 @@
-//! Keeps the connections of clients within their share of memory.
+//! Keeps the connections of clients within their share of memory, first by backpressure and then by closing some.
 //!
 //! Above a quarter of the share, they save memory: they keep no empty buffers, read one request at a time, and each
 //! client sends one large body at a time. The rest waits in the sockets. Above the whole share, the client that holds
@@ -20,7 +20,7 @@ const FRUGAL_READ_BYTES: usize = 1 << 10;
 /// holds it alone once the key has changed.
 const RECOUNT_PAUSE_MS: u64 = 50;
 
-/// What one client holds.
+/// The memory that the connections of one client use.
 #[derive(Default)]
 struct Holding {
     bytes: usize,
@@ -82,7 +82,7 @@ impl Clients {
         }
     }
 
-    /// Call this at the end of each turn.
+    /// Enforces the memory limit of the connections, and resumes waiting uploads. Call this at the end of each turn.
     pub(super) fn maintain_memory(&mut self, now: Millis) {
         let is_recount_useful = self.memory_bytes_max < CLIENTS_MEMORY_BYTES_MAX || self.is_memory_short();
         if is_recount_useful && self.recount_at <= now {

@@ -1,4 +1,4 @@
-//! One client's HTTP connection, without its socket.
+//! The HTTP connections of clients: their table, their sockets, and the sans-I/O state of each.
 
 mod accepting;
 pub mod clients;

@@ -50,7 +50,7 @@ struct Slot {
 }
 
 impl Slot {
-    /// The length of the response's body. Until the request is answered, the node may still hold its value.
+    /// The bytes that this request holds: its value until it is answered, and then the body of its response.
     fn pending_bytes(&self) -> usize {
         match &self.response {
             Some(response) => response.body.as_slice().len(),
@@ -82,13 +82,13 @@ pub(crate) struct Outbox {
     /// The ID of the first slot.
     first_id: u64,
     output: Buffer,
-    /// Sent after the bytes of `output`.
+    /// A long body, which is sent after the bytes of `output`.
     large: Option<LargeBody>,
     /// Detects a client that reads too slowly. Set while there is output.
     pace: Option<Pace>,
     /// Set while the last response is a stream that has not ended.
     stream: Option<StreamOptions>,
-    /// For a stream that gets each new list of members: the number of the last one.
+    /// The number of the last list of members that this stream was sent. `None` if it does not follow the members.
     announced_members: Option<u64>,
 }
 

@@ -23,7 +23,7 @@ pub struct PendingRequest {
     pub effect: Effect,
     /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
     pub delivery: Option<Delivery>,
-    /// See [`Call::grant`](crate::server::client::Call::grant).
+    /// The client's rights: see [`Call::grant`](crate::server::client::Call::grant).
     pub(crate) grant: Option<Rc<Grant>>,
 }
 

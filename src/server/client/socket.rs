@@ -42,7 +42,7 @@ pub(crate) struct ClientSocket {
     pub(crate) is_listed: bool,
     /// The connection is in the table's `streams` queue.
     pub(crate) is_queued: bool,
-    /// The connection waits for its turn to send a large body: see `memory.rs`.
+    /// The connection waits until it may send a large body: see `memory.rs`.
     pub(crate) is_parked: bool,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     is_readable: bool,
@@ -58,11 +58,11 @@ pub(crate) struct ClientSocket {
 /// Which requests of a connection may be in progress together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Order {
-    /// The order among these does not matter.
+    /// Reads may run together, because their order does not matter.
     Read,
-    /// The log keeps these in order.
+    /// Writes may run together, because the log keeps them in order.
     Write,
-    /// It does not take effect at its place in the log.
+    /// The request must run alone, because it does not take effect at its position in the log.
     Alone,
 }
 
@@ -76,6 +76,7 @@ impl Order {
     }
 }
 
+/// The state of a streamed response.
 #[derive(Clone, Copy, Debug)]
 struct Stream {
     ticket: Ticket,
@@ -141,7 +142,7 @@ impl ClientSocket {
         }
     }
 
-    /// The client that the connection counts for.
+    /// The client that owns the connection: identified by its token, or else by its address.
     pub(crate) fn owner(&self) -> ClientId {
         self.connection.token_owner().unwrap_or_else(|| ClientId::of(&self.address))
     }
@@ -279,8 +280,8 @@ impl ClientSocket {
         self.connection.handle_deadline(now);
     }
 
-    /// The last request is answered with a stream. A stream may be idle for hours, so the memory for requests
-    /// is freed.
+    /// Notes that the last request is answered with a stream. A stream may be idle for hours, so the memory for
+    /// requests is freed.
     pub(crate) fn begin_stream(&mut self, ticket: Ticket) {
         self.stream = Some(Stream { ticket, drain_notice: DrainNotice::default() });
         self.calls = VecDeque::new();

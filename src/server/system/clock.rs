@@ -1,4 +1,4 @@
-//! The running node's monotonic clock, and the detection of standstills.
+//! The running node's monotonic clock, and the detection of standstills: times in which the process did not run.
 
 use std::time::Duration;
 
@@ -6,8 +6,8 @@ use crate::limits::STANDSTILL_MS;
 use crate::util::time::Millis;
 use crate::util::uptime::uptime;
 
-/// For this many milliseconds after a stall, the kernel's queues may still deliver requests that were sent
-/// before it.
+/// For this many milliseconds after a standstill, the kernel's queues may still deliver requests that were sent before
+/// it.
 pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 
 /// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during
@@ -70,8 +70,8 @@ pub struct Standstill {
 }
 
 impl Standstill {
-    /// Call this each time the node reads its sockets. Returns [`Standstill::standstill_ms`] for the requests
-    /// that it reads now.
+    /// Notes that the node reads its sockets, and must be called each time. Returns [`Standstill::standstill_ms`] for
+    /// the requests that it reads now.
     pub fn update(&mut self, now: Millis) -> u64 {
         let before = std::mem::replace(&mut self.last_read_at, now);
         if now - before > STANDSTILL_MS {

@@ -16,7 +16,7 @@ use crate::util::time::Millis;
 #[derive(Debug)]
 pub struct Listeners {
     pub(crate) peers: Listener,
-    /// `None` once the shutdown has started.
+    /// The listener for clients. `None` once the shutdown has started.
     pub(crate) clients: Option<Listener>,
     /// Offers TLS to clients.
     #[cfg(feature = "tls")]

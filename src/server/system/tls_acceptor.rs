@@ -29,7 +29,7 @@ pub struct TlsAcceptor {
     pub validity: Option<Validity>,
     /// The warning that the certificate is not valid has been logged.
     has_warned: bool,
-    /// Without files: the secret that the certificate is derived from.
+    /// The secret that the certificate is derived from, if the operator has given no files.
     secret: Option<Secret>,
     names: Vec<String>,
     /// The modification times of the files that `server` was loaded from.

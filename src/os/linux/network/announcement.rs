@@ -16,10 +16,11 @@ const ICMPV6: u8 = 58;
 /// Receivers take it as proof that no router has forwarded the packet.
 const HOP_LIMIT: u8 = 255;
 const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
-/// Without it, neighbours stop using a router as their gateway.
+/// The flag of a neighbour advertisement that marks its sender as a router. Without it, neighbours stop using a router
+/// as their gateway.
 const ROUTER_FLAG: u8 = 0x80;
 const OVERRIDE_FLAG: u8 = 0x20;
-/// The option's type, and its length in units of 8 bytes.
+/// The start of the option with the target's MAC address: its type, and its length in units of 8 bytes.
 const TARGET_MAC_OPTION: [u8; 2] = [2, 1];
 
 /// An Ethernet frame. The kernel adds its header.
@@ -47,7 +48,7 @@ impl Announcement {
     }
 }
 
-/// RFC 5227, section 2.3: the address is both the sender and the target.
+/// Builds a gratuitous ARP request, in which the address is both the sender and the target (RFC 5227, section 2.3).
 fn arp_request(address: Ipv4Addr, mac_address: [u8; 6]) -> Vec<u8> {
     let address = address.octets();
     let mut packet = Vec::new();
@@ -62,7 +63,7 @@ fn arp_request(address: Ipv4Addr, mac_address: [u8; 6]) -> Vec<u8> {
     packet
 }
 
-/// RFC 4861, sections 4.4 and 7.2.6, with the IPv6 header.
+/// Builds an unsolicited neighbour advertisement with its IPv6 header (RFC 4861, sections 4.4 and 7.2.6).
 fn neighbour_advertisement(address: Ipv6Addr, mac_address: [u8; 6], is_router: bool) -> Vec<u8> {
     let flags = if is_router { OVERRIDE_FLAG | ROUTER_FLAG } else { OVERRIDE_FLAG };
     let mut message = vec![NEIGHBOUR_ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0];
@@ -79,7 +80,7 @@ fn neighbour_advertisement(address: Ipv6Addr, mac_address: [u8; 6], is_router: b
     [&version_and_flow[..], &length, &[ICMPV6, HOP_LIMIT], &addresses, &message].concat()
 }
 
-/// RFC 1071, for an even number of bytes.
+/// The Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let mut sum: u16 = 0;
     for pair in bytes.as_chunks().0 {

@@ -26,8 +26,8 @@ struct HostNetwork {
     packets: PacketSocket,
 }
 
-/// Fails without the rights, so that a standby does not learn of that when it is needed. Processes that this thread
-/// starts later do not inherit them.
+/// Opens the sockets for floating addresses. Fails at once without the needed capabilities, so that a standby does not
+/// find that out during a failover. Processes that this thread starts later do not inherit the capabilities.
 pub(crate) fn open_network() -> io::Result<Box<dyn Network + Send>> {
     match HostNetwork::open() {
         Ok(network) => Ok(Box::new(network)),

@@ -22,12 +22,13 @@ const LINK_HEADER_BYTES: usize = 16;
 const ATTRIBUTE_HEADER_BYTES: usize = 4;
 /// Messages and attributes begin at a multiple of this.
 const ALIGNMENT: usize = 4;
-/// The kernel puts at most 32 KiB of a list into one datagram.
+/// The size of the receive buffer. The kernel puts at most 32 KiB of a list into one datagram.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
-/// A list is read again if it has changed meanwhile, because it may lack entries.
+/// Most attempts to read a list from the kernel. A list is read again if it has changed meanwhile, because it may lack
+/// entries.
 const LIST_ATTEMPTS_MAX: u32 = 100;
 
-/// From linux/if_addr.h and linux/if_link.h.
+/// Constants from linux/if_addr.h and linux/if_link.h.
 const IFA_FLAGS: u16 = 8;
 const IFA_F_NOPREFIXROUTE: u32 = 0x200;
 const IFLA_INET6_CONF: u16 = 2;
@@ -83,7 +84,7 @@ impl Netlink {
         }
     }
 
-    /// `mode` says what happens if the address is there.
+    /// Assigns an address to an interface. `mode` says what happens if the interface has it already.
     pub(super) fn assign(
         &mut self,
         index: u32,
@@ -187,7 +188,7 @@ fn address_message(index: u32, address: IpAddr) -> Vec<u8> {
     body
 }
 
-/// `None` for other families than IPv4 and IPv6.
+/// Parses a message that describes an address. `None` for other families than IPv4 and IPv6.
 fn parse_address(body: &[u8]) -> Option<AssignedAddress> {
     let ([family, prefix_length, flags, ..], attributes) =
         body.split_first_chunk::<ADDRESS_HEADER_BYTES>()?;
@@ -229,14 +230,15 @@ fn parse_interface(body: &[u8]) -> Option<Interface> {
     })
 }
 
-/// The first of an interface's IPv6 settings. A unit may hide `/proc/sys`, which has them too.
+/// Reads `forwarding`, the first of an interface's IPv6 settings. `/proc/sys` has it too, but a systemd unit may hide
+/// that directory.
 fn ipv6_forwarding(attributes: &[u8]) -> Option<u32> {
     let families = attribute(attributes, libc::IFLA_AF_SPEC)?;
     let ipv6 = attribute(families, libc::AF_INET6 as u16)?;
     u32_at(attribute(ipv6, IFLA_INET6_CONF)?, 0)
 }
 
-/// The length of `value` must be a multiple of [`ALIGNMENT`].
+/// Appends an attribute to a message. The length of `value` must be a multiple of [`ALIGNMENT`].
 fn push_attribute(body: &mut Vec<u8>, kind: u16, value: &[u8]) {
     body.extend(((ATTRIBUTE_HEADER_BYTES + value.len()) as u16).to_ne_bytes());
     body.extend(kind.to_ne_bytes());

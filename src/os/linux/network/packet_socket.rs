@@ -9,7 +9,7 @@ use rustix::net::{AddressFamily, SendFlags, SocketAddrAny, SocketFlags, SocketTy
 
 use crate::os::linux::network::announcement::Announcement;
 
-/// It has no protocol, so it receives nothing.
+/// A socket that only sends Ethernet frames. It has no protocol, so it receives nothing.
 #[derive(Debug)]
 pub(super) struct PacketSocket(OwnedFd);
 
