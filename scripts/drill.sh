@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The units of "keva help services" on three booted Debians, under faults: see --help.
+# The services of "keva help services" on three booted Debians, under faults: see --help.
 set -euo pipefail
 # With CDPATH, cd may go elsewhere, and prints where.
 unset CDPATH
@@ -12,8 +12,8 @@ usage() {
     cat <<'TEXT'
 Usage: scripts/drill.sh [OPTIONS]
 
-Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the units of
-"keva help services", Docker and keepalived. A fourth host uses and monitors the services. The drill first times
+Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the services of
+"keva help services" and "keva help groups", and keepalived. A fourth host uses and monitors them. The drill first times
 takeovers and runs each scenario once, bad changes of configuration among them. Then it cuts power and cables at random,
 and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
 
@@ -31,7 +31,7 @@ Options:
 TEXT
 }
 
-readonly PACKAGES=cron,curl,dbus,docker.io,ifupdown,iputils-arping,keepalived,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
+readonly PACKAGES=cron,curl,dbus,dnsmasq,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
 readonly directory=$CARGO_TARGET_DIR/drill
 
 check_options "$@"

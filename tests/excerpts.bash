@@ -65,7 +65,9 @@ address-install      src/help/floating-address.md sh    service install address 
 worker-install       src/help/services.md      sh       service install worker
 container-install    src/help/services.md      sh       service install container
 packaged-install     src/help/services.md      sh       service install packaged
-packaged-by-hand     src/help/services.md      sh       sudo touch /run/keva-packaged/held
+group-token          src/help/groups.md        inline   keva access add mqtt
+group-install        src/help/groups.md        sh       service install mqtt
+group-by-hand        src/help/groups.md        sh       sudo touch /run/keva-mqtt/held
 report-install       src/help/services.md      sh       service install report
 files-publish        src/help/services.md      sh       keva push conf.d
 files-install        src/help/services.md      sh       service install nginx

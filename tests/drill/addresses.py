@@ -60,6 +60,17 @@ def busy(fault: Fault) -> None:
     expect_no_drop(fault, since)
 
 
+def move(fault: Fault) -> None:
+    """Measures the time from the removal of each address until the next host answers there."""
+    services = fault.services
+    host = services.active(ADDRESS)
+    since = time.time()
+    services.move_by_command(ADDRESS, fault.dice.choice(services.others(host)))
+    for subject in FAMILIES:
+        removed_at = services.await_event("drops", subject, since).at
+        fault.times[subject] = services.await_takeover(subject, host, removed_at)
+
+
 def delete(fault: Fault) -> None:
     """Measures how long each address is missing."""
     services = fault.services

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import addresses
 import bad_days
 import changes
+import groups
 import monitored
 import old_tokens
 import packaged
@@ -21,6 +22,7 @@ TIMED: Faults = {
     "active-reboot": lambda fault: fault.time_takeover(Host.shut_down, Host.power_on),
     "active-partition": lambda fault: fault.time_takeover(Host.isolate, Host.connect),
     "active-cable": lambda fault: fault.time_takeover(Host.pull_users_cable, Host.connect),
+    "move-address": addresses.move,
     "blackout": Fault.blackout,
 }
 SCENARIOS: Faults = {
@@ -43,8 +45,21 @@ SCENARIOS: Faults = {
     "packaged-stop-overtakes": lambda fault: stops.overtake_start(fault, PACKAGED),
     "kill-packaged-keva": lambda fault: fault.kill_keva(PACKAGED),
     "standby-restart": packaged.restart_on_standbys,
-    "start-by-hand": packaged.start_by_hand,
     "postgresql-crash": packaged.crash_database,
+    "group-move": groups.move,
+    "group-crash": groups.crash,
+    "group-kill": lambda fault: groups.expel(fault, groups.kill_keva),
+    "group-restarts": groups.restart_units,
+    "group-partition": lambda fault: groups.expel(fault, Host.isolate, Host.connect),
+    "group-reboot": lambda fault: groups.expel(fault, Host.shut_down, Host.power_on),
+    "group-power": lambda fault: groups.expel(fault, Host.power_off, Host.power_on),
+    "group-shell": lambda fault: groups.expel_beside_shells(fault, groups.restart_keva),
+    "group-shell-kill": lambda fault: groups.expel_beside_shells(fault, groups.kill_keva),
+    "group-shell-partition": lambda fault: groups.expel_beside_shells(fault, Host.isolate, Host.connect),
+    "group-container": groups.keep_disk_in_container,
+    "group-upgrade": groups.upgrade,
+    "start-by-hand": groups.start_by_hand,
+    "dnsmasq-reboot": groups.reboot_with_dnsmasq,
     "kill-script-keva": lambda fault: fault.kill_keva(SCRIPT),
     "kill-script": lambda fault: fault.signal(SCRIPT, "KILL"),
     "delete-script-address": lambda fault: fault.strike(SCRIPT, f"ip address flush to {ADDRESSES[SCRIPT]}"),
@@ -65,8 +80,11 @@ SCENARIOS: Faults = {
     "firewall-inbound": lambda fault: changes.push_bad(fault, changes.NO_NEW_CONNECTIONS),
     "firewall-power": changes.power_cut_in_firewall_trial,
 }
-# Never random: each takes long, and runs its own Prometheus or waits for cron.
-MONITORED: Faults = {
+# Never random: each takes long. Most run their own Prometheus, or wait for cron.
+LONG: Faults = {
+    "group-slow-start": groups.start_slowly,
+    "group-idle": groups.idle,
+    "drain": monitored.drain,
     "standbys-dead": monitored.stop_standbys,
     "standbys-sick": monitored.sicken_standbys,
     "no-address": monitored.sicken_all,
@@ -97,7 +115,7 @@ RANDOM: Faults = {
     "sick-worker": lambda fault: fault.signal(WORKER, "STOP"),
 }
 # The last two are never random: they promise something only for a cluster without recent faults.
-FAULTS: Faults = {**RANDOM, **MONITORED, "election": addresses.election, "busy": addresses.busy}
+FAULTS: Faults = {**RANDOM, **LONG, "election": addresses.election, "busy": addresses.busy}
 # How often each round has a fault.
 REPEATS = {"election": 2, "busy": 1, **dict.fromkeys(TIMED, 1)}
 # Busy processes would disturb everything else on the machine. Flapping expires only after five minutes.

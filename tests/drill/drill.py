@@ -10,7 +10,7 @@ from subprocess import TimeoutExpired
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
-from catalogue import DEFAULT, FAULTS, MONITORED, RANDOM, REPEATS, SCENARIOS
+from catalogue import DEFAULT, FAULTS, LONG, RANDOM, REPEATS, SCENARIOS
 from faults import Fault
 from harness.commands import Failure
 from hosts import Host, make_switches
@@ -62,7 +62,7 @@ class Drill:
             if name in names:
                 for _ in range(count * repeats):
                     self.inject("rounds", name)
-        for name in (*SCENARIOS, *MONITORED):
+        for name in (*SCENARIOS, *LONG):
             if name in names:
                 self.inject("rounds", name)
 

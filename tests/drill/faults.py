@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from harness.commands import Failure, wait_for
 from harness.network import ip
 from hosts import Host
-from services import BLOG_PORT, NGINX_PORT, Services
-from subjects import ADDRESS, ADDRESSES, FAMILIES, KEEPALIVED, KEYS, WORKER
+from services import BLOG, BLOG_PORT, FIREWALL, NGINX, NGINX_PORT, Services
+from subjects import ADDRESS, ADDRESSES, FAMILIES, KEEPALIVED, KEYS, WORKER, service_of
 
 # The lengths of faults: around an election, around the address's time to live, and beyond the worker's.
 LENGTHS = [(0.1, 1.5), (1.5, 4.5), (4.5, 12.0)]
@@ -81,13 +81,13 @@ class Fault:
         self.strike(unit, f"systemctl kill --signal=KILL {unit}")
 
     def signal(self, unit: str, signal: str) -> None:
-        """Only for the program under the lock, whose name begins like that of its unit."""
-        find = f"pgrep --cgroup /system.slice/{unit}.service --exact {unit[:PROCESS_NAME_BYTES_MAX]}"
+        """Only for the program under the lock, whose name begins like that of its service."""
+        find = f"pgrep --cgroup /system.slice/{unit}.service --exact {service_of(unit)[:PROCESS_NAME_BYTES_MAX]}"
         self.strike(unit, f"kill -{signal} $({find})")
 
     def stop(self) -> None:
         host = self.victim()
-        unit = self.dice.choice(["keva", "networking", WORKER, "nginx-files", "firewall-files", "blog"])
+        unit = self.dice.choice(["keva", "networking", WORKER, NGINX.unit, FIREWALL.unit, BLOG.unit])
         self.services.observer.record(host.name, "fault", f"stop {unit}")
         host.run(f"systemctl stop {unit}")
         self.services.publish()
@@ -142,7 +142,7 @@ class Fault:
             host.power_off()
         first = hosts[0]
         first.power_on()
-        for unit, port in (("nginx", NGINX_PORT), ("blog", BLOG_PORT)):
+        for unit, port in (("nginx", NGINX_PORT), (BLOG.unit, BLOG_PORT)):
             self.services.await_version(first.address, port)
             served_at = time.monotonic()
             if first.run(f"systemctl show --value --property NRestarts {unit}") != "0":

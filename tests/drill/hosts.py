@@ -5,10 +5,11 @@ import json
 import subprocess
 from pathlib import Path
 
+from disk import MOUNT_POINT, add_disk
 from harness.commands import run, wait_for
 from harness.network import add_cable, add_host, ip, make_network
 from observer import Observer
-from subjects import ADDRESSES
+from subjects import ADDRESSES, BROKER, DISK
 
 SETUP = "/srv/tests/drill/setup.sh"
 PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
@@ -65,6 +66,7 @@ class Host:
         mount_copy(directory / "debian", self.root)
         run("mount", "--bind", directory / "run/shared", self.root / "srv")
         run("chroot", self.root, "env", "HOME=/root", SETUP, "image", self.name)
+        self.disk_in_kernel = add_disk(self.root)
 
     def add_interfaces(self) -> None:
         self.indexes = []
@@ -90,6 +92,20 @@ class Host:
             return None
 
         self.init = wait_for(f"systemd runs on {self.name}", find_init)
+        self.observer.sensors[self.name, DISK] = self.has_disk
+        self.observer.sensors[self.name, BROKER] = self.has_broker
+
+    def has_disk(self) -> bool:
+        if self.disk_in_kernel:
+            return self.disk_in_kernel.exists()
+        return MOUNT_POINT in Path(f"/proc/{self.init}/mountinfo").read_text()
+
+    def has_broker(self) -> bool:
+        return "populated 1" in (self.group / f"system.slice/{BROKER}.service/cgroup.events").read_text()
+
+    def cpu_seconds(self, unit: str) -> float:
+        words = (self.group / f"system.slice/{unit}.service/cpu.stat").read_text().split()
+        return int(words[words.index("usage_usec") + 1]) / 1e6
 
     def await_boot(self) -> None:
         self.run("systemctl is-system-running --wait", check=False)

@@ -12,7 +12,7 @@ from harness.commands import Failure, wait_for
 from hosts import Host
 from monitor import Monitor, query, shorten
 from services import NGINX, SLOW_POLL_SECONDS, Services
-from subjects import ADDRESS, WORKER
+from subjects import ADDRESS, EXCLUSIVE, GROUP, SCRIPT, WORKER
 
 # The copy of the nightly job in setup.sh, whose next run comes soon.
 JOB = "report-10s"
@@ -166,10 +166,10 @@ def never_run_job(fault: Fault) -> None:
     """As if its timer had never been started. Only a monitor that names the job can notice that."""
     services = fault.services
     with watched(fault, names=["address", JOB]) as monitor:
-        run_on(services.hosts, "systemctl stop report.timer report.service")
+        run_on(services.hosts, f"systemctl stop keva-{JOB}.timer keva-{JOB}.service")
         services.forget(JOB)
         await_alarm(monitor, JOB, "unknown", ["no host has reported"])
-        run_on(services.hosts, "systemctl start report.timer")
+        run_on(services.hosts, f"systemctl start keva-{JOB}.timer")
 
 
 def stop_rollout(fault: Fault) -> None:
@@ -192,12 +192,41 @@ def check_before_reboot(monitor: Monitor) -> None:
         raise Failure(f"the check before a reboot ends with {result}")
 
 
+@contextmanager
+def drained(services: Services, host: Host) -> Iterator[None]:
+    """From the end of `keva drain` until `keva undrain`, the host must have no service."""
+    services.observer.record("drill", "says", services.keva("drain", host.name))
+    since = time.time()
+    kept = [subject for subject in EXCLUSIVE if host.name in services.holders(subject)]
+    yield
+    taken = [subject for subject in EXCLUSIVE if host.name in services.takers(subject, since)]
+    if kept or taken:
+        raise Failure(f"the drained {host.name} has kept {kept}, and taken {taken}")
+    services.observer.record("drill", "says", services.keva("undrain", host.name))
+
+
+def drain(fault: Fault) -> None:
+    """The group must then pass over the drained host, even when that host is first in the queue."""
+    services = fault.services
+    forget_earlier_faults(services)
+    host = services.active(GROUP)
+    # A copied unit must give way too.
+    services.move(SCRIPT, host)
+    await_ok(services, [])
+    with drained(services, host):
+        for _ in range(len(services.hosts) - 1):
+            await_ok(services, ["mqtt"])
+            services.await_standbys(GROUP)
+            fault.strike(GROUP, f"systemctl restart {GROUP}")
+
+
 def reboot_all(monitor: Monitor) -> None:
-    """Only the help's check decides when the next host goes down."""
+    """Only the help's commands decide when the next host goes down."""
     for host in monitor.services.hosts:
         check_before_reboot(monitor)
-        host.shut_down()
-        host.power_on()
+        with drained(monitor.services, host):
+            host.shut_down()
+            host.power_on()
     check_before_reboot(monitor)
 
 
@@ -230,7 +259,7 @@ def maintain(fault: Fault) -> None:
         with monitor.cron() as results:
             reboot_all(monitor)
             for unit in (ADDRESS, WORKER):
-                services.move(unit, fault.dice.choice(services.others(services.active(unit))))
+                services.move_by_command(unit, fault.dice.choice(services.others(services.active(unit))))
             elect(fault)
         # A pending alert could still fire. The space and the speed of the disk are those of this machine.
         alerts = 'alertname!~"KevaDiskFillsUp|KevaSlowDisk"'

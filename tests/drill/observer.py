@@ -6,6 +6,7 @@ import socket
 import struct
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -55,6 +56,9 @@ class Observer:
         # The host that answered last at each address.
         self.answering: dict[str, str] = {}
         self.programs: dict[socket.socket, list[str]] = {}
+        # For subjects that send no events: a function that tells whether a host has one, by host and subject.
+        self.sensors: dict[tuple[str, str], Callable[[], bool]] = {}
+        self.sensed: set[tuple[str, str]] = set()
         self.log = log.open("w", buffering=1)
         self.mutex = threading.Lock()
         self.selector = selectors.DefaultSelector()
@@ -93,6 +97,7 @@ class Observer:
 
     def run(self) -> None:
         while True:
+            self.read_sensors()
             for subject, probe in self.probes.items():
                 # The buffer fills while no host has the address.
                 with contextlib.suppress(OSError):
@@ -101,6 +106,19 @@ class Observer:
             while time.monotonic() < probe_at:
                 for key, _ in self.selector.select(probe_at - time.monotonic()):
                     key.data(key.fileobj)
+
+    def read_sensors(self) -> None:
+        sensed = set()
+        for place, sensor in list(self.sensors.items()):
+            # A sensor's file is gone while its unit or its host is off.
+            with contextlib.suppress(OSError):
+                if sensor():
+                    sensed.add(place)
+        for host, subject in self.sensed - sensed:
+            self.record(host, "drops", subject)
+        for host, subject in sensed - self.sensed:
+            self.record(host, "takes", subject)
+        self.sensed = sensed
 
     def read_address(self, kernel: socket.socket) -> None:
         message = kernel.recv(4096)

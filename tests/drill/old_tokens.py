@@ -6,7 +6,7 @@ from faults import Fault
 from harness.commands import wait_for
 from hosts import Host
 from services import CONFIGURATIONS, SLOW_POLL_SECONDS, Services
-from subjects import ADDRESS, CONTAINER, KEYS, PACKAGED, WORKER
+from subjects import ADDRESS, CONTAINER, PACKAGED, PREFERRED, SCRIPT, WORKER
 
 # As the help had them. Users still have these tokens, so do not update this.
 RIGHTS = {
@@ -19,16 +19,24 @@ RIGHTS = {
     "firewall": "--read firewall/ --write rollout/firewall/",
     "blog": "--read blog/ --write rollout/blog/",
 }
-UNITS = [*KEYS, *(configuration.unit for configuration in CONFIGURATIONS)]
+# The token in each access file in /etc.
+FILES = {
+    **{name: name for name in ("address", "packaged", "report")},
+    **{f"keva-{name}": name for name in ("address", "worker", "container", "nginx", "firewall", "blog")},
+    "keva-preferred": "address",
+    "keva-report-10s": "report",
+}
+LOCK_UNITS = [ADDRESS, PREFERRED, SCRIPT, WORKER, CONTAINER, PACKAGED]
+UNITS = [*LOCK_UNITS, *(configuration.unit for configuration in CONFIGURATIONS)]
 CRON_SECONDS = 60
 
 
 def install_tokens(services: Services, prefix: str) -> None:
     for host in services.hosts:
-        for name in RIGHTS:
+        for name, token in FILES.items():
             # The job may read its file at any moment.
             new = f"/etc/{name}.new"
-            host.run(f"cp -p /etc/{name}.access {new}; cat /srv/host1/{prefix}{name}.access >{new}")
+            host.run(f"cp -p /etc/{name}.access {new}; cat /srv/host1/{prefix}{token}.access >{new}")
             host.run(f"mv {new} /etc/{name}.access")
 
 

@@ -1,4 +1,4 @@
-"""Scenarios for `packaged.service`: starts that do not come from keva, and a real package."""
+"""Scenarios for packaged services: starts that do not come from keva, and Debian's PostgreSQL."""
 
 import time
 
@@ -8,7 +8,7 @@ from hosts import Host
 from services import SLOW_POLL_SECONDS
 from subjects import PACKAGED
 
-# The copy of packaged.service in setup.sh.
+# The service that setup.sh installs for PostgreSQL.
 DATABASE = "database"
 
 
@@ -29,22 +29,6 @@ def restart_on_standbys(fault: Fault) -> None:
     since = time.time()
     holder.run("systemctl restart app")
     services.await_event("takes", PACKAGED, since)
-
-
-def start_by_hand(fault: Fault) -> None:
-    """The help's steps for an outage."""
-    services = fault.services
-    holder = services.active(PACKAGED)
-    for host in (*services.others(holder), holder):
-        host.run(f"systemctl stop {PACKAGED}")
-    chosen = fault.dice.choice(services.hosts)
-    since = time.time()
-    chosen.set_up("start_by_hand")
-    services.await_event("takes", PACKAGED, since)
-
-    fault.strike(PACKAGED, f"systemctl start {PACKAGED}")
-    for host in services.others(chosen):
-        host.run(f"systemctl start {PACKAGED}")
 
 
 def database_hosts(hosts: list[Host]) -> list[Host]:
@@ -74,5 +58,4 @@ def crash_database(fault: Fault) -> None:
         host.run("systemctl restart postgresql")
     await_database(fault, [second])
     for host in (*services.others(second), second):
-        host.run(f"systemctl disable --now {DATABASE}")
-    services.forget(DATABASE)
+        host.run(f"keva service uninstall {DATABASE}")

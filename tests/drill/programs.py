@@ -44,7 +44,7 @@ def fail_on_request(name: str) -> None:
 
 def worker() -> None:
     fail_on_request("worker")
-    announce("worker")
+    announce("keva-worker")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         serve(8081, HOST)
@@ -52,9 +52,9 @@ def worker() -> None:
         time.sleep(CLEANUP_SECONDS)
 
 
-def idle() -> None:
+def idle(subject: str) -> None:
     """The container, or the packaged service."""
-    announce(NAME)
+    announce(subject)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         signal.pause()
@@ -94,8 +94,8 @@ def responder() -> None:
 
 PROGRAMS = {
     "worker": worker,
-    "container": idle,
-    "packaged": idle,
+    "container": lambda: idle("keva-container"),
+    "packaged": lambda: idle("packaged"),
     "blog": blog,
     "report": report,
     "responder": responder,

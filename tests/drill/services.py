@@ -3,6 +3,7 @@
 import http.client
 import json
 import shutil
+import socket
 import time
 from contextlib import closing
 from dataclasses import dataclass
@@ -11,13 +12,17 @@ from pathlib import Path
 from harness.commands import Failure, attempt, run, wait_for
 from hosts import Host, start_monitor
 from observer import Event, Kind, Observer
-from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, KEYS
+from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, GROUP, KEYS, service_of
 from verdict import current_holders
 
-UNITS = f"keva {' '.join(KEYS)} nginx nginx-files firewall-files blog cron report.timer"
+UNITS = f"keva {' '.join(KEYS)} nginx keva-nginx keva-firewall keva-blog cron keva-report-10s.timer"
 NGINX_PORT = 8080
 WORKER_PORT = 8081
 BLOG_PORT = 8082
+MQTT_PORT = 1883
+# The packets CONNECT and CONNACK of MQTT 3.1.1, for a client without a name.
+MQTT_CONNECT = b"\x10\x0c\x00\x04MQTT\x04\x02\x00\x00\x00\x00"
+MQTT_ACCEPTED = b"\x20\x02\x00\x00"
 # Between looks that start a process.
 SLOW_POLL_SECONDS = 0.5
 # The line is fair, so two are enough once both standbys are in it.
@@ -33,9 +38,9 @@ class Configuration:
     port: int
 
 
-NGINX = Configuration("nginx/", "nginx-files", NGINX_PORT)
-FIREWALL = Configuration("firewall/", "firewall-files", NGINX_PORT)
-BLOG = Configuration("blog/", "blog", BLOG_PORT)
+NGINX = Configuration("nginx/", "keva-nginx", NGINX_PORT)
+FIREWALL = Configuration("firewall/", "keva-firewall", NGINX_PORT)
+BLOG = Configuration("blog/", "keva-blog", BLOG_PORT)
 CONFIGURATIONS = (NGINX, FIREWALL, BLOG)
 
 
@@ -70,6 +75,16 @@ def fetch(address: str, port: int, timeout: float = 0.5, path: str = "/") -> str
             return connection.getresponse().read().decode()
     except (OSError, http.client.HTTPException):
         return None
+
+
+def is_broker_up() -> bool:
+    """Whether Mosquitto accepts a client at the group's address."""
+    try:
+        with socket.create_connection((ADDRESSES[GROUP], MQTT_PORT), timeout=2) as connection:
+            connection.sendall(MQTT_CONNECT)
+            return connection.recv(len(MQTT_ACCEPTED)) == MQTT_ACCEPTED
+    except OSError:
+        return False
 
 
 def read_files(directory: Path) -> dict[str, str] | None:
@@ -246,6 +261,18 @@ class Services:
             self.await_takeover(unit, old, since)
         raise Failure(f"{target.name} never gets its turn with {unit}")
 
+    def move_by_command(self, unit: str, target: Host) -> None:
+        """Runs `keva service move`, which refuses a target that is not ready."""
+        name = service_of(unit)
+
+        def is_ready() -> bool:
+            (service,) = json.loads(self.keva("services", name, "--json"))["services"]
+            return any(host["name"] == target.name and host["state"] == "ready" for host in service["hosts"])
+
+        self.await_standbys(unit)
+        wait_for(f"{target.name} is ready for {name}", is_ready, SLOW_POLL_SECONDS)
+        self.observer.record("drill", "says", self.keva("service", "move", name, target.name))
+
     def is_healthy(self) -> bool:
         try:
             self.keva("status", "--strict")
@@ -305,6 +332,7 @@ class Services:
         wait_for("one host has both families", lambda: self.holders(ADDRESS) == self.holders(ADDRESS_6))
         # The unit stays active even if keva never joins the line again.
         self.await_standbys(ADDRESS)
+        wait_for("Mosquitto answers at the address of its group", is_broker_up)
         wait_for("a worker answers", lambda: any(fetch(host.address, WORKER_PORT) for host in self.hosts))
         for subject in (ADDRESS, ADDRESS_6):
             self.await_version(ADDRESSES[subject], NGINX_PORT)

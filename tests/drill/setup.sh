@@ -39,6 +39,43 @@ write_unit() {
     printf '[Service]\nExecStart=/usr/local/bin/%s\n[Install]\nWantedBy=multi-user.target\n' "$1" >"$UNITS/$2.service"
 }
 
+# add_settings UNIT LINE...: appends to a drop-in. The unit need not exist yet.
+add_settings() {
+    mkdir -p "$UNITS/$1.d"
+    printf '%s\n' "${@:2}" >>"$UNITS/$1.d/z-drill.conf"
+}
+
+# edit_command SED_SCRIPT SERVICE...: changes the help's commands that will install these services.
+edit_command() {
+    local service
+    for service in "${@:2}"; do
+        printf '%s\n' "$1" >>"$HOME/$service.sed"
+    done
+}
+
+# Prints the changes from edit_command for a service.
+edits() {
+    if [[ -e $HOME/$1.sed ]]; then cat "$HOME/$1.sed"; fi
+}
+
+# As on a real host, an unmount must reach the namespaces of services. In a container, systemd does not set that up.
+share_mounts() {
+    printf '%s\n' '[Unit]' DefaultDependencies=no Before=sysinit.target '[Service]' Type=oneshot RemainAfterExit=yes \
+        'ExecStart=mount --make-rshared /' '[Install]' WantedBy=sysinit.target >"$UNITS/shared-mounts.service"
+    systemctl enable shared-mounts
+}
+
+# systemd ignores the devices in /etc/fstab if /sys is read-only. So its generator gets an empty directory there.
+accept_devices_in_fstab() {
+    local generator=/etc/systemd/system-generators/systemd-fstab-generator
+    mkdir -p "${generator%/*}"
+    cat >"$generator" <<'TEXT'
+#!/bin/sh
+exec unshare --mount sh -c 'mount -t tmpfs tmpfs /sys && exec /lib/systemd/system-generators/systemd-fstab-generator "$@"' - "$@"
+TEXT
+    chmod +x "$generator"
+}
+
 # What the host has before Keva. This step runs before the first boot.
 step_image() {
     local program
@@ -58,8 +95,13 @@ step_image() {
     write_unit packaged app
     write_unit responder responder
     systemctl enable responder
-    # Only one scenario needs it.
-    systemctl disable postgresql
+    share_mounts
+    accept_devices_in_fstab
+    # Only one scenario needs each.
+    systemctl disable dnsmasq postgresql
+    # The first host has run Mosquitto so far.
+    if [[ $1 != host1 ]]; then systemctl disable mosquitto; fi
+    printf 'listener 1883\nallow_anonymous true\n' >/etc/mosquitto/conf.d/drill.conf
     # Only the fourth host runs it.
     systemctl disable prometheus
     # The root is an overlay already, and Docker's networks would write kernel settings.
@@ -100,10 +142,14 @@ step_node() { run_excerpt production-service; }
 
 step_tokens() {
     run_excerpt production-tokens
-    # The copies of units report under names of their own.
-    run_excerpt service-tokens 's:_services/address/:& --write _services/preferred/ --write _services/script/:
-        s:_services/packaged/:& --write _services/database/:
-        s:_services/report/:& --write _services/report-10s/:'
+    # Some services share a token, so that the scenario old-tokens covers them too.
+    run_excerpt service-tokens 's:add address .*:& --write _services/preferred/ --write _services/script/:
+        s:add report .*:& --write _services/report-10s/:'
+    run_excerpt group-token
+    keva access add database --for lock
+    keva access add dns --for lock
+    scp -p {mqtt,database,dns}.access host2:
+    scp -p {mqtt,database,dns}.access host3:
     run_excerpt monitor-token
     keva ca --secret-file keva.secret >keva.pem
     scp -p {monitor,root}.access keva.pem monitor:
@@ -114,59 +160,67 @@ step_tokens() {
     run_excerpt blog-publish
 }
 
-# What a user changes in the units, and two more addresses with keys of their own. README.md in this directory has the reasons.
+# What differs from the help and from the package's examples. README.md in this directory has the reasons.
 step_units() {
+    edit_command 's|$| --address 2001:db8::100 --check /srv/tests/drill/address-check.sh|' address
+    edit_command 's|install address|install preferred --access-file address.access lock address/preferred|
+        s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 8s/' preferred
+    edit_command 's/ -- / --ttl 12s -- starter /
+        s|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container
+    edit_command 's/192.0.2.100/192.0.2.103 --ttl 12s/' mqtt
+    edit_command "s/packaged/database/; s/\\bapp\\b/postgresql@$(ls /etc/postgresql)-main/" database
+    edit_command 's/fsS localhost/&:8080/' nginx
+    edit_command 's/--check /--check-start 10s --check-for 1s &/' nginx firewall blog
+    # A day is too long. A timer runs the job every 10 seconds, and cron runs a copy every minute.
+    edit_command 's|report --at 03:00|report-10s --access-file report.access --at "*:*:0/10"|
+        s/ --every 1d --/-10s --every 10s -- env PERIOD=10/' report
+
     cd "$EXAMPLES"
-    sed '/^ExecStart=/ { s:address/lock:address/preferred:; s/192.0.2.100/192.0.2.101 --prefer host1 --prefer-after 8s/ }' \
-        floating-address.service >preferred-address.service
-    sed -i "/^ExecStart=/ s|\$| --address 2001:db8::100 --check /srv/tests/drill/address-check.sh|" floating-address.service
-    sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/' floating-address-script.service
-    sed "s:packaged/lock:packaged/database:; s/NAME=app/NAME=postgresql@$(ls /etc/postgresql)-main/" packaged.service >database.service
-    sed -i 's/--service address/--service preferred/' preferred-address.service
-    sed -i 's/--service address/--service script/' floating-address-script.service
-    sed -i 's/--service packaged/--service database/' database.service
-    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' container.service packaged.service
-    sed -i 's|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container.service
-    sed -i 's/fsS localhost/&:8080/' nginx-files.service
-    sed -i 's/--check /--check-start 10s --check-for 1s &/' nginx-files.service firewall-files.service blog.service
-    mkdir "$UNITS/nginx.service.d"
-    printf '[Service]\nExecStartPre=-cp /etc/nginx/conf.d/site.conf /run/site-at-start\n' >"$UNITS/nginx.service.d/drill.conf"
+    sed -i 's/^0 3 /* * /; s/--every 1d/--every 1m/' report.cron
+    sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/; s/--service address/--service script/' \
+        floating-address-script.service
+    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' packaged.service
+    add_settings app.service '[Unit]' Wants=nss-lookup.target Before=nss-lookup.target
+    add_settings nginx.service '[Service]' 'ExecStartPre=-cp /etc/nginx/conf.d/site.conf /run/site-at-start'
+    add_settings mosquitto.service '[Service]' 'ExecStartPre=sh -c "test ! -e /run/slow-start || sleep 45"'
+}
+
+# The set-up of users who copy the package's examples.
+copy_examples() {
+    install -m 600 {address,packaged,report}.access /etc
+    cp "$EXAMPLES/report.cron" /etc/cron.d/report
+    cp "$EXAMPLES/floating-address" /usr/local/sbin
+    cp "$EXAMPLES"/{floating-address-script,packaged}.service "$UNITS"
+    # The indented part of the unit's first comment is the guard.
+    sed -n 's/^#   //p' "$EXAMPLES/packaged.service" >"$UNITS/app.service.d/keva.conf"
+    systemctl enable --now floating-address-script packaged
 }
 
 step_services() {
     # The image has only links into /usr, which the container gets from its host.
     tar -C / -c bin lib lib64 --ignore-failed-read | docker import - drill
-    run_excerpt address-install
-    cp "$EXAMPLES/floating-address" /usr/local/sbin
-    cp "$EXAMPLES"/{floating-address-script,preferred-address}.service "$UNITS"
-    systemctl enable --now floating-address-script preferred-address
-    run_excerpt worker-install
-    run_excerpt container-install
-    run_excerpt packaged-install
-    run_excerpt report-install
-    run_excerpt files-install
-    run_excerpt firewall-install
-    run_excerpt blog-install
-
-    # A day is too long. Cron runs the line every minute, and a timer runs a copy every 10 seconds.
-    local command
-    command=$(sed -n 's/^0 3 \* \* \* root //p' /etc/cron.d/report | sed 's/ --every 1d/-10s --every 10s/; s/--service report/&-10s/')
-    sed -i 's/^0 3 /* * /; s/--every 1d/--every 1m/' /etc/cron.d/report
-    printf '[Service]\nUser=root\nEnvironment=PERIOD=10\nExecStart=%s\n' "$command" >"$UNITS/report.service"
-    printf '[Timer]\nOnCalendar=*:*:0/10\nAccuracySec=1ms\n[Install]\nWantedBy=timers.target\n' >"$UNITS/report.timer"
-    systemctl enable --now report.timer
+    copy_examples
+    run_excerpt address-install "$(edits address)"
+    run_excerpt address-install "$(edits preferred)"
+    run_excerpt worker-install "$(edits worker)"
+    run_excerpt container-install "$(edits container)"
+    run_excerpt report-install "$(edits report)"
+    run_excerpt files-install "$(edits nginx)"
+    run_excerpt firewall-install "$(edits firewall)"
+    run_excerpt blog-install "$(edits blog)"
+    step_group
 }
 
-# The help's steps for a packaged service again, under another name.
+step_group() { run_excerpt group-install "$(edits mqtt)"; }
+step_checked_group() { run_excerpt group-install "$(edits mqtt); s/\$/ --check 'nc -z localhost 1883'/"; }
+step_start_by_hand() { run_excerpt group-by-hand; }
+step_dns() { run_excerpt packaged-install 's/packaged/dns/; s/\bapp\b/dnsmasq/'; }
+
 step_database() {
-    local name
-    name=$(sed -n 's/^Environment=NAME=//p' "$EXAMPLES/database.service")
     # As after the installation of its package.
     systemctl start postgresql
-    run_excerpt packaged-install "s/\\bapp\\b/$name/; /packaged.access/!s/packaged/database/"
+    run_excerpt packaged-install "$(edits database)"
 }
-
-step_start_by_hand() { run_excerpt packaged-by-hand; }
 
 # step_break_stop UNIT fails|hangs: the stop command does that until the step mend_stop.
 step_break_stop() {
@@ -196,36 +250,57 @@ step_mend_stop() {
 step_plant() {
     cd "$EXAMPLES"
     case $1 in
-    address-per-host) sed -i "s:address/lock:&-$HOSTNAME:" floating-address.service ;;
-    no-ipv6) sed -i 's/ --address 2001:db8::100//' floating-address.service ;;
-    flush-own) sed -i '/^KillMode/i ExecStopPost=ip address flush dev eth0 to 2001:db8::100/32' floating-address.service ;;
-    long-ttl) sed -i 's/ --access-file/ --ttl 6s&/' floating-address.service ;;
-    no-release) sed -i '/^KillMode/a KillSignal=SIGKILL' floating-address.service ;;
-    needs-own-node) sed -i '/^After=/a PartOf=keva.service' floating-address.service ;;
-    no-check) sed -i 's/ --check .*//' floating-address.service ;;
-    few-rights) sed -i '/^User=/a CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW' floating-address.service ;;
-    no-prefer) sed -i 's/ --prefer .*//' preferred-address.service ;;
-    no-delay) sed -i 's/--prefer-after 8s/--prefer-after 1ms/' preferred-address.service ;;
-    no-stop) sed -i "s/--stop '[^']*'//" container.service packaged.service ;;
-    no-stop-post) sed -i /^ExecStopPost/d container.service packaged.service floating-address-script.service ;;
-    no-condition) printf '[Unit]\nConditionPathExists=\n' | install -D -m 644 /dev/stdin "$UNITS/app.service.d/z.conf" ;;
-    group-unit) sed -i 's/postgresql@.*/postgresql/' database.service ;;
+    address-per-host) sed -i "s:address/script:&-$HOSTNAME:" floating-address-script.service ;;
+    no-ipv6) edit_command 's/ --address 2001:db8::100//' address ;;
+    flush-own) add_settings keva-address.service '[Service]' 'ExecStopPost=ip address flush dev eth0 to 2001:db8::100/32' ;;
+    long-ttl) edit_command 's/$/ --ttl 6s/' address ;;
+    no-release) add_settings keva-address.service '[Service]' KillSignal=SIGKILL ;;
+    lost-packets)
+        echo 'table ip lossy { chain input { type filter hook input priority 0;
+            ip daddr 192.0.2.100 udp dport 7 numgen inc mod 150 != 149 drop; }; }' >>/etc/nftables.conf
+        ;;
+    needs-own-node) add_settings keva-address.service '[Unit]' PartOf=keva.service ;;
+    no-check) edit_command 's/ --check .*//' address ;;
+    few-rights) add_settings keva-address.service '[Service]' 'CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW' ;;
+    no-prefer) edit_command 's/ --prefer .*//' preferred ;;
+    no-delay) edit_command 's/--prefer-after 8s/--prefer-after 1ms/' preferred ;;
+    no-stop)
+        edit_command "s/--stop '[^']*'//" container
+        sed -i "s/--stop '[^']*'//" packaged.service
+        ;;
+    no-stop-post)
+        add_settings keva-container.service '[Service]' ExecStopPost=
+        sed -i /^ExecStopPost/d packaged.service floating-address-script.service
+        ;;
+    no-condition) add_settings app.service '[Unit]' ConditionPathExists= ;;
+    no-cleanup) add_settings keva-mqtt.service '[Service]' ExecStopPost= RestartSec=20 ;;
+    no-guard) add_settings var-lib-mosquitto.mount '[Unit]' ConditionPathExists= ;;
+    late-crash) add_settings mosquitto.service '[Service]' "ExecStopPost=sh -c 'test \$\$EXIT_STATUS != KILL || sleep 11'" ;;
+    short-start) add_settings mosquitto.service '[Service]' TimeoutStartSec=30 ;;
+    group-needs-node) add_settings keva-mqtt.service '[Unit]' PartOf=keva.service ;;
+    busy-check) edit_command 's/$/ --check true --check-interval 100ms/' mqtt ;;
+    ordered-stop) add_settings keva-dns.service '[Service]' 'ExecStop=systemctl stop dnsmasq' ;;
+    unreported) sed -i 's/ --service script//' floating-address-script.service ;;
+    group-unit) edit_command 's/postgresql@.*/postgresql/' database ;;
     no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;
-    two-workers) sed -i 's/--ttl/--slots 2 &/' worker.service ;;
-    no-restart) sed -i /^Restart=/d worker.service ;;
+    two-workers) edit_command 's/--ttl/--slots 2 &/' worker ;;
+    no-restart) add_settings keva-worker.service '[Service]' Restart=no ;;
     key-per-host) sed -i "s:report/runs:&-$HOSTNAME:" report.cron ;;
-    wrong-token) sed -i s/report.access/blog.access/ report.cron ;;
-    no-delete) sed -i 's/ --delete//' nginx-files.service ;;
-    no-cache) sed -i 's/ --stale --cache [^ ]*//; s/--rollout//' blog.service ;;
-    no-rollout) sed -i 's/--rollout//' nginx-files.service firewall-files.service blog.service ;;
-    no-validate) sed -i "s/--validate '[^']*'//" nginx-files.service ;;
-    no-health-check) sed -i "s/--check-start .* --check '[^']*'//" nginx-files.service blog.service ;;
-    plain-reload) sed -i "s/-- reload-nginx/-- sh -c 'nginx -s reload || true'/" nginx-files.service ;;
-    local-probe) sed -i "s/--check '[^']*'/--check 'nc -z localhost 22'/" firewall-files.service ;;
-    after-nginx) sed -i 's/^Before=/After=/' nginx-files.service ;;
-    no-files-restart) sed -i /^Restart=/d nginx-files.service ;;
-    waits-for-network) sed -i '/^ExecStart=/i ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' firewall-files.service ;;
-    hidden-failure) sed -i 's:/usr/local/bin/report:sh -c "& || true":' report.cron ;;
+    wrong-token) sed -i s/report.access/packaged.access/ report.cron ;;
+    no-delete) edit_command 's/ --delete//' nginx ;;
+    no-cache) edit_command 's/ --stale --cache [^ ]*//; s/--rollout//' blog ;;
+    no-rollout) edit_command 's/--rollout//' nginx firewall blog ;;
+    no-validate) edit_command "s/--validate '[^']*'//" nginx ;;
+    no-health-check) edit_command "s/--check-start .* --check '[^']*'//" nginx blog ;;
+    plain-reload) edit_command "s/-- reload-nginx/-- sh -c 'nginx -s reload || true'/" nginx ;;
+    local-probe) edit_command "s/--check '[^']*'/--check 'nc -z localhost 22'/" firewall ;;
+    after-nginx)
+        edit_command 's/--before nginx//' nginx
+        add_settings keva-nginx.service '[Unit]' After=nginx.service
+        ;;
+    no-files-restart) add_settings keva-nginx.service '[Service]' Restart=no ;;
+    waits-for-network) add_settings keva-firewall.service '[Service]' 'ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' ;;
+    hidden-failure) edit_command 's:/usr/local/bin/report:sh -c "& || true":' report ;;
     noisy-job) sed -i 's:/usr/local/bin/report:env --debug &:' report.cron ;;
     no-patience | lax-reboot) touch "/srv/monitor/$1" ;;
     early-alert) sed -i '/ for: /d' /srv/scripts/package/alerts.yml ;;

@@ -1,13 +1,18 @@
-"""What only one host may have at a time. Each has the name of its unit, except for the IPv6 address."""
+"""What only one host may have at a time. Each has the name of its unit, except for the IPv6 address and the disk."""
 
-ADDRESS = "floating-address"
-ADDRESS_6 = "floating-address-ipv6"
-PREFERRED = "preferred-address"
+ADDRESS = "keva-address"
+ADDRESS_6 = "keva-address-ipv6"
+PREFERRED = "keva-preferred"
 SCRIPT = "floating-address-script"
 KEEPALIVED = "keepalived"
-WORKER = "worker"
-CONTAINER = "container"
+WORKER = "keva-worker"
+CONTAINER = "keva-container"
 PACKAGED = "packaged"
+# As a subject, it is the group's address.
+GROUP = "keva-mqtt"
+DISK = "disk"
+BROKER = "mosquitto"
+GROUP_PARTS = (GROUP, DISK, BROKER)
 
 # The unit ADDRESS adds both.
 FAMILIES = (ADDRESS, ADDRESS_6)
@@ -17,6 +22,7 @@ ADDRESSES = {
     ADDRESS_6: "2001:db8::100",
     PREFERRED: "192.0.2.101",
     SCRIPT: "192.0.2.102",
+    GROUP: "192.0.2.103",
     KEEPALIVED: "192.0.2.200",
 }
 # The lock of each unit.
@@ -27,6 +33,12 @@ KEYS = {
     WORKER: "worker/lock",
     CONTAINER: "container/lock",
     PACKAGED: "packaged/lock",
+    GROUP: "mqtt/lock",
 }
 # What Keva keeps on one host.
-EXCLUSIVE = (ADDRESS_6, *KEYS)
+EXCLUSIVE = (ADDRESS_6, *KEYS, DISK, BROKER)
+
+
+def service_of(unit: str) -> str:
+    """The name that `keva service install` was given for a unit."""
+    return unit.removeprefix("keva-")

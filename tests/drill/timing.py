@@ -8,16 +8,20 @@ from subjects import FAMILIES
 Times = dict[tuple[str, str, str], list[float]]
 
 # For the addresses of both families, by fault.
-MEDIAN_SECONDS_MAX = {"active-power": 3.2, "active-partition": 3.2, "active-cable": 1.5, "active-stop": 0.3}
+MEDIAN_SECONDS_MAX = {"active-power": 3.2, "active-partition": 3.2, "active-cable": 1.5, "active-stop": 0.3, "move-address": 0.3}
 MEDIAN_SAMPLES_MIN = 3
 # For each single measurement, by fault. A lock that was not released would last about two seconds more.
 SECONDS_MAX = {"active-stop": 1.0, "active-reboot": 1.5, "delete-address": 1.0}
 BLACKOUT_SECONDS_MAX = 5.0
+# The time within which a group notices the crash of a unit.
+NOTICE_SECONDS_MAX = 10.0
 
 
 def find_excess(name: str, subject: str, times: list[float]) -> str | None:
     if name == "blackout" and max(times) > BLACKOUT_SECONDS_MAX:
         return f"the limit is {BLACKOUT_SECONDS_MAX} s"
+    if subject == "noticed" and max(times) > NOTICE_SECONDS_MAX:
+        return f"the limit is {NOTICE_SECONDS_MAX} s"
     if subject not in FAMILIES:
         return None
     if name in SECONDS_MAX and max(times) > SECONDS_MAX[name]:
