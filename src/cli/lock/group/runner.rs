@@ -1,5 +1,6 @@
 //! The runner: the process that lives as long as the units of a group run.
 
+use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
@@ -12,8 +13,10 @@ use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::Unit;
 use crate::cli::terminal::output::warn;
 
-/// How often running units are checked. Each check starts a process, which costs about 10 ms of CPU time.
+/// How often running units are checked.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// How often systemd is asked even about units that seem to run. Each question costs about 10 ms of CPU time.
+const QUESTION_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a start is requested. systemd drops its connections when it is upgraded.
 const START_REQUESTS_MAX: u32 = 3;
 /// The pause between those requests.
@@ -56,12 +59,20 @@ impl Runner<'_> {
         // The first unit may have ended while the last one started.
         self.check_units()?;
         directory.set(Marker::Started)?;
+        self.watch()
+    }
+
+    fn watch(&self) -> Result<(), Failure> {
+        let mut asked_at = BootTime::now();
         loop {
             self.pause(WATCH_INTERVAL);
             if self.signals.is_pending() {
                 return Ok(());
             }
-            self.check_units()?;
+            if asked_at.elapsed() >= QUESTION_INTERVAL || !self.units.iter().all(|name| seems_to_run(name)) {
+                self.check_units()?;
+                asked_at = BootTime::now();
+            }
         }
     }
 
@@ -122,6 +133,12 @@ impl Runner<'_> {
             Job::new(self.signals).wait(until);
         }
     }
+}
+
+/// Whether a unit has the link that systemd keeps for the journal while a service or a mount is active. systemd does
+/// not promise that link, so it only saves questions, and its absence ends no run.
+fn seems_to_run(name: &str) -> bool {
+    Path::new(&format!("/run/systemd/units/invocation:{name}")).is_symlink()
 }
 
 fn unit_failure(unit: &Unit, event: &str) -> Failure {
