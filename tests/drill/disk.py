@@ -27,6 +27,8 @@ def add_disk(root: Path) -> Path | None:
     device = Path(attachment.stdout.strip())
     number = os.fstat(os.open(device, os.O_RDONLY)).st_rdev
     run("losetup", "--detach", device)
-    (root / "etc/tmpfiles.d/disk.conf").write_text(f"b {DEVICE} 600 - - - {os.major(number)}:{os.minor(number)}\n")
+    (root / "etc/tmpfiles.d/disk.conf").write_text(
+        f"b {DEVICE} 600 - - - {os.major(number)}:{os.minor(number)}\n"
+    )
     (root / "etc/fstab").write_text(f"{DEVICE} {MOUNT_POINT} ext4 noauto 0 0\n")
     return Path("/sys/fs/ext4", device.name)

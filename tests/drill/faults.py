@@ -82,7 +82,9 @@ class Fault:
 
     def signal(self, unit: str, signal: str) -> None:
         """Only for the program under the lock, whose name begins like that of its service."""
-        find = f"pgrep --cgroup /system.slice/{unit}.service --exact {service_of(unit)[:PROCESS_NAME_BYTES_MAX]}"
+        find = (
+            f"pgrep --cgroup /system.slice/{unit}.service --exact {service_of(unit)[:PROCESS_NAME_BYTES_MAX]}"
+        )
         self.strike(unit, f"kill -{signal} $({find})")
 
     def stop(self) -> None:

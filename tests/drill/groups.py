@@ -196,4 +196,6 @@ def idle(fault: Fault) -> None:
         percent = 100 * (host.cpu_seconds(GROUP) - before) / IDLE_SECONDS
     print(f"; {percent:.2f} % of a core", end="")
     if percent > IDLE_PERCENT_MAX:
-        fault.problems.append(f"the idle group uses {percent:.2f} % of a core; the limit is {IDLE_PERCENT_MAX} %")
+        fault.problems.append(
+            f"the idle group uses {percent:.2f} % of a core; the limit is {IDLE_PERCENT_MAX} %"
+        )

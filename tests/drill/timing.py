@@ -8,7 +8,13 @@ from subjects import FAMILIES
 Times = dict[tuple[str, str, str], list[float]]
 
 # For the addresses of both families, by fault.
-MEDIAN_SECONDS_MAX = {"active-power": 3.2, "active-partition": 3.2, "active-cable": 1.5, "active-stop": 0.3, "move-address": 0.3}
+MEDIAN_SECONDS_MAX = {
+    "active-power": 3.2,
+    "active-partition": 3.2,
+    "active-cable": 1.5,
+    "active-stop": 0.3,
+    "move-address": 0.3,
+}
 MEDIAN_SAMPLES_MIN = 3
 # For each single measurement, by fault. A lock that was not released would last about two seconds more.
 SECONDS_MAX = {"active-stop": 1.0, "active-reboot": 1.5, "delete-address": 1.0}
