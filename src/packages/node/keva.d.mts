@@ -1,3 +1,8 @@
+/**
+ * A call has failed: the cluster refused it, or no node answered in time. `status` is the HTTP status, or 0
+ * without an answer. `code` is the name of the error, or empty. If `maybeApplied` is true, the write may have
+ * taken effect despite the error.
+ */
 export class KevaError extends Error {
     /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
     constructor(errors: Map<string, string>, status: number, maybeApplied: boolean, code?: string);
@@ -8,10 +13,11 @@ export class KevaError extends Error {
 /** Another client still holds the lock at the end of the wait. */
 export class LockTimeout extends KevaError {
 }
-/** A client for one cluster. */
+/** A client for one cluster, which retries and fails over between its nodes. */
 export class Keva {
     /**
-     * The client follows later changes of the file. `nodes` replace those that the file names.
+     * Creates a client from an access file, and follows later changes of that file. The option `nodes` replaces
+     * the nodes that the file names.
      * @param {string} path @param {{nodes?: string[], timeout?: number}} options
      */
     static fromAccessFile(path: string, { nodes, timeout }?: {
@@ -19,7 +25,7 @@ export class Keva {
         timeout?: number;
     }): Keva;
     /**
-     * Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+     * Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
      * @param {{timeout?: number}} options
      */
     static fromEnvironment({ timeout }?: {
@@ -38,16 +44,28 @@ export class Keva {
     /** @type {Buffer | undefined} */
     ca: Buffer | undefined;
     timeoutMs: number;
-    /** @param {string} key @param {RequestParameters} parameters */
+    /**
+     * Reads the key's value, with its revision. Returns null if the key does not exist.
+     * @param {string} key @param {RequestParameters} parameters
+     */
     get(key: string, parameters?: RequestParameters): Promise<Answer | null>;
-    /** @param {string} key @param {Value} value @param {RequestParameters} parameters */
+    /**
+     * Writes the key, and returns the new revision.
+     * @param {string} key @param {Value} value @param {RequestParameters} parameters
+     */
     put(key: string, value: Value, parameters?: RequestParameters): Promise<number>;
-    /** @param {string} key @param {RequestParameters} parameters */
+    /**
+     * Deletes the key.
+     * @param {string} key @param {RequestParameters} parameters
+     */
     delete(key: string, parameters?: RequestParameters): Promise<void>;
-    /** @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters */
+    /**
+     * Adds to the number in the key, and returns the sum. A missing key counts as 0.
+     * @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters
+     */
     add(key: string, amount: number | bigint, parameters?: RequestParameters): Promise<bigint>;
     /**
-     * Any request of the API except a watch. It tries the next node if one fails.
+     * Sends any request of the API except a watch. It tries the next node if one fails.
      * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
      */
     request(method: string, path: string, body?: Value | null, parameters?: RequestParameters): Promise<Answer>;
@@ -63,7 +81,8 @@ export class Keva {
      */
     transaction(conditions: Step[], then: Step[], otherwise?: Step[], { timeout }?: CallOptions): Promise<Outcome>;
     /**
-     * The changes after the revision `since`. By default: "reset", all keys, "sync", and the changes.
+     * Watches a key or a prefix for the changes after the revision `since`. Without `since`, the events are
+     * "reset", a "put" for each key, "sync", and then the changes.
      * @param {({key: string, prefix?: undefined} | {prefix: string, key?: undefined})
      *   & {since?: number, signal?: AbortSignal}} options
      * @returns {AsyncGenerator<WatchEvent, void, void>}
@@ -86,38 +105,53 @@ export class Keva {
         signal?: AbortSignal;
     }): Promise<LiveMapping>;
     /**
-     * Waits in line for up to `wait` seconds, and holds the lock until `work` has ended.
+     * Waits in the lock's queue for up to `wait` seconds, and holds the lock until `work` has ended.
      * @template T
      * @param {string} name @param {LockOptions} options @param {(lock: Lock) => T | Promise<T>} work
      * @returns {Promise<T>}
      */
     lock<T>(name: string, { ttl, wait, signal }: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 }
+/**
+ * The response to a request: its HTTP status, its body, and its revision (0 if it has none).
+ */
 export type Answer = {
     status: number;
     value: Buffer;
     revision: number;
 };
+/**
+ * A value to write: text or bytes.
+ */
 export type Value = string | Uint8Array | ArrayBuffer | DataView;
 /**
- * A number is in seconds.
+ * The time limit of one call. A number is in seconds.
  */
 export type CallOptions = {
     timeout?: number | string | null;
 };
+/**
+ * One key from `list`, with its value and the revision of its last change.
+ */
 export type Item = {
     key: string;
     value: Buffer;
     revision: number;
 };
+/**
+ * A condition or an operation of a transaction, with the fields of the API.
+ */
 export type Step = Record<string, Value | number | bigint | boolean | undefined>;
+/**
+ * The result of a transaction: whether all conditions were true, and a result for each operation that ran.
+ */
 export type Outcome = {
     succeeded: boolean;
     revision: number;
     results: Record<string, any>[];
 };
 /**
- * Times are in seconds.
+ * A lock's time to live, and the longest wait for it, both in seconds.
  */
 export type LockOptions = {
     ttl?: number;
@@ -129,16 +163,20 @@ export type LockOptions = {
  */
 export type RequestParameters = Record<string, string | number | bigint | boolean | null | undefined>;
 /**
- * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ * The parameters of a query string.
  */
 export type Query = Record<string, string | number>;
 /**
- * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
+ * The address of a node, and the ID of its cluster.
  */
 export type Origin = {
     node: string;
     cluster: string | undefined;
 };
+/**
+ * One event of a watch. "put" and "delete" report a change; an expiry is a "delete". After "reset", forget
+ * all keys: a "put" follows for each existing key, and then "sync".
+ */
 export type WatchEvent = {
     kind: "reset" | "put" | "delete" | "sync";
     /**
@@ -156,7 +194,7 @@ export type WatchEvent = {
     more: boolean;
 };
 /**
- * It counts as lost after two thirds of its TTL without a renewal.
+ * A held lock. It counts as lost after two thirds of its TTL without a renewal.
  */
 export type Lock = {
     name: string;
@@ -165,6 +203,9 @@ export type Lock = {
      * True in a transaction while the key is this holder's.
      */
     condition: Step;
+    /**
+     * The fencing token: the revision at which the lock was granted.
+     */
     fencingNumber: number;
     /**
      * Aborts when the lock counts as lost, or when the caller's signal aborts.
@@ -172,6 +213,9 @@ export type Lock = {
     signal: AbortSignal;
     isHeld: () => boolean;
 };
+/**
+ * What a LiveMapping offers besides the methods of a Map.
+ */
 export type LiveMappingState = {
     revision: number;
     /**
@@ -187,12 +231,14 @@ export type LiveMappingState = {
      */
     isCurrent: () => boolean;
     /**
-     * False if it is closed first.
+     * Waits until the mapping has another
+     * revision. Returns false if the mapping is closed first.
      */
     waitForChange: (revision: number) => Promise<boolean>;
     close: () => void;
 };
 /**
- * The keys below a prefix, without the prefix. In an outage, it keeps their last values.
+ * A local, read-only copy of the keys below a prefix, which a watch keeps up to date. Its keys do not include
+ * the prefix. In an outage, it keeps their last values.
  */
 export type LiveMapping = ReadonlyMap<string, Buffer> & Readonly<LiveMappingState>;

@@ -1,5 +1,18 @@
 // keva.mjs: a client for Keva, with fail-over, watches and locks. Its manual is "keva help clients".
 // SPDX-License-Identifier: Apache-2.0
+//
+// The main classes, from the API down to the socket:
+//   Keva              the client; it turns each request into a Call
+//   Holder            acquires a lock, renews it, and releases it
+//   Watch, Follower   a stream of changes, and the local copy of the keys behind a LiveMapping
+//   Session, Shared   send a client's calls, and keep the state that those calls share
+//   CallQueue         limits how many short calls run at once
+//   Exchange          runs one Call, with retries, failover and hedged requests
+//   Attempt, Reply    one request to one node, and its result
+//   Transfer, Host    HTTP on one connection, and cached name lookups
+//   AccessFile        reads the token, the nodes and the CA from a file, and again when it changes
+//
+// The client starts no threads. Timers renew the locks, so a program that blocks the event loop can lose one.
 import { randomUUID, X509Certificate } from "node:crypto";
 import dns from "node:dns";
 import { readFileSync, statSync } from "node:fs";
@@ -14,22 +27,59 @@ import { urlToHttpOptions } from "node:url";
 import { promisify, types } from "node:util";
 
 // The types come before a private item. Before an export, TypeScript would copy them as its comment.
-/** @typedef {{status: number, value: Buffer, revision: number}} Answer */
-/** @typedef {string | Uint8Array | ArrayBuffer | DataView} Value */
-/** @typedef {{timeout?: number | string | null}} CallOptions A number is in seconds. */
-/** @typedef {{key: string, value: Buffer, revision: number}} Item */
-/** @typedef {Record<string, Value | number | bigint | boolean | undefined>} Step */
-/** @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome */
-/** @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions Times are in seconds. */
+/**
+ * The response to a request: its HTTP status, its body, and its revision (0 if it has none).
+ * @typedef {{status: number, value: Buffer, revision: number}} Answer
+ */
+
+/**
+ * A value to write: text or bytes.
+ * @typedef {string | Uint8Array | ArrayBuffer | DataView} Value
+ */
+
+/**
+ * The time limit of one call. A number is in seconds.
+ * @typedef {{timeout?: number | string | null}} CallOptions
+ */
+
+/**
+ * One key from `list`, with its value and the revision of its last change.
+ * @typedef {{key: string, value: Buffer, revision: number}} Item
+ */
+
+/**
+ * A condition or an operation of a transaction, with the fields of the API.
+ * @typedef {Record<string, Value | number | bigint | boolean | undefined>} Step
+ */
+
+/**
+ * The result of a transaction: whether all conditions were true, and a result for each operation that ran.
+ * @typedef {{succeeded: boolean, revision: number, results: Record<string, any>[]}} Outcome
+ */
+
+/**
+ * A lock's time to live, and the longest wait for it, both in seconds.
+ * @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions
+ */
 
 /**
  * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
  * @typedef {Record<string, string | number | bigint | boolean | null | undefined>} RequestParameters
+ */
+
+/**
+ * The parameters of a query string.
  * @typedef {Record<string, string | number>} Query
+ */
+
+/**
+ * The address of a node, and the ID of its cluster.
  * @typedef {{node: string, cluster: string | undefined}} Origin
  */
 
 /**
+ * One event of a watch. "put" and "delete" report a change; an expiry is a "delete". After "reset", forget
+ * all keys: a "put" follows for each existing key, and then "sync".
  * @typedef {object} WatchEvent
  * @property {"reset" | "put" | "delete" | "sync"} kind
  * @property {string} key Empty for "reset" and "sync".
@@ -39,11 +89,11 @@ import { promisify, types } from "node:util";
  */
 
 /**
- * @typedef {object} Lock It counts as lost after two thirds of its TTL without a renewal.
+ * @typedef {object} Lock A held lock. It counts as lost after two thirds of its TTL without a renewal.
  * @property {string} name
  * @property {string} value
  * @property {Step} condition True in a transaction while the key is this holder's.
- * @property {number} fencingNumber
+ * @property {number} fencingNumber The fencing token: the revision at which the lock was granted.
  * @property {AbortSignal} signal Aborts when the lock counts as lost, or when the caller's signal aborts.
  * @property {() => boolean} isHeld
  */
@@ -101,6 +151,11 @@ const TLS_AGENTS = new Map();
 /** @type {Map<string, Host>} */
 const HOSTS = new Map();
 
+/**
+ * A call has failed: the cluster refused it, or no node answered in time. `status` is the HTTP status, or 0
+ * without an answer. `code` is the name of the error, or empty. If `maybeApplied` is true, the write may have
+ * taken effect despite the error.
+ */
 export class KevaError extends Error {
   /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
   constructor(errors, status, maybeApplied, code = "") {
@@ -118,7 +173,7 @@ export class LockTimeout extends KevaError {}
 Object.assign(KevaError.prototype, { name: "KevaError" });
 Object.assign(LockTimeout.prototype, { name: "LockTimeout" });
 
-/** A client for one cluster. */
+/** A client for one cluster, which retries and fails over between its nodes. */
 export class Keva {
   /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
   constructor(nodes, { token, caFile, timeout = 30 } = {}) {
@@ -137,7 +192,8 @@ export class Keva {
   }
 
   /**
-   * The client follows later changes of the file. `nodes` replace those that the file names.
+   * Creates a client from an access file, and follows later changes of that file. The option `nodes` replaces
+   * the nodes that the file names.
    * @param {string} path @param {{nodes?: string[], timeout?: number}} options
    */
   static fromAccessFile(path, { nodes = [], timeout } = {}) {
@@ -149,7 +205,7 @@ export class Keva {
   }
 
   /**
-   * Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+   * Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
    * @param {{timeout?: number}} options
    */
   static fromEnvironment({ timeout } = {}) {
@@ -161,13 +217,19 @@ export class Keva {
     return new Keva(urls, { timeout });
   }
 
-  /** @param {string} key @param {RequestParameters} parameters */
+  /**
+   * Reads the key's value, with its revision. Returns null if the key does not exist.
+   * @param {string} key @param {RequestParameters} parameters
+   */
   async get(key, parameters = {}) {
     const answer = await this.request("GET", keyPath(key), "", parameters);
     return answer.status === 204 ? null : answer;
   }
 
-  /** @param {string} key @param {Value} value @param {RequestParameters} parameters */
+  /**
+   * Writes the key, and returns the new revision.
+   * @param {string} key @param {Value} value @param {RequestParameters} parameters
+   */
   async put(key, value, parameters = {}) {
     if (value === undefined || value === null) {
       throw valueError(); // For a request, these mean that it has no body.
@@ -176,19 +238,25 @@ export class Keva {
     return answer.revision;
   }
 
-  /** @param {string} key @param {RequestParameters} parameters */
+  /**
+   * Deletes the key.
+   * @param {string} key @param {RequestParameters} parameters
+   */
   async delete(key, parameters = {}) {
     await this.request("DELETE", keyPath(key), "", parameters);
   }
 
-  /** @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters */
+  /**
+   * Adds to the number in the key, and returns the sum. A missing key counts as 0.
+   * @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters
+   */
   async add(key, amount, parameters = {}) {
     const answer = await this.request("POST", keyPath(key), "", { ...parameters, add: String(amount) });
     return BigInt(answer.value.toString());
   }
 
   /**
-   * Any request of the API except a watch. It tries the next node if one fails.
+   * Sends any request of the API except a watch. It tries the next node if one fails.
    * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
    */
   async request(method, path, body = "", parameters = {}) {
@@ -256,7 +324,8 @@ export class Keva {
   }
 
   /**
-   * The changes after the revision `since`. By default: "reset", all keys, "sync", and the changes.
+   * Watches a key or a prefix for the changes after the revision `since`. Without `since`, the events are
+   * "reset", a "put" for each key, "sync", and then the changes.
    * @param {({key: string, prefix?: undefined} | {prefix: string, key?: undefined})
    *   & {since?: number, signal?: AbortSignal}} options
    * @returns {AsyncGenerator<WatchEvent, void, void>}
@@ -283,7 +352,7 @@ export class Keva {
   }
 
   /**
-   * Waits in line for up to `wait` seconds, and holds the lock until `work` has ended.
+   * Waits in the lock's queue for up to `wait` seconds, and holds the lock until `work` has ended.
    * @template T
    * @param {string} name @param {LockOptions} options @param {(lock: Lock) => T | Promise<T>} work
    * @returns {Promise<T>}
@@ -320,7 +389,7 @@ export class Keva {
   }
 }
 
-/** One try to take a lock, and the time in which it is held. */
+/** Makes one try to acquire a lock, and then renews and releases it. */
 class Holder {
   /** @type {Reply | undefined} The last grant or renewal. */ lastReply;
   /** @type {Call | undefined} */ unanswered;
@@ -416,7 +485,7 @@ class Holder {
         throw error;
       }
     }
-    // The line is full, or the nodes are too old to have one. A wrong request is refused here again.
+    // The queue is full, or the nodes are too old to have one. A wrong request is refused here again.
     return this.session.send(call);
   }
 
@@ -492,7 +561,7 @@ class Holder {
     this.isReleased = true;
     const giveUpAt = now() + RELEASE_MS;
     if (this.unanswered !== undefined) {
-      // The same write without a wait leaves the line, and a late copy of it then has no effect.
+      // The same write without a wait leaves the queue, and a late copy of it then has no effect.
       await this.cleanUp(this.unanswered, giveUpAt);
     }
     const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.name }]), giveUpAt);
@@ -518,7 +587,9 @@ class Holder {
   }
 }
 
-/** Events without a gap or a duplicate. Once a node has answered, it outlasts any outage. */
+/**
+ * A stream of changes without a gap or a duplicate. Once a node has answered, it resumes after any outage.
+ */
 class Watch {
   /** @type {Attempt | undefined} */ stream;
   delivered = 0; // Events after `since`. The next stream repeats them in the same order.
@@ -621,17 +692,19 @@ class Watch {
 }
 
 /**
- * @typedef {object} LiveMappingState
+ * @typedef {object} LiveMappingState What a LiveMapping offers besides the methods of a Map.
  * @property {number} revision
  * @property {Error | undefined} error Why the keys get no updates, such as an outage or a removed token.
  * @property {() => ReadonlyMap<string, Buffer>} snapshot All keys at one revision. It never changes.
  * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last few seconds.
- * @property {(revision: number) => Promise<boolean>} waitForChange False if it is closed first.
+ * @property {(revision: number) => Promise<boolean>} waitForChange Waits until the mapping has another
+ * revision. Returns false if the mapping is closed first.
  * @property {() => void} close
  */
 
 /**
- * The keys below a prefix, without the prefix. In an outage, it keeps their last values.
+ * A local, read-only copy of the keys below a prefix, which a watch keeps up to date. Its keys do not include
+ * the prefix. In an outage, it keeps their last values.
  * @typedef {ReadonlyMap<string, Buffer> & Readonly<LiveMappingState>} LiveMapping
  */
 
@@ -703,7 +776,10 @@ class Follower {
     }
   }
 
-  /** It never awaits, so the events of a revision become visible together. @param {WatchEvent[]} events */
+  /**
+   * Applies the events of one revision. It never awaits, so they become visible together.
+   * @param {WatchEvent[]} events
+   */
   commit(events) {
     if (this.isLent) {
       this.items = new Map(this.items);
@@ -777,7 +853,7 @@ class Follower {
   }
 }
 
-/** The failure of work that goes on trying. It gives one warning, when it has lasted. */
+/** The last error of a watch or a wait that keeps retrying. It warns once, if the failure lasts. */
 class Trouble {
   /** @type {Error | undefined} */ error;
   /** @type {number | undefined} */ warnAt;
@@ -894,7 +970,10 @@ class CallQueue {
     return Math.max(queuedAt, this.answeredAt) + call.timeoutMs;
   }
 
-  /** False if the call times out first. @param {Call} call @param {number} queuedAt @returns {Promise<boolean>} */
+  /**
+   * Waits until the call is admitted. Returns false if it times out first.
+   * @param {Call} call @param {number} queuedAt @returns {Promise<boolean>}
+   */
   waitForTurn(call, queuedAt) {
     const leftMs = () => (call.timeoutMs > 0 ? this.deadline(call, queuedAt) - now() : Infinity);
     return new Promise((resolve) => {
@@ -944,7 +1023,7 @@ class Call {
   hasOwnTimeout = false; // The timeout was given to this call, so all its time in the queue counts.
   queues = false;
   hedges = false;
-  isHarmlessTwice = false; // So is every call that hedges.
+  isHarmlessTwice = false; // A repeat does no harm. Hedged calls need not set this.
   streams = false;
   isCheck = false; // It asks about the address itself, so its answer needs no proof.
   isBackground = false; // It does not keep the process alive.
@@ -959,7 +1038,7 @@ class Call {
   }
 }
 
-/** The end of an attempt. Without an answer, its status is 0. */
+/** The result of an attempt. If the node has not answered, the status is 0. */
 class Reply {
   /** @type {Answer} */ answer = { status: 0, value: Buffer.alloc(0), revision: 0 };
   code = "";
@@ -1068,7 +1147,7 @@ class Failures {
   }
 }
 
-/** The next attempt of an exchange starts at this time. */
+/** The state of an exchange between two attempts. The next one starts at `until`. */
 class Pausing {
   /** @param {number} until */
   constructor(until) {
@@ -1080,7 +1159,7 @@ class Pausing {
   }
 }
 
-/** The latest attempt of an exchange is open. Another joins it when it has been silent for `patienceMs`. */
+/** The state of an exchange that awaits an answer. After `patienceMs` of silence, it sends again. */
 class Asking {
   /** @type {Attempt | undefined} */ probe;
 
@@ -1099,7 +1178,7 @@ class Asking {
   }
 }
 
-/** An exchange starts no further attempt. */
+/** The state of an exchange that starts no further attempt. */
 class Ending {
   /** @param {Record<string, string>} reasons */
   constructor(reasons) {
@@ -1195,7 +1274,10 @@ class Exchange {
     }
   }
 
-  /** Only a wait, or a transfer that progresses, outlasts the deadline. @param {Attempt} attempt */
+  /**
+   * When to give an attempt up. Only a wait, or a transfer that progresses, outlasts the deadline.
+   * @param {Attempt} attempt
+   */
   cutOffAt(attempt) {
     const { timeoutMs, waitUntil } = this.call;
     if (timeoutMs <= 0 || waitUntil !== undefined) {
@@ -1241,7 +1323,7 @@ class Exchange {
     const call = { ...this.call, query: { ...this.call.query, timeout: `${NODE_TIMEOUT_MS / 1000}s` } };
     const attempt = new Attempt(this.session, node, call, headers, SILENCE_MS);
     if (call.waitUntil !== undefined) {
-      // Earlier attempts stay open: closing one would give up its place in line before this one has it.
+      // Earlier attempts stay open: closing one would lose its queue position before this one has it.
       const waitMs = Math.min(Math.max(call.waitUntil - now(), 1), WAIT_MS_MAX);
       call.query.wait = duration(waitMs);
       attempt.silenceMs += waitMs;
@@ -1271,7 +1353,8 @@ class Exchange {
   }
 
   /**
-   * The cluster remembers an idempotency key for some time, under the name of the token.
+   * Returns why a retry could apply the write twice, or undefined if a retry is safe. The cluster remembers
+   * an idempotency key only for some time, and under the name of the token.
    * @param {string | undefined} authorization @returns {Record<string, string> | undefined}
    */
   reasonsNotToRepeat(authorization) {
@@ -1368,7 +1451,10 @@ class Exchange {
     }
   }
 
-  /** Throws an error that no other node can mend. @param {Attempt} attempt */
+  /**
+   * Handles a finished attempt, and returns whether it answers the call. Throws a final error.
+   * @param {Attempt} attempt
+   */
   isAnswer(attempt) {
     const reply = attempt.reply;
     const status = reply.answer.status;
@@ -1455,7 +1541,7 @@ class Exchange {
       }
       return;
     }
-    // Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
+    // After a restore, the other cluster is the right one. But it may be a copy, so it comes last.
     const isLate = now() >= this.deadline - this.call.timeoutMs / 2;
     if (isEverywhere || isLate || this.failures.inARow > QUICK_RETRIES_MAX) {
       this.cluster = "";
@@ -1463,7 +1549,10 @@ class Exchange {
     }
   }
 
-  /** A 401 speaks for one node. And a client that was accepted may be about to get a new access file. */
+  /**
+   * Whether to give up because the token is refused. A 401 speaks for only one node. And a client that was
+   * accepted may be about to get a new access file.
+   */
   isDenied() {
     const { keva, shared } = this.session;
     if (this.failures.verdict().status !== 401 || !this.failures.includeAll(keva.nodes)) {
@@ -1535,7 +1624,7 @@ class Attempt {
     return this.transfer?.progressAt ?? -Infinity;
   }
 
-  /** Throws for a wrong argument. The promise never fails. */
+  /** Sends the request. Throws for a wrong argument, but the returned promise never rejects. */
   start() {
     let url;
     try {
@@ -1606,7 +1695,7 @@ class Attempt {
     return reply;
   }
 
-  /** Any web server says 200. Without Keva's headers, that counts only if the address proves itself. */
+  /** Probes whether a success without Keva's headers came from a node. Any web server says 200. */
   async isKevaBehindProxy() {
     const { trusted } = this.session.shared;
     if (trusted.has(this.node)) {
@@ -1676,7 +1765,7 @@ class Attempt {
 /** A request and its response on one connection, which is new or kept. */
 class Transfer {
   /** @type {NodeJS.Timeout | undefined} */ timer;
-  progressAt = -Infinity; // Of an upload, or of an answer's body.
+  progressAt = -Infinity; // When an upload or an answer's body last progressed.
   hasTimedOut = false;
   onUnreachable = () => {};
 
@@ -1743,7 +1832,10 @@ class Transfer {
     this.upload(body, now() + GRACE_MS);
   }
 
-  /** Until `bufferedAt`, only buffers may have taken the pieces. @param {Buffer} rest @param {number} bufferedAt */
+  /**
+   * Sends the body in pieces. Before `bufferedAt`, a piece is no progress: it may only have reached a buffer.
+   * @param {Buffer} rest @param {number} bufferedAt
+   */
   upload(rest, bufferedAt) {
     if (rest.length <= SEND_BYTES) {
       this.request.end(rest);
@@ -1769,7 +1861,10 @@ class Transfer {
     }, silenceMs).unref();
   }
 
-  /** Time in which the caller is busy does not count as silence. @param {number} silenceMs */
+  /**
+   * Yields the body as it arrives. Time in which the caller is busy does not count as silence.
+   * @param {number} silenceMs
+   */
   async *chunks(silenceMs) {
     this.expectWithin(silenceMs);
     for await (const chunk of await this.response) {
@@ -1791,7 +1886,7 @@ class Transfer {
     return body.take();
   }
 
-  /** Those to the same node. An agent opens a new connection only if it has no idle one. */
+  /** Closes the idle connections to this node. An agent opens a new one only if it has no idle one. */
   closeIdleConnections() {
     const { agent, protocol, hostname, port } = this.options;
     const prefix = `${hostname}:${port || (protocol === "https:" ? 443 : 80)}:`;
@@ -1815,7 +1910,7 @@ class Transfer {
   }
 }
 
-/** A name has one lookup at a time, and keeps its last addresses. */
+/** Resolves one host name, with one lookup at a time, and keeps its last addresses. */
 class Host {
   /** @type {dns.LookupAddress[]} */ addresses = [];
   /** @type {string[]} A connect to them has failed, the latest last. */ doubtful = [];
@@ -1854,7 +1949,10 @@ class Host {
     }
   }
 
-  /** Node.js 18 connects only to the first address. @param {string} address */
+  /**
+   * Moves an address to the end of the order, because Node.js 18 connects only to the first.
+   * @param {string} address
+   */
   tryLast(address) {
     this.doubtful = [...this.doubtful.filter((other) => other !== address), address];
   }
@@ -1880,7 +1978,7 @@ class Pieces {
   }
 }
 
-/** A configuration file of curl. Its comments name the nodes, and hold the cluster's CA. */
+/** The credentials, as a configuration file of curl. Its comments hold the nodes and the cluster's CA. */
 class AccessFile {
   /** @type {Buffer | undefined} */ content;
 
@@ -1976,7 +2074,7 @@ class AccessFile {
 }
 
 /**
- * A full cache drops the entry that was unused for longest.
+ * Returns the entry for `key`, or creates it. A full cache drops the least recently used entry.
  * @template T
  * @param {Map<string, T>} cache @param {string} key @param {() => T} create
  */
@@ -1991,7 +2089,10 @@ function cached(cache, key, create) {
   return entry;
 }
 
-/** It verifies even with NODE_TLS_REJECT_UNAUTHORIZED=0. @param {https.AgentOptions} settings */
+/**
+ * Creates an agent that verifies certificates even with NODE_TLS_REJECT_UNAUTHORIZED=0.
+ * @param {https.AgentOptions} settings
+ */
 function tlsAgent(settings) {
   return new https.Agent({ ...AGENT_OPTIONS, ...settings, rejectUnauthorized: true });
 }
@@ -2040,7 +2141,10 @@ function keyPath(key) {
   return `/v1/storage/key/${encodeURIComponent(key)}`;
 }
 
-/** A copy, so that a retry sends the same. @param {any} value @returns {Buffer} */
+/**
+ * Copies a value into a Buffer, so that a retry sends the same bytes.
+ * @param {any} value @returns {Buffer}
+ */
 function toBytes(value) {
   if (types.isAnyArrayBuffer(value)) {
     return Buffer.from(new Uint8Array(value));
@@ -2085,7 +2189,10 @@ function encodeQuery(queryText, parameters) {
   return query;
 }
 
-/** Undefined leaves the parameter out. @param {string} name @param {RequestParameters[string]} value */
+/**
+ * Formats a parameter for the query. Returns undefined if the parameter is to be left out.
+ * @param {string} name @param {RequestParameters[string]} value
+ */
 function parameterText(name, value) {
   const isMissing = value === undefined || value === null;
   if (TIME_PARAMETERS.includes(name)) {
@@ -2171,7 +2278,7 @@ function duration(ms) {
   return `${Math.ceil(Math.min(ms, Number.MAX_SAFE_INTEGER))}ms`;
 }
 
-/** Undefined for anything but a duration such as "60s" or "1m0.5s". */
+/** Parses a duration such as "60s" or "1m0.5s". Returns undefined for any other text. */
 function milliseconds(text = "") {
   const part = /(\d+(?:\.\d+)?)(ms|s|m|h)/g;
   if (text === "" || text.replace(part, "") !== "") {

@@ -1,5 +1,23 @@
 # keva.py: a client for Keva, with fail-over, watches and locks. Its manual is "keva help clients".
 # SPDX-License-Identifier: Apache-2.0
+#
+# The main classes, from the API down to the socket:
+#   Keva                  the client; it turns each request into a _Call
+#   _LockBlock, Lock      acquire a lock, renew it, and release it
+#   Watch, LiveMapping    a stream of changes, and a local copy of the keys that such a stream updates
+#   _Exchange             runs one _Call, with retries, failover and hedged requests
+#   _Attempt, _Reply      one request to one node, and its result
+#   _Connection, _Stream  HTTP on one socket
+#   _Pool                 a client's idle connections, and the queue of its calls
+#   _Host, _Process       cached name lookups, and the state that all clients of a process share
+#   _AccessFile           reads the token, the nodes and the CA from a file, and again when it changes
+#
+# An _Exchange runs in its caller's thread. The client also starts these daemon threads:
+#   "keva request"        runs an _Attempt that could block the caller
+#   "keva lookup"         resolves a host name
+#   "keva lock"           renews one lock, and calls its on_lost
+#   "keva watch"          opens a new watch; the thread that iterates reads its events
+#   "keva mapping"        updates one LiveMapping
 from __future__ import annotations
 
 import _socket
@@ -153,24 +171,39 @@ _log = logging.getLogger("keva")
 
 
 class Answer(NamedTuple):
+    """The response to a request: its HTTP status, its body, and its revision (0 if it has none)."""
+
     status: int
     value: bytes
     revision: int
 
 
 class Item(NamedTuple):
+    """One key from `Keva.list`, with its value and the revision of its last change."""
+
     key: str
     value: bytes
     revision: int
 
 
 class Outcome(NamedTuple):
+    """The result of a transaction.
+
+    `succeeded` says whether all conditions were true. `results` has an item for each operation that ran.
+    """
+
     succeeded: bool
     revision: int
     results: list[dict[str, Any]]
 
 
 class Event(NamedTuple):
+    """One event of a watch.
+
+    "put" and "delete" report a change; an expiry is a "delete". After "reset", forget all keys: a "put"
+    follows for each existing key, and then "sync".
+    """
+
     kind: Literal["reset", "put", "delete", "sync"]
     key: str  # Empty for "reset" and "sync".
     value: bytes  # Empty except for "put".
@@ -179,6 +212,12 @@ class Event(NamedTuple):
 
 
 class KevaError(Exception):
+    """A call has failed: the cluster refused it, or no node answered in time.
+
+    `status` is the HTTP status, or 0 without an answer. `code` is the name of the error, or empty. If
+    `maybe_applied` is true, the write may have taken effect despite the error.
+    """
+
     def __init__(self, errors: dict[str, str], status: int, maybe_applied: bool, code: str = "") -> None:
         super().__init__("; ".join(f"{node}: {error}" for node, error in errors.items()))
         self.status = status
@@ -198,11 +237,15 @@ class LockTimeout(KevaError):
 
 
 def key_path(key: str) -> str:
+    """Returns the URL path of a key, for `Keva.request`."""
     return "/v1/storage/key/" + quote(key, safe="")
 
 
 class Keva:
-    """A client for one cluster. Threads may share it, and other processes may get a copy."""
+    """A client for one cluster, which retries and fails over between `nodes`.
+
+    Threads may share it, and other processes may get a copy. `timeout` is in seconds, for each call.
+    """
 
     def __init__(
         self, nodes: list[str], token: str | None = "", ca_file: str | None = None, timeout: float = 30
@@ -259,7 +302,10 @@ class Keva:
     def from_access_file(
         cls, path: str | os.PathLike[str], nodes: Sequence[str] = (), timeout: float = 30
     ) -> Self:
-        """The client follows later changes of the file. `nodes` replace those that the file names."""
+        """Creates a client from an access file, and follows later changes of that file.
+
+        `nodes` replace those that the file names.
+        """
         keva = cls([f"http://127.0.0.1:{DEFAULT_PORT}"], timeout=timeout)
         keva._access_file = _AccessFile(os.path.abspath(path), nodes)
         keva._access_file.load_into(keva)
@@ -267,7 +313,7 @@ class Keva:
 
     @classmethod
     def from_environment(cls, timeout: float = 30) -> Self:
-        """Uses KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does."""
+        """Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does."""
         nodes = _split_list(os.environ.get("KEVA_ENDPOINT", ""))
         if path := os.environ.get("KEVA_ACCESS_FILE"):
             return cls.from_access_file(path, nodes, timeout)
@@ -279,7 +325,10 @@ class Keva:
         return None if answer.status == 204 else answer
 
     def put(self, key: str, value: Value, **parameters: Parameter) -> int:
-        """Returns the revision of the write. Parameters are those of the API: ttl=60, if_absent=True."""
+        """Writes the key, and returns the new revision.
+
+        Parameters are those of the API, such as ttl=60 or if_absent=True.
+        """
         # A subclass may encode other values in `request`. But there, None would mean an empty value.
         if value is None or hasattr(value, "read") or isinstance(value, Iterator | bytearray | memoryview):
             value = _to_bytes(value)
@@ -294,11 +343,14 @@ class Keva:
         return int(self.request("POST", key_path(key), b"", add=amount, **parameters).value)
 
     def request(self, method: str, path: str, body: Value | None = b"", **parameters: Parameter) -> Answer:
-        """Any request of the API except a watch. It tries the next node if one fails."""
+        """Sends any request of the API except a watch. It tries the next node if one fails."""
         return self._send(self._prepare(method, path, body, parameters)).reply.answer
 
     def attempt(self, node: str, method: str, target: str, body: bytes, headers: dict[str, str]) -> Answer:
-        """One request to one node, without a retry. Except for watches, a subclass gets each request here."""
+        """Sends one request to one node, without a retry.
+
+        A subclass that overrides this method gets each request, except for watches.
+        """
         attempt = _delegated.get(None) or _Attempt(self, node, SILENCE_SECONDS, reuses=False)
         attempt.run(node, _Request(method, target, b"" if body is None else _to_bytes(body), headers))
         return attempt.reply.answer
@@ -330,7 +382,10 @@ class Keva:
         return Outcome(outcome["succeeded"], outcome["revision"], outcome["results"])
 
     def watch(self, key: str | None = None, *, prefix: str | None = None, since: int = 0) -> Watch:
-        """The changes after the revision `since`. By default: "reset", all keys, "sync", and the changes."""
+        """Watches a key or a prefix for the changes after the revision `since`.
+
+        Without `since`, the events are "reset", a "put" for each key, "sync", and then the changes.
+        """
         watch = self._new_watch(key, prefix, since)
         watch._open_early()
         return watch
@@ -346,7 +401,7 @@ class Keva:
         wait: float | timedelta | None = None,
         on_lost: Callable[[], object] | None = None,
     ) -> _LockBlock:
-        """Waits in line for up to `wait` seconds, and holds the lock during the block."""
+        """Returns a lock for a `with` block, which first waits in the queue for up to `wait` seconds."""
         return _LockBlock(self, name, ttl, wait, on_lost)
 
     def _prepare(
@@ -533,7 +588,11 @@ class _LockBlock:
 
 
 class Lock:
-    """A held lock. It counts as lost after two thirds of its TTL without a renewal."""
+    """A held lock, which a thread renews.
+
+    It counts as lost after two thirds of its TTL without a renewal, and the event `lost` is then set.
+    `fencing_number` is its fencing token. With `condition`, a transaction succeeds only for this holder.
+    """
 
     def __init__(self, keva: Keva, name: str, ttl: float) -> None:
         host = re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())
@@ -558,6 +617,7 @@ class Lock:
         self._release()
 
     def is_held(self) -> bool:
+        """Whether this process still holds the lock, as far as it knows. It sends no request."""
         if self._released.is_set() or self._process != os.getpid():
             return False
         if _now() >= self._since + self._ttl * 2 / 3:
@@ -603,7 +663,7 @@ class Lock:
         except KevaError as error:
             if error.status not in (400, 409) or not error.code:
                 raise
-        # The line is full, or the nodes are too old to have one. A wrong request is refused here again.
+        # The queue is full, or the nodes are too old to have one. A wrong request is refused here again.
         return self._keva._send(call).reply
 
     def _keep(self, on_lost: Callable[[], object] | None) -> None:
@@ -658,7 +718,7 @@ class Lock:
         self._released.set()
         give_up_at = _now() + RELEASE_SECONDS
         if self._unanswered is not None:
-            # The same write without a wait leaves the line, and a late copy of it then has no effect.
+            # The same write without a wait leaves the queue, and a late copy of it then has no effect.
             self._clean_up(self._unanswered, give_up_at)
         status = self._clean_up(_transaction_call([self.condition], [{"delete": self.name}]), give_up_at)
         if status == 412:
@@ -674,7 +734,10 @@ class Lock:
 
 
 class Watch(Iterator[Event]):
-    """Events without a gap or a duplicate. Once a node has answered, it outlasts any outage."""
+    """An iterator over the changes of a key or a prefix, without a gap or a duplicate.
+
+    Once a node has answered, the watch resumes after any outage.
+    """
 
     def __init__(self, keva: Keva, path: str, query: dict[str, str], since: int) -> None:
         self._keva = keva
@@ -720,7 +783,7 @@ class Watch(Iterator[Event]):
             self._mutex.release()
 
     def _open_early(self) -> None:
-        """The changes from now on are events, however late the iteration begins."""
+        """Opens the stream now, so that no change is missed if the iteration begins later."""
 
         def work() -> None:
             try:
@@ -815,7 +878,7 @@ class Watch(Iterator[Event]):
 
 
 class _Snapshot(dict[str, bytes]):
-    """Unlike a `MappingProxyType`, it can be sent to another process."""
+    """A read-only dict. Unlike a `MappingProxyType`, it can be sent to another process."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _Snapshot, (dict(self),)
@@ -827,7 +890,10 @@ class _Snapshot(dict[str, bytes]):
 
 
 class LiveMapping(Mapping[str, bytes]):
-    """The keys below a prefix, without the prefix. In an outage, it keeps their last values."""
+    """A local, read-only copy of the keys below a prefix, which a watch keeps up to date.
+
+    Its keys do not include the prefix. In an outage, it keeps their last values.
+    """
 
     def __init__(self, keva: Keva, prefix: str) -> None:
         self._revision = 0
@@ -905,6 +971,7 @@ class LiveMapping(Mapping[str, bytes]):
         return self._revision != revision
 
     def close(self) -> None:
+        """Stops the updates. The last values can still be read."""
         self._is_closed = True
         if self._process == os.getpid():
             with self._changed:
@@ -977,7 +1044,7 @@ class LiveMapping(Mapping[str, bytes]):
 
 
 class _Trouble:
-    """The failure of work that goes on trying. It is logged once, when it has lasted."""
+    """The last error of a watch or a wait that keeps retrying. It is logged once, if the failure lasts."""
 
     def __init__(self, subject: str) -> None:
         self.subject = subject
@@ -1021,7 +1088,7 @@ class _Call:
     has_own_timeout: bool = False  # The timeout was given to this call, so all its time in the queue counts.
     queues: bool = False
     hedges: bool = False
-    is_harmless_twice: bool = False  # So is every call that hedges.
+    is_harmless_twice: bool = False  # A repeat does no harm. Hedged calls need not set this.
     streams: bool = False
     accepts: tuple[int, ...] = ()  # Refusals that are answers, not errors.
     wait_until: float | None = None
@@ -1051,7 +1118,7 @@ class _Fault(enum.Enum):
 
 @dataclass
 class _Reply:
-    """The end of an attempt. Without an answer, its status is 0."""
+    """The result of an attempt. If the node has not answered, the status is 0."""
 
     node: str
     answer: Answer
@@ -1140,14 +1207,14 @@ class _Failures:
 
 
 class _Pausing(NamedTuple):
-    """The next attempt of an exchange starts at this time."""
+    """The state of an exchange between two attempts. The next one starts at `until`."""
 
     until: float
 
 
 @dataclass
 class _Asking:
-    """The latest attempt of an exchange is open. Another joins it when it has been silent for `patience`."""
+    """The state of an exchange that awaits an answer. After `patience` silent seconds, it sends again."""
 
     attempt: _Attempt
     patience: float
@@ -1156,7 +1223,7 @@ class _Asking:
 
 
 class _Ending(NamedTuple):
-    """An exchange starts no further attempt."""
+    """The state of an exchange that starts no further attempt."""
 
     reasons: dict[str, str]
 
@@ -1235,7 +1302,7 @@ class _Exchange:
         return max(state.attempt.began_at, state.attempt.progress_at()) + state.patience
 
     def cut_off_at(self, attempt: _Attempt) -> float:
-        """Only a wait, or a transfer that progresses, outlasts the deadline."""
+        """When to give an attempt up. Only a wait, or a transfer that progresses, outlasts the deadline."""
         if self.call.timeout <= 0 or self.call.wait_until is not None:
             return math.inf
         return max(
@@ -1282,7 +1349,7 @@ class _Exchange:
             attempt, min(HEDGE_SECONDS if call.hedges else math.inf, max(time_left / 2, PAUSE_SECONDS))
         )
         if call.wait_until is not None:
-            # Earlier attempts stay open: closing one would give up its place in line before this one has it.
+            # Earlier attempts stay open: closing one would lose its queue position before this one has it.
             wait = min(max(call.wait_until - _now(), 0.001), WAIT_SECONDS_MAX)
             query["wait"] = _duration(wait)
             attempt.silence += wait
@@ -1303,7 +1370,10 @@ class _Exchange:
         return headers
 
     def reasons_not_to_repeat(self, headers: dict[str, str]) -> dict[str, str]:
-        """The cluster remembers an idempotency key for some time, under the name of the token."""
+        """Returns why a retry could apply the write twice, or nothing if a retry is safe.
+
+        The cluster remembers an idempotency key only for some time, and under the name of the token.
+        """
         if self.call.hedges or self.call.is_harmless_twice:
             return {}
         for attempt in [*self.open]:
@@ -1364,7 +1434,7 @@ class _Exchange:
                 self.call.trouble.clear()
 
     def is_answer(self, attempt: _Attempt) -> bool:
-        """Raises an error that no other node can mend."""
+        """Handles a finished attempt, and returns whether it answers the call. Raises a final error."""
         self.open.remove(attempt)
         reply = attempt.reply
         if self.call.queues and reply.fault() == _Fault.FINAL:
@@ -1429,14 +1499,17 @@ class _Exchange:
             if is_everywhere or reply.node == self.call.stays_with.node:
                 self.give_up(reply)
             return
-        # Another cluster is right after a restore. But it may be a mere copy, so it is the last resort.
+        # After a restore, the other cluster is the right one. But it may be a copy, so it comes last.
         is_late = _now() >= self.deadline - self.call.timeout / 2
         if is_everywhere or is_late or self.failures.in_a_row > QUICK_RETRIES_MAX:
             self.cluster = ""
             self.keva._cluster = ""
 
     def is_denied(self) -> bool:
-        """A 401 speaks for one node. And a client that was accepted may be about to get a new access file."""
+        """Whether to give up because the token is refused.
+
+        A 401 speaks for only one node. And a client that was accepted may be about to get a new access file.
+        """
         keva = self.keva
         if self.failures.verdict()[0] != 401 or not self.failures.are_all(keva.nodes, *_Fault):
             return False
@@ -1467,6 +1540,8 @@ class _Exchange:
 
 
 class _Stage(enum.Enum):
+    """How far an attempt has come."""
+
     CONNECTING = enum.auto()
     WITHDRAWN = enum.auto()  # It was aborted, and has sent nothing.
     DELEGATED = enum.auto()  # A subclass has it, and may send it in its own way.
@@ -1500,7 +1575,7 @@ class _Attempt:
         request: _Request,
         blocks: bool = False,
     ) -> bool:
-        """Returns whether it has a kept connection."""
+        """Starts the attempt, which reports to `finished`. Returns whether it reuses a connection."""
         self.authorization = request.headers.get("Authorization")
         delegates = self.keva._overrides_attempt() and not self.streams and request.target != "/readyz"
         kept = self.pool.take(self.node, self.tls(self.node)) if self.pool else None
@@ -1559,7 +1634,7 @@ class _Attempt:
             return True
 
     def delegate(self, request: _Request) -> None:
-        """A subclass may change the request or the answer, or send it in its own way."""
+        """Passes the request to a subclass, which may change it or its answer, or send it in its own way."""
         _delegated.set(self)
         if self.claim(_Stage.DELEGATED):
             unsent = self.reply
@@ -1637,7 +1712,7 @@ class _Attempt:
         self.reply = reply
 
     def is_keva_behind_proxy(self, node: str, request: _Request) -> bool:
-        """Any web server says 200. Without Keva's headers, that counts only if the address proves itself."""
+        """Probes whether a success without Keva's headers came from a node. Any web server says 200."""
         if node in self.keva._trusted:
             return True
         cluster = self.probe(node, "/v1/cluster", request)
@@ -1719,7 +1794,7 @@ class _Response(NamedTuple):
 
 
 class _Connection:
-    """One thread at a time uses it. Any other may interrupt it."""
+    """An HTTP connection to a node. One thread at a time uses it, and any other may interrupt it."""
 
     def __init__(self, node: str, tls: ssl.SSLContext | None) -> None:
         self.node = node
@@ -1730,7 +1805,7 @@ class _Connection:
         self.whole: _Response | None = None
         self.host_header = ""
         self.has_asked = False
-        self.progress_at = -math.inf  # Of an upload, or of an answer's body.
+        self.progress_at = -math.inf  # When an upload or an answer's body last progressed.
         self.idle_until = 0.0
 
     def open(self, timeout: float, is_aborted: Callable[[], bool]) -> None:
@@ -1791,7 +1866,7 @@ class _Connection:
         return "\r\n".join([f"{method} {target} HTTP/1.1", *lines, "", ""]).encode("latin-1") + body
 
     def ask_briefly(self, request: _Request) -> bool:
-        """Begins `ask` for one tick. Returns whether the rest cannot block."""
+        """Sends a small request, and waits for one tick. Returns whether the whole answer has arrived."""
         assert self.stream is not None
         if len(request.body) + len(request.target) > SEND_BYTES:
             return False
@@ -1981,7 +2056,7 @@ class _Pool:
         return max(queued_at, self.answered_at) + call.timeout
 
     def join(self) -> threading.Event | None:
-        """Returns what the call must wait for."""
+        """Admits this thread's call and returns None, or queues it and returns the event to wait for."""
         thread = threading.get_ident()
         with _process.mutex:
             if thread in self.running or len(self.running) < CALLS_AT_ONCE_MAX:
@@ -2032,7 +2107,7 @@ _Address = tuple[socket.AddressFamily, Any]
 
 
 class _Host:
-    """A name has one lookup at a time, and keeps its last addresses."""
+    """Resolves one host name, with one lookup at a time, and keeps its last addresses."""
 
     def __init__(self, name: str, port: int) -> None:
         self.name = name
@@ -2099,7 +2174,7 @@ _process = _Process()
 
 
 class _AccessFile:
-    """A configuration file of curl. Its comments name the nodes, and hold the cluster's CA."""
+    """The credentials, as a configuration file of curl. Its comments hold the nodes and the cluster's CA."""
 
     def __init__(self, path: str, nodes: Sequence[str]) -> None:
         if "\n" in path or "bearer " in path.lower():
@@ -2243,7 +2318,7 @@ def _authorization(token: str) -> dict[str, str]:
 
 
 def _to_bytes(value: Any) -> bytes:
-    """A file or an iterator is read only once, so that a retry sends the same."""
+    """Converts a value to bytes. A file or an iterator is read only once, so that a retry sends the same."""
     if hasattr(value, "read"):
         value = value.read()
     if isinstance(value, str):
@@ -2258,7 +2333,7 @@ def _to_bytes(value: Any) -> bytes:
 
 
 def _parameter_text(name: str, value: Parameter) -> str | None:
-    """None leaves the parameter out."""
+    """Formats a parameter for the query. Returns None if the parameter is to be left out."""
     if name in TIME_PARAMETERS:
         if isinstance(value, timedelta):
             value = value.total_seconds()
@@ -2337,7 +2412,7 @@ def _new_thread(work: Callable[[], object], name: str) -> threading.Thread:
 
 
 def _start_thread(work: Callable[[], object], name: str) -> threading.Thread | None:
-    """None while Python exits, or at the system's limit."""
+    """Starts a thread. Returns None while Python exits, or at the system's limit on threads."""
     if sys.is_finalizing():
         return None  # Python 3.11 would wait forever for a new thread.
     thread = _new_thread(work, name)
@@ -2360,7 +2435,7 @@ def _duration(seconds: float) -> str:
 
 @functools.lru_cache
 def _seconds(duration: str) -> float | None:
-    """None for anything but a duration such as "60s" or "1m0.5s"."""
+    """Parses a duration such as "60s" or "1m0.5s". Returns None for any other text."""
     part = r"([0-9]+(?:\.[0-9]+)?)(ms|s|m|h)"
     if not re.fullmatch(f"(?:{part})+", duration):
         return None

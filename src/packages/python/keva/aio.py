@@ -5,6 +5,15 @@ renewed even while the loop is busy.
 """
 
 # SPDX-License-Identifier: Apache-2.0
+#
+# The classes:
+#   Keva, Lock, _LockBlock, Watch, LiveMapping  each wraps the blocking class of the same name
+#   _Job                                        blocking work in a thread, which a task can await and cancel
+#   _Worker                                     one thread that runs jobs in order
+#
+# The threads, besides those of the blocking client:
+#   "keva call"  a client's pool for short calls
+#   "keva task"  a _Worker: it reads one watch, or runs one job that may take long, such as a wait for a lock
 from __future__ import annotations
 
 import asyncio
@@ -113,7 +122,7 @@ class Keva:
         return await self._call(work, {"timeout": timeout})
 
     def watch(self, key: str | None = None, *, prefix: str | None = None, since: int = 0) -> Watch:
-        """For `async for`. Inside `async with`, it has each change from the start of that block."""
+        """Returns a watch for `async for`. In `async with`, it has each change since the block began."""
         return Watch(self.blocking._new_watch(key, prefix, since))
 
     async def mapping(self, prefix: str) -> LiveMapping:
@@ -127,7 +136,10 @@ class Keva:
         wait: float | timedelta | None = None,
         on_lost: Callable[[], object] | None = None,
     ) -> _LockBlock:
-        """For `async with`, or to decorate a coroutine function. `on_lost` is called in the event loop."""
+        """Returns a lock for `async with`, or to decorate a coroutine function.
+
+        `on_lost` is called in the event loop.
+        """
         return _LockBlock(self.blocking.lock(name, ttl, wait, on_lost))
 
     async def _call(
@@ -145,7 +157,7 @@ class Keva:
 
 
 class Lock:
-    """A held lock, as `keva.Lock`. But `lost` can be awaited."""
+    """A held lock, like `keva.Lock`. Here `lost` is an `asyncio.Event`, so a task can wait for it."""
 
     def __init__(self, lock: keva.Lock, lost: asyncio.Event) -> None:
         self.name = lock.name
@@ -157,6 +169,8 @@ class Lock:
 
 
 class _LockBlock:
+    """The result of `Keva.lock`: an asynchronous context manager, and a decorator."""
+
     def __init__(self, block: keva._LockBlock) -> None:
         self.block = block
         self.held: tuple[keva._LockBlock, keva.Lock] | None = None
@@ -201,7 +215,10 @@ class _LockBlock:
 
 
 class Watch(AsyncIterator[Event]):
-    """As `keva.Watch`. If the wait for an event is cancelled, the next wait gets that event."""
+    """An asynchronous iterator over the changes of a key or a prefix, like `keva.Watch`.
+
+    If the wait for an event is cancelled, the next wait gets that event.
+    """
 
     def __init__(self, watch: keva.Watch) -> None:
         self._watch = watch
@@ -242,7 +259,10 @@ class Watch(AsyncIterator[Event]):
 
 
 class LiveMapping(Mapping[str, bytes]):
-    """As `keva.LiveMapping`. A lookup needs no request, so it is not awaited."""
+    """A local copy of the keys below a prefix that stays up to date, like `keva.LiveMapping`.
+
+    A lookup needs no request, so it is not awaited.
+    """
 
     def __init__(self, mapping: keva.LiveMapping) -> None:
         self._mapping = mapping
@@ -364,7 +384,7 @@ class _Job(Generic[_Result]):
         return self.future.result()
 
     async def result_or_undo(self, undo: Callable[[_Result], object]) -> _Result:
-        """The work may succeed at the moment at which its task is cancelled."""
+        """Awaits the result. If the task is cancelled but the work still succeeds, calls `undo` on it."""
 
         def clean_up() -> None:
             if self.future.exception() is None:
@@ -378,7 +398,7 @@ class _Job(Generic[_Result]):
 
 
 async def _finish(work: Callable[[], None]) -> None:
-    """A cancellation takes effect only afterwards. Otherwise the program could exit with its lock."""
+    """Runs `work` to its end even if the task is cancelled, so that no program exits with its lock held."""
     try:
         job = _Job(work)
     except RuntimeError:
