@@ -1,4 +1,4 @@
-//! Brings one change to a target: place, validate, activate, check, then keep or go back.
+//! Applies one change to files or to a program: place, validate, activate, check, then keep or roll back.
 
 use std::time::Duration;
 
@@ -15,26 +15,30 @@ use crate::cli::terminal::output::warn;
 use crate::client::rollout::{Fault, Test};
 use crate::client::watch::KeySet;
 
-/// The pause before a placement or a way back that has failed is tried again, as on a full disk.
+/// The pause before a retry when placing a change or rolling it back has failed, for example on a full disk.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const VALIDATE_TIMEOUT: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A host counts as sick only after this many failures in a row, because a sick host tries a change without a stop.
+/// How many checks in a row must fail before a host counts as sick. One is not enough, because a change that fails on a
+/// sick host does not halt the rollout.
 const SICK_AFTER_FAILURES: u32 = 3;
 
-/// The result of a validation or a check itself. A [`Setback`] around it has ended the wait for that.
+/// The result of a `--validate` or `--check` script. In `Result<ScriptResult, Setback>`, the [`Setback`] means that the
+/// wait for the script was interrupted.
 type ScriptResult = Result<(), Fault>;
 
-/// Has the last word on a trial.
+/// Controls the trial of a change from outside, as a rollout does. It can abort the trial, and must approve the change
+/// before it is kept.
 pub(super) trait Supervisor {
-    /// Why the trial must end now.
+    /// The reason to abort the trial now, if there is one.
     fn objection(&self) -> Option<Fault>;
 
-    /// The change has passed. Returns whether it may be kept; if not yet, a signal's pause ends when that changes.
+    /// Asks whether a change that has passed its checks may be kept. If not yet, the supervisor wakes the main thread
+    /// when it has decided.
     fn approves(&self) -> bool;
 }
 
-/// The host asks no other.
+/// The supervisor outside a rollout: it never aborts a trial, and approves each change at once.
 pub(super) struct Unsupervised;
 
 impl Supervisor for Unsupervised {
@@ -47,14 +51,15 @@ impl Supervisor for Unsupervised {
     }
 }
 
+/// Applies changes to one target, runs `--validate` and `--check`, and rolls back a change that fails.
 pub(super) struct Delivery<'a, T> {
     pub(super) target: T,
     options: &'a TrialOptions,
     pub(super) signals: &'a Signals,
-    /// When a way back that has failed is tried again.
+    /// When to retry a rollback that has failed.
     go_back_at: BootTime,
     go_back_warnings: Warnings,
-    /// The target does not have the last keys that were delivered.
+    /// The last delivery has failed, so the target is out of date.
     pub(super) has_failed: bool,
     periodic_check: PeriodicCheck<'a>,
 }
@@ -76,14 +81,15 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.options.are_given()
     }
 
-    /// Activates what the target has. An earlier process may have ended between a change and its activation.
+    /// Reloads or starts the service with its present configuration. An earlier process may have ended after it placed
+    /// a change, but before it activated the change.
     pub(super) fn start(&mut self) -> Result<(), Failure> {
         self.target.activate();
         if !self.has_trials() {
             return Ok(());
         }
 
-        // Later, the activation could see a change that is not validated.
+        // Wait for the activation now. If it ran later, it could see a change that is not validated.
         self.await_activation(&Unsupervised).or_else(warn_and_continue)?;
         // At a boot, a trial would fail only because the service is not up yet.
         if let Err(setback) = self.await_first_success(&Unsupervised) {
@@ -119,7 +125,8 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.periodic_check.is_sick()
     }
 
-    /// After an error, the target has what it had before, or warns that it has not.
+    /// Applies the keys to the target, with a trial if the options ask for one. After an error, the target has its old
+    /// configuration, or a warning says that it has not.
     pub(super) fn deliver(&mut self, set: &KeySet, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let result = self.place_and_try(set, supervisor);
         self.has_failed = result.is_err();
@@ -153,7 +160,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
-    /// Tests what the target has kept.
+    /// Tests the service with the configuration that it already has.
     pub(super) fn test(&mut self, test: Test, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         match test {
             Test::Serves => self.examine(supervisor),
@@ -191,7 +198,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         self.observe(supervisor)
     }
 
-    /// Whether the way back from a failed change has failed too, and will be tried again.
+    /// Whether the rollback of a failed change has failed too, and will be retried.
     pub(super) fn must_go_back(&self) -> bool {
         self.go_back_at != BootTime::NEVER
     }
@@ -220,7 +227,8 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
-    /// Returns what has gone wrong, after a warning. The error is the end of this process.
+    /// Rolls the change back, and waits for the service to recover. If either fails, it warns and returns the text of
+    /// the warning. `Err` means that this process must exit.
     fn go_back(&mut self) -> Result<Option<String>, Failure> {
         // The signal that has ended the trial must not end the activation too.
         let mut deferral = self.signals.defer_exit();
@@ -268,7 +276,7 @@ impl<'a, T: Target> Delivery<'a, T> {
         Ok(result)
     }
 
-    /// Checks until one run succeeds, or one fails after `--check-start`.
+    /// Repeats the check until it succeeds. Gives up at the first failure after the time of `--check-start`.
     fn await_first_success(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let deadline = BootTime::now() + self.options.check_start;
         loop {
@@ -281,7 +289,8 @@ impl<'a, T: Target> Delivery<'a, T> {
         }
     }
 
-    /// Every check must succeed, up to one that begins at the end of the time.
+    /// Repeats the check for the time of `--check-for`, and fails if any run fails. The last run begins at the end of
+    /// that time.
     fn observe(&mut self, supervisor: &dyn Supervisor) -> Result<(), Setback> {
         let ends_at = BootTime::now() + self.options.observation_time(T::IS_PROGRAM);
         let mut due_at = BootTime::now();
@@ -310,7 +319,7 @@ impl<'a, T: Target> Delivery<'a, T> {
 
         self.wait(run.deadline(), supervisor, |_| run.result().is_some())?;
         let result = run.result().expect("it has exited, or its time is up");
-        // Its output ends only with its processes.
+        // Kill the script's remaining processes, which would keep its output open.
         drop(run);
         let Err(failure) = result else { return Ok(Ok(())) };
         Ok(Err(Fault { output: tail.finish(), ..Fault::new(format!("{option} {failure}")) }))
@@ -362,7 +371,7 @@ impl<'a, T: Target> Delivery<'a, T> {
     }
 }
 
-/// Outside a trial, there is nothing to go back to.
+/// Turns a setback outside a trial into a warning, because there is nothing to roll back. Only `Exit` stays an error.
 fn warn_and_continue(setback: Setback) -> Result<(), Failure> {
     warn(&format!("{}; continuing", setback.into_fault()?.reason));
     Ok(())

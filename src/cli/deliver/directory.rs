@@ -24,41 +24,42 @@ use crate::util::files::sync;
 
 /// Git's own files, which are neither pushed, written nor deleted.
 pub(super) const GIT_FOLDER: &str = ".git";
-/// The old files during the trial of a pull. It is neither pushed, written nor deleted.
+/// The folder that keeps the old files while a pull tries a change. A push skips it, no key can write to it, and
+/// `--delete` leaves it alone.
 pub(super) const UNDO_FOLDER: &str = ".keva-pull-old";
 /// The folder at the top of a volume that belongs to `fsck`. Only root can read it.
 pub(super) const LOST_AND_FOUND: &str = "lost+found";
-/// With a number, the name of a new file or folder until it is put in its place.
+/// The start of the temporary name that a new file or folder has until it is renamed into place. A number follows.
 const TEMP_NAME: &str = ".keva-pull";
-/// Most files and folders in a scan. With more, the directory is probably the wrong one.
+/// The most files and folders that a scan accepts. With more, the directory is probably the wrong one.
 const SCAN_ENTRIES_MAX: usize = 1_000_000;
-/// The umask takes permissions away from these.
+/// The mode of a new file, before the umask is applied.
 const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
-/// The bits of a mode that a new content keeps. Set-user-ID is not among them.
+/// The mode bits that a file keeps when its content is replaced. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
 
 pub(super) fn temp_name(number: usize) -> String {
     format!("{TEMP_NAME}-{number}")
 }
 
-/// Earlier releases used the name without a number.
+/// Whether `name` is that of a pull's temporary file or folder. Earlier releases used the name without a number.
 pub(super) fn is_temp_name(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(TEMP_NAME) else { return false };
     rest.is_empty() || rest.strip_prefix('-').is_some_and(|number| number.parse::<usize>().is_ok())
 }
 
-/// Whether the path is, or is in, what a pull has written aside.
+/// Whether the path is a temporary file or folder of a pull, or is inside such a folder.
 pub(super) fn is_temporary(path: &Path) -> bool {
     path.iter().filter_map(OsStr::to_str).any(is_temp_name)
 }
 
-/// Whether it is a folder of Git, or of another pull's trial.
+/// Whether the path is a folder that must be left alone: `.git`, or the undo folder of another pull.
 pub(super) fn is_foreign(path: &Path) -> bool {
     path.ends_with(GIT_FOLDER) || path.ends_with(UNDO_FOLDER)
 }
 
-/// What a name in a directory stands for.
+/// The type of a directory entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Kind {
     File,
@@ -105,10 +106,10 @@ pub(super) type Tree = BTreeMap<PathBuf, Kind>;
 
 /// A file to write.
 pub(super) struct NewFile<'a> {
-    /// Where it belongs.
+    /// The file's final path, relative to the directory.
     pub(super) path: &'a Path,
     pub(super) content: &'a [u8],
-    /// A file is there, whose permissions it gets.
+    /// The file replaces an existing one, and inherits its permissions.
     pub(super) replaces: bool,
     /// The mode that the user has asked for.
     pub(super) mode: Option<u32>,
@@ -121,13 +122,13 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// `path` itself may be a symbolic link, because the user has chosen it.
+    /// Opens a directory. `path` itself may be a symbolic link, because the user has chosen it.
     pub(super) fn open(path: &Path) -> io::Result<Directory> {
         let handle = openat(CWD, path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         Ok(Directory { path: path.to_owned(), handle: handle.into() })
     }
 
-    /// Also waits until no other pull is writing. The lock lasts as long as the result.
+    /// Opens and locks a directory, and waits if another pull has the lock. Dropping the result releases the lock.
     pub(super) fn open_locked(path: &Path) -> io::Result<Directory> {
         let directory = Directory::open(path)?;
         // Other errors are ignored, because some network shares have no locks.
@@ -138,7 +139,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Lists the directory, and each folder in it that `should_enter`, unless that [`is_foreign`].
+    /// Lists the directory recursively. It enters a folder only if `should_enter` is true and [`is_foreign`] is false.
     pub(super) fn scan(&self, should_enter: impl Fn(&Path) -> bool) -> Result<Tree, Failure> {
         let mut tree = Tree::new();
         let mut folders = vec![PathBuf::new()];
@@ -163,8 +164,8 @@ impl Directory {
         Ok(tree)
     }
 
-    /// The path of Keva's own cache, if that is below this directory: a job often has its workspace as its home.
-    /// Call it after a scan, because another `keva` can create the cache at any time.
+    /// The path of Keva's own cache, if that is below this directory, as when a CI job uses its workspace as its home.
+    /// Call this after a scan, because another `keva` can create the cache at any time.
     pub(super) fn own_cache(&self) -> Option<PathBuf> {
         let cache = cache_folder()?.canonicalize().ok()?;
         let top = self.path.canonicalize().ok()?;
@@ -184,7 +185,7 @@ impl Directory {
         Ok(bytes)
     }
 
-    /// `None` if nothing is there.
+    /// The type of the entry at `path`, or `None` if it does not exist.
     pub(super) fn kind(&self, path: &Path) -> Result<Option<Kind>, Failure> {
         match self.status(path) {
             Ok(status) => Ok(Some(Kind::of_status(&status))),
@@ -193,7 +194,8 @@ impl Directory {
         }
     }
 
-    /// Whether it belongs to this user, or to one who can replace it anyway: root, or the owner of the directory.
+    /// Whether the entry at `path` belongs to this user, or to a user who can replace it anyway: root, or the owner of
+    /// the directory.
     pub(super) fn is_trusted(&self, path: &Path) -> Result<bool, Failure> {
         let cannot_read = |error| self.failure("read", path, &error);
         let owner = self.status(path).map_err(cannot_read)?.st_uid;
@@ -218,12 +220,12 @@ impl Directory {
             return is_mount;
         }
 
-        // Now only the device tells. On an overlay, that of a file differs anyway.
+        // Fall back on comparing devices, but only for folders: on overlayfs, a file's device differs anyway.
         let Ok(inner) = self.full_path(path).symlink_metadata() else { return false };
         inner.is_dir() && self.handle.metadata().is_ok_and(|top| top.dev() != inner.dev())
     }
 
-    /// Writes a file at the free path `temp`, whose folder must exist.
+    /// Writes the new file at the unused temporary path `temp`, whose folder must exist.
     pub(super) fn write_aside(&self, new: &NewFile<'_>, temp: &Path) -> Result<(), Failure> {
         let failure = |error| self.failure("write", new.path, &error);
         let mut old = None;
@@ -240,19 +242,19 @@ impl Directory {
         write_named(&folder, name, new, old.as_ref()).map_err(failure)
     }
 
-    /// Gives `temp` the name of `path`, in one step.
+    /// Renames `temp` to `path` atomically.
     pub(super) fn rename(&self, temp: &Path, path: &Path) -> Result<(), Failure> {
         self.between(temp, path, |from, old, to, new| renameat(from, old, to, new))
             .map_err(|error| self.failure("write", path, &error))
     }
 
-    /// Deletes a file or a whole folder, by giving it the free path `saved`.
+    /// Moves a file or a whole folder to the unused path `saved`, as a deletion that can be undone.
     pub(super) fn move_aside(&self, path: &Path, saved: &Path) -> Result<(), Failure> {
         self.between(path, saved, |from, old, to, new| renameat(from, old, to, new))
             .map_err(|error| self.saving_failure(path, &error))
     }
 
-    /// Lets the free path `saved` have the file too.
+    /// Saves a file at the unused path `saved`: as a hard link if possible, and otherwise as a copy.
     pub(super) fn link_or_copy(&self, path: &Path, saved: &Path, bytes_max: usize) -> Result<(), Failure> {
         match self.between(path, saved, |from, old, to, new| linkat(from, old, to, new, AtFlags::empty())) {
             Ok(()) => return Ok(()),
@@ -289,7 +291,7 @@ impl Directory {
         created.map_err(|error| self.failure("create", path, &error))
     }
 
-    /// Removes a link itself, not its target. A folder must be empty.
+    /// Deletes a file, an empty folder or a symbolic link. A link's target stays.
     pub(super) fn remove(&self, path: &Path, kind: Kind) -> Result<(), Failure> {
         let flags = if kind == Kind::Folder { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         let removed = self.parent(path).and_then(|(folder, name)| match unlinkat(folder, name, flags) {
@@ -309,7 +311,7 @@ impl Directory {
         self.path.join(path)
     }
 
-    /// A path as the user knows it.
+    /// Formats a path for messages: quoted, and beginning with the directory that the user has named.
     pub(super) fn shown(&self, path: &Path) -> String {
         quoted(&self.path.join(path).to_string_lossy())
     }
@@ -327,13 +329,13 @@ impl Directory {
         failure
     }
 
-    /// Of a link itself.
+    /// The metadata of the entry at `path`, without following a symbolic link.
     fn status(&self, path: &Path) -> io::Result<Stat> {
         let (folder, name) = self.parent(path)?;
         Ok(statat(folder, name, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
-    /// Calls the system with the folders and the names of two paths.
+    /// Runs a system call on two paths, such as `renameat`. `call` gets each path as an open folder and a name.
     fn between(
         &self,
         old: &Path,
@@ -345,7 +347,7 @@ impl Directory {
         Ok(call(old_folder, old_name, new_folder, new_name)?)
     }
 
-    /// The folder of a path, and the name in it.
+    /// Opens the folder that contains `path`, and returns it with the last part of the path.
     fn parent<'a>(&self, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
         let name = path.file_name().expect("the path ends with a name");
         let folder = self.open_folder(path.parent().expect("a path with a name has one"))?;
@@ -363,7 +365,7 @@ impl Directory {
     }
 }
 
-/// Does not wait for the other end if the file has become a named pipe.
+/// Opens a file for reading. It follows no link, and does not block if the file has become a named pipe.
 fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(openat(folder, name, flags, Mode::empty())?.into())
@@ -395,7 +397,8 @@ fn fill(mut file: &File, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()
     sync(file)
 }
 
-/// Lets no user read `file` who could not read `old`, or fails. `mode` replaces that of `old`.
+/// Copies the group, the access control list, the mode and, if allowed, the owner from `old` to `file`. It fails rather
+/// than let more users read the file. If `mode` is given, it replaces the mode of `old`.
 fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()> {
     let wanted = old.metadata()?;
     if file.metadata()?.gid() != wanted.gid() {
@@ -427,7 +430,7 @@ mod tests {
         NewFile { path, content: b"new", replaces: true, mode: None }
     }
 
-    /// As if the links had appeared after the scan.
+    /// Covers links that appear after the directory was scanned.
     #[test]
     fn no_link_is_followed() {
         let inside = tempfile::tempdir().expect("a scratch directory");
@@ -453,7 +456,8 @@ mod tests {
         assert_eq!(fs::read(&secret).expect("it exists"), b"old");
     }
 
-    /// The group bits of a file with a list are only a mask. Without the list, they would let the group read.
+    /// With an access control list, a file's group bits are only a mask. If the list were lost, those bits would let
+    /// the group read.
     #[test]
     #[cfg_attr(posix_back_end, ignore = "it sets a list in the format of Linux")]
     fn a_file_keeps_its_access_control_list() {

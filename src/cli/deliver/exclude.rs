@@ -10,7 +10,8 @@ const OPTIONS: MatchOptions = MatchOptions {
     require_literal_leading_dot: false,
 };
 
-/// As in `.gitignore`: a name at any depth, or with a slash before its end, a path from the top.
+/// One pattern of `--exclude`. As in `.gitignore`, a plain name matches at any depth, and a pattern with a slash before
+/// its end matches a path from the top.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Exclude {
     pub(super) text: String,
@@ -33,12 +34,13 @@ impl Exclude {
         Ok(Exclude { text: text.to_owned(), pattern })
     }
 
-    /// Whether it matches the path, or one of its folders.
+    /// Whether the pattern matches the path, or a folder that contains it.
     pub(super) fn matches(&self, path: &Path) -> bool {
         path.ancestors().any(|path| self.pattern.matches_with(&path.to_string_lossy(), OPTIONS))
     }
 
-    /// A name such as `*~` or `node_modules` may be a precaution. A path is meant to match something.
+    /// Whether the pattern is a path, and so is expected to match something. A plain name such as `*~` or
+    /// `node_modules` may be only a precaution.
     pub(super) fn is_path(&self) -> bool {
         self.text.trim_end_matches('/').contains('/')
     }

@@ -1,7 +1,7 @@
 //! The first read of `env` and `pull`, if they may start during an outage.
 //!
-//! The keys of a majority always win, whatever their revision: the cluster may have been created again. Only while
-//! none answers do revisions decide between the single nodes and what this host has.
+//! A linearizable read always wins, whatever its revision, because the cluster may have been created again. While no
+//! majority answers, the highest revision decides between stale reads from single nodes and this host's own copy.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -21,10 +21,10 @@ use crate::client::{Client, Error};
 pub(super) const FALLBACK_DEFAULT: &str = "2s";
 pub(super) const FALLBACK_HELP: &str = "How long to wait for a majority before older values are used";
 
-/// What may stand in for the current keys.
+/// The rules for the first read: how long to wait for a majority, and which older keys may be used without one.
 pub(super) struct Fallback<'a> {
     pub(super) after: Duration,
-    /// Without anything to fall back on, wait for longer than the client's timeout.
+    /// Whether to keep waiting after the client's timeout if there is nothing to fall back on.
     pub(super) is_endless: bool,
     /// This host has values from an earlier run.
     pub(super) has_own: bool,
@@ -32,9 +32,11 @@ pub(super) struct Fallback<'a> {
     pub(super) accepts: &'a dyn Fn(&KeySet) -> bool,
 }
 
+/// The result of the first read: the current keys, or what was found during an outage.
 pub(super) enum FirstRead {
     Current(KeySet),
-    /// `stale` is the newest accepted set. It is `None` only if the host has its own values.
+    /// No majority answers. `stale` has the newest usable keys from a single node. It can be `None` only if the host
+    /// has its own values.
     Outage {
         stale: Option<KeySet>,
         cause: String,
@@ -48,7 +50,7 @@ struct Findings {
     /// The current keys are arriving. A long listing on a slow link is no outage.
     is_receiving: bool,
     last_error: Option<String>,
-    /// At most one set for each node.
+    /// The results of the stale reads, at most one for each node.
     stale: Vec<KeySet>,
     denial: Option<Error>,
     is_decided: bool,
@@ -82,7 +84,8 @@ impl Fallback<'_> {
         result
     }
 
-    /// With a delay, it reads the keys of a single node.
+    /// Starts a thread that reads the keys. With `stale_delay`, the thread waits that long, and then makes a stale read
+    /// from a single node.
     fn start_reader(
         &self,
         mut client: Client,
@@ -134,7 +137,7 @@ impl Fallback<'_> {
                 None => {}
             }
 
-            // A node that was just cut off first tries to confirm the token.
+            // Allow more time for a stale read: a node that was just cut off first tries to confirm the token.
             let extra = if findings.stale.is_empty() { after / 2 } else { Duration::ZERO };
             let mut time_left = (begun + after + extra).time_left();
             if findings.is_receiving {
@@ -157,9 +160,9 @@ impl Fallback<'_> {
         }
     }
 
-    /// `None` if there is nothing to fall back on.
+    /// Chooses the keys to use during an outage. Returns `None` if there is nothing to fall back on.
     fn choose(&self, findings: &Findings) -> Result<Option<FirstRead>, Failure> {
-        // Even if another node accepts the token: that one may have missed its removal.
+        // Fail even if another node accepts the token, because that node may have missed the token's removal.
         if let Some(denial) = &findings.denial {
             return Err(denial.clone().into());
         }
@@ -192,7 +195,7 @@ impl SharedFindings {
         self.changed.notify_all();
     }
 
-    /// Further listings would slow down the one that counts.
+    /// Waits while the current keys are arriving, because stale reads would slow that transfer down.
     fn wait_while_receiving(&self) {
         drop(self.changed.wait_while(self.lock(), |findings| findings.is_receiving && !findings.is_decided));
     }

@@ -20,7 +20,7 @@ pub(super) fn check_names(entries: &[Entry<'_>]) -> Result<(), Failure> {
     check_folders(entries)
 }
 
-/// Checks that no key is also a folder.
+/// Checks that no key is also the folder of another key, as `a` is for `a/b`.
 pub(super) fn check_folders(entries: &[Entry<'_>]) -> Result<(), Failure> {
     let keys: BTreeSet<&str> = entries.iter().map(|entry| entry.key).collect();
     for entry in entries {
@@ -36,7 +36,7 @@ pub(super) fn check_folders(entries: &[Entry<'_>]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// `part` is the text between two slashes.
+/// Explains why `part`, the text between two slashes of a key, cannot be a file name. Returns `None` if it can.
 fn problem_of_part(part: &str) -> Option<String> {
     if part.is_empty() {
         Some(String::from("it ends with a slash, or has two in a row"))
@@ -87,7 +87,7 @@ mod tests {
         }
     }
 
-    /// `a.b` is sorted between `a` and `a/b`.
+    /// The conflict must be found even though `a.b` is sorted between `a` and `a/b`.
     #[test]
     fn a_key_is_not_also_a_folder() {
         assert_eq!(check(&["app/a", "app/a.b", "app/ab/c"]), Ok(()));

@@ -15,20 +15,23 @@ use crate::client::rollout::{Fault, FaultKind};
 use crate::client::watch::KeySet;
 use crate::services::{Reason, ReportedState};
 
-/// The pause before an invalid change is tried again doubles up to this. Each trial shows its files to other readers.
+/// The longest pause before a change that has failed `--validate` is tried again. The pause doubles up to this, because
+/// each trial exposes the invalid files to other programs.
 const INVALID_PAUSE_MAX: Duration = Duration::from_secs(30);
 
+/// Watches the keys below a prefix, and delivers each change to the target. It has nothing to do with a Raft follower.
 pub(super) struct Follower<'a, T> {
     pub(super) delivery: Delivery<'a, T>,
     mirror: Mirror,
-    /// It decides when a change is delivered.
+    /// The link to the rollout, which decides when a change is delivered. `None` without `--rollout`.
     rollout: Option<RolloutLink>,
     /// Keys that could not be placed, and when they are tried again.
     unplaced: Option<(KeySet, BootTime)>,
     invalid_pause: Duration,
     place_warnings: Warnings,
     watch_warnings: Warnings,
-    /// How long a refused watch causes only a warning. Then the process exits, unless it runs a program.
+    /// How long the cluster may refuse the watch before `keva pull` exits. Until then it only warns, as `keva env`
+    /// always does.
     pub(super) refusal_timeout: Duration,
     refused_since: Option<BootTime>,
 }
@@ -52,14 +55,15 @@ impl<'a, T: Target> Follower<'a, T> {
         }
     }
 
-    /// Delivers the keys of the start, without a turn. If they deserve another trial, the mirror brings them again.
+    /// Delivers the keys that were read at the start, without the rollout lock. If they fail but should be tried again,
+    /// the watch in `mirror` returns them once more.
     pub(super) fn deliver_first(&mut self, set: &KeySet) -> Result<(), Failure> {
         match self.delivery.deliver(set, &Unsupervised) {
             Ok(()) => {}
             Err(Setback::Exit(failure)) => return Err(failure),
             Err(setback) if !self.delivery.has_trials() => return Err(setback.into_failure()),
             Err(Setback::Unplaced(_) | Setback::Io(_)) => {}
-            // Without keys from the mirror, the host would never take a turn.
+            // Without keys from the mirror, the host would never take the rollout lock.
             Err(_) if self.rollout.is_some() => {}
             Err(Setback::Invalid(_)) if self.delivery.is_invalid_anyway()? => {}
             Err(Setback::Invalid(_) | Setback::Fault(_)) => self.mirror.skip(set),
@@ -67,7 +71,8 @@ impl<'a, T: Target> Follower<'a, T> {
         Ok(())
     }
 
-    /// Serves the turn that a program takes before its start. Only the wait for the cluster counts towards the deadline.
+    /// Runs the rollout's steps before the program's first start, so that it can start with the newest keys. Only the
+    /// time spent waiting for the cluster counts towards the deadline.
     pub(super) fn await_early_turn(&mut self, mut deadline: BootTime) -> Result<(), Failure> {
         let Some(link) = self.rollout.clone() else { return Ok(()) };
         while link.stage() == LinkStage::EarlyTurn && !deadline.has_passed() {
@@ -147,7 +152,7 @@ impl<'a, T: Target> Follower<'a, T> {
         }
     }
 
-    /// Returns whether there were keys to deliver.
+    /// Delivers new keys, or earlier ones whose retry is due. Returns whether there were any.
     fn deliver(&mut self, news: Option<KeySet>) -> Result<bool, Failure> {
         if news.is_some() {
             self.invalid_pause = RETRY_PAUSE;
@@ -172,7 +177,7 @@ impl<'a, T: Target> Follower<'a, T> {
         Ok(true)
     }
 
-    /// Returns whether the rollout had a step for this host.
+    /// Passes new keys to the rollout thread, and runs the step that it has requested. Returns whether there was one.
     fn serve(&mut self, link: &RolloutLink, news: Option<KeySet>) -> Result<bool, Failure> {
         if let Some(set) = news {
             link.show_keys(set.values);
@@ -200,7 +205,7 @@ impl<'a, T: Target> Follower<'a, T> {
             Err(setback) => {
                 let mut fault = setback.into_fault()?;
                 if self.delivery.must_go_back() {
-                    // The change has left its files on this host, so its stop must stay.
+                    // The change has left its files on this host, so the stop key must stay.
                     fault.kind = FaultKind::Other;
                 }
                 link.finish_task(Err(fault));

@@ -3,13 +3,13 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `pull`, `env` | the commands, and what each does to its `target`: files, or a program |
-//! | `follow` | the loop of both |
-//! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or go back |
+//! | `follow` | the loop in which both commands wait for changes |
+//! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or roll back |
 //! | `periodic_check` | the check between changes, for `--service` |
-//! | `rollout` | `keva rollout`, and the threads that take a host's turns |
+//! | `rollout` | `keva rollout`, and the threads that connect a host to a rollout |
 //! | `template` | one file from many keys |
 //! | `fallback` | the first read, during an outage |
-//! | `push`, `push_files`, `push_link` | the other direction |
+//! | `push`, `push_files`, `push_link` | `keva push`, which writes files as keys |
 
 mod delivery;
 mod directory;

@@ -1,6 +1,6 @@
 //! Repeats the `--check` of `pull` and `env` between changes, so that `--service` reports a dead server.
 //!
-//! The result changes only the report. Nothing waits for a run: a trial or a stop kills it.
+//! The result changes only the service's report. A running check delays nothing: a trial or a shutdown kills it.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::cli::services::reporting::is_reporting;
 use crate::cli::terminal::output::{NonBlockingWarnings, warn};
 use crate::os::launch::Stream;
 
-/// The pause between two runs.
+/// The pause between two runs of the check.
 const INTERVAL: Duration = Duration::from_secs(60);
 /// The failures in a row that make the host sick. A single one may be a restart of the server.
 const SICK_AFTER_FAILURES: u32 = 2;
@@ -33,7 +33,7 @@ impl CheckSchedule {
         self.due_at = now + INTERVAL;
     }
 
-    /// Returns whether the host has become sick with this failure.
+    /// Records a failed check, and schedules the next. Returns whether this failure has made the host sick.
     fn on_failure(&mut self, now: BootTime) -> bool {
         self.postpone(now);
         self.failures = self.failures.saturating_add(1);

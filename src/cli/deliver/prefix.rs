@@ -6,7 +6,7 @@ use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::watch::KeySet;
 
-/// Ends with a slash, so that `app` does not select `apple/`.
+/// A key prefix that always ends with a slash, so that `app` does not select `apple/`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Prefix(pub(super) String);
 
@@ -27,7 +27,7 @@ impl Prefix {
     }
 
     pub(super) fn parse(text: &str) -> Result<Prefix, String> {
-        // It usually comes from a variable that is not set, and would select all keys.
+        // An empty prefix usually comes from a variable that is not set, and would select all keys.
         if text.is_empty() {
             return Err(String::from("it must not be empty; name a prefix such as app/"));
         }
@@ -49,7 +49,7 @@ impl Prefix {
         entries
     }
 
-    /// Like [`Prefix::entries`], but at least one: otherwise the prefix is probably mistyped.
+    /// Like [`Prefix::entries`], but fails if there are no keys, because the prefix is then probably mistyped.
     pub(super) fn required_entries<'a>(&self, set: &'a KeySet) -> Result<Vec<Entry<'a>>, Failure> {
         let entries = self.entries(set);
         if entries.is_empty() {
@@ -61,7 +61,7 @@ impl Prefix {
 }
 
 impl Entry<'_> {
-    /// The error for this key. `problem` continues the sentence.
+    /// Builds the error "the key KEY PROBLEM" for this key.
     pub(super) fn failure(&self, problem: &str) -> Failure {
         Failure::failed(format!("the key {} {problem}", quoted(self.key)))
     }

@@ -1,4 +1,4 @@
-//! `keva push`.
+//! `keva push`: writes the files of a directory as keys below a prefix.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -62,9 +62,9 @@ pub struct Push {
 /// The write of one key.
 struct PlannedWrite<'a> {
     key: &'a str,
-    /// `None` deletes the key.
+    /// The new value, or `None` to delete the key.
     value: Option<&'a [u8]>,
-    /// The operation itself is not kept: it can be six times as long as the value.
+    /// The size of the encoded operation. The operation is not kept, because it can be six times as long as the value.
     size: Size,
 }
 
@@ -131,7 +131,7 @@ impl Push {
         Ok(())
     }
 
-    /// The keys of these writes that other clients are using. Each is named.
+    /// Finds the keys that the push must skip because other clients use them, such as held locks, and warns about them.
     fn find_spared<'a>(
         &self,
         client: &mut Client,
@@ -252,7 +252,7 @@ fn into_batches(mut writes: Vec<PlannedWrite<'_>>) -> Vec<Vec<PlannedWrite<'_>>>
     batches
 }
 
-/// Returns the revision of the last batch.
+/// Writes the batches in order, and returns the revision of the last one, if it is known.
 fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<Option<u64>, Failure> {
     let total: usize = batches.iter().map(Vec::len).sum();
     let mut progress = ProgressMeter::start("writing keys");
@@ -272,7 +272,7 @@ fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<Option
     Ok(revision)
 }
 
-/// Returns the revision, unless the cluster has dropped the answer.
+/// Writes one batch. Returns its revision, or `None` if the write was applied but the cluster has forgotten its result.
 fn write(client: &mut Client, batch: &[PlannedWrite<'_>]) -> Result<Option<u64>, Failure> {
     let writes: Vec<Write> =
         batch.iter().map(|write| Write::new(operation(write.key, write.value))).collect();

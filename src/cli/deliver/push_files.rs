@@ -47,11 +47,11 @@ pub(super) struct FileSelection {
 #[derive(Default)]
 pub(super) struct Files {
     pub(super) contents: BTreeMap<String, Vec<u8>>,
-    /// The credentials that were left out.
+    /// The keys of the files that were left out because they hold credentials.
     withheld: BTreeSet<String>,
-    /// Access files, and the data of a node.
+    /// The keys of pushed files that are access files or the data of a node. They cause a warning.
     confidential: BTreeSet<String>,
-    /// Other files that not all users can read.
+    /// The keys of the other pushed files that not all users can read. They cause a warning too.
     private: BTreeSet<String>,
     /// The excluded paths, without the content of excluded folders.
     excluded: Vec<PathBuf>,
@@ -127,7 +127,7 @@ impl FileSelection {
         Ok(tree)
     }
 
-    /// The key of a file, and what it has.
+    /// Reads one file, and returns its key and its content. Fails if the file cannot become a key.
     fn read_file(
         &self,
         directory: &Directory,
@@ -176,13 +176,14 @@ impl FileSelection {
         key.strip_prefix(&self.prefix.0).unwrap_or(key)
     }
 
-    /// Whether `--delete` takes this key.
+    /// Whether the key has no file and is not excluded, so that `--delete` removes it.
     pub(super) fn has_no_file(&self, key: &str, files: &Files) -> bool {
         let has_file = files.contents.contains_key(key) || files.withheld.contains(key);
         !has_file && !self.is_excluded(Path::new(self.name_of(key)))
     }
 
-    /// A mistyped pattern publishes the file that it should have left out.
+    /// Warns of `--exclude` patterns that match nothing and look like a mistake. A mistyped pattern publishes the file
+    /// that it should have left out.
     pub(super) fn warn_of_unused_patterns(&self, files: &Files, set: &KeySet) {
         for exclude in &self.exclude {
             let matches_file = files.excluded.iter().any(|path| exclude.matches(path));
@@ -205,7 +206,7 @@ impl FileSelection {
     }
 }
 
-/// The name of a link can show that a file is a secret, and so can the name of its target.
+/// Finds out whether a file holds credentials. For a link, both its own name and its target's name can show that.
 fn recognize(finder: &CredentialFinder, path: &Path, source: &SourceFile) -> Option<Credential> {
     let credential = finder.recognize(path, &source.content);
     if credential.is_some() || source.path == path {
@@ -215,7 +216,8 @@ fn recognize(finder: &CredentialFinder, path: &Path, source: &SourceFile) -> Opt
 }
 
 impl Files {
-    /// Names what the readers of the prefix should perhaps not get. An unchanged file is not named again.
+    /// Warns of keys with confidential content, which every reader of the prefix gets. A pushed file that has not
+    /// changed causes no new warning.
     pub(super) fn warn_of_readers(&self, set: &KeySet) {
         for key in &self.withheld {
             if set.values.contains_key(key) {

@@ -15,9 +15,10 @@ pub(super) struct SourceFile {
     pub(super) mode: u32,
 }
 
-/// Reads at most one byte more than `bytes_max`. An error is meant to follow the path of the link.
+/// Reads the file that a link leads to, up to one byte more than `bytes_max`. The text of an error continues a sentence
+/// that begins with the link's path.
 pub(super) fn read_target(link: &Path, bytes_max: usize) -> Result<SourceFile, String> {
-    // To open a device can have effects.
+    // Check the type first, because opening a device can have side effects.
     check_kind(&fs::metadata(link).map_err(describe_error)?)?;
     let path = link.canonicalize().map_err(describe_error)?;
 

@@ -15,7 +15,7 @@ pub(super) enum Action {
 }
 
 impl Action {
-    /// The line that names a key or a file.
+    /// The line of output that reports this action on a key or a file.
     pub(super) fn line(self, name: &str, is_dry_run: bool) -> String {
         format!("{}  {}\n", self.text(is_dry_run), quoted(name))
     }
@@ -32,7 +32,7 @@ impl Action {
     }
 }
 
-/// The differences between the two sides.
+/// The keys or files that a push or a pull changes, and the number of unchanged ones.
 #[derive(Default, Debug)]
 pub(super) struct Report {
     pub(super) actions: Vec<(Action, String)>,
@@ -69,7 +69,7 @@ impl Report {
     }
 }
 
-/// Prints a warning once, however often its cause is met.
+/// Prints warnings, but skips one that only repeats the last.
 #[derive(Default)]
 pub(super) struct Warnings {
     last: Option<String>,
@@ -83,13 +83,14 @@ impl Warnings {
         self.last = Some(text);
     }
 
-    /// The cause is gone.
+    /// Forgets the last warning, so that it is printed again if its cause returns.
     pub(super) fn clear(&mut self) {
         self.last = None;
     }
 }
 
-/// Text of another host or program, so that it can neither control the terminal nor pose as a line of keva.
+/// Shortens and escapes text from another host or program, and hides credentials in it. The result is one line, which
+/// can neither control the terminal nor pose as a message of keva.
 pub(super) fn one_line(text: &str) -> String {
     let text = &text[..text.floor_char_boundary(OUTPUT_BYTES_MAX)];
     for_terminal(&hide_credentials(text)).replace('\r', "\\r").replace('\n', "\\n")

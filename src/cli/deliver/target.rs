@@ -11,19 +11,24 @@ use crate::services::ReportedState;
 
 pub(super) type Variables = BTreeMap<String, OsString>;
 
-/// A change is placed, and then kept or taken back. It may be activated before or after it is kept.
+/// The receiver of keys: the files of `keva pull`, or the program of `keva env`.
+///
+/// A change is first *placed*, and then *kept* or rolled back. A reload or a restart *activates* it, either before or
+/// after it is kept.
 pub(super) trait Target {
-    /// What the keys become, for messages.
+    /// The word for what the keys become, in messages: "files" or "variables".
     const NOUN: &'static str;
-    /// How the warning begins if keys cannot be placed.
+    /// The start of the warning that the target could not be updated.
     const OUTDATED_WARNING: &'static str;
-    /// It is a running program: its exit fails a trial, and it runs on if a node refuses the token.
+    /// Whether the target is a running program. Its exit fails a trial, and it keeps running if a node refuses the
+    /// token.
     const IS_PROGRAM: bool;
 
-    /// Takes the keys if they change nothing, and returns whether it did.
+    /// Accepts the keys as current if they would change no file or variable. Returns whether it has accepted them.
     fn adopt(&mut self, set: &KeySet) -> bool;
 
-    /// Makes the keys visible to a validation. Returns whether anything has changed; if not, nothing is left to do.
+    /// Writes the files or prepares the variables, so that `--validate` sees them. Returns whether anything has
+    /// changed. If not, no further step is needed.
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure>;
 
     /// Whether the last [`Target::place`] has failed with an I/O error, and not because of the keys.
@@ -31,35 +36,37 @@ pub(super) trait Target {
         false
     }
 
-    /// Makes a reload or a restart due. [`Target::advance`] does it.
+    /// Schedules a reload or a restart, which [`Target::advance`] carries out.
     fn activate(&mut self);
 
     fn keep(&mut self) -> Result<(), Failure>;
 
-    /// Takes back what is placed and not kept. Returns whether that has made another activation due.
+    /// Rolls back a change that was placed but not kept. Returns whether that has scheduled another reload or restart.
     fn go_back(&mut self) -> Result<bool, Setback>;
 
-    /// Does one step of what is due. An activation that takes long ends as soon as the caller `has_given_up`.
+    /// Does the next step that is due, such as a reload. A long reload is aborted once `has_given_up` returns true.
     fn advance(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<Activity, Setback>;
 
-    /// See [`Job::wait`](crate::cli::process::job::Job::wait).
+    /// Sleeps until `until`, or until an event wakes the thread: see
+    /// [`Job::wait`](crate::cli::process::job::Job::wait).
     fn wait(&mut self, until: BootTime);
 
-    /// What a validation or a check gets.
+    /// The environment variables for the `--validate` and `--check` scripts.
     fn variables(&self) -> Variables;
 
-    /// Set if the program has exited, and this process stays for its first turn. No check can pass then.
+    /// Why the program is not running, if it has exited or could not start. No check can pass then. This state lasts
+    /// while `keva env` waits for its first result in a rollout.
     fn outage(&self) -> Option<Fault> {
         None
     }
 
-    /// Whether no start, reload or stop is under way. Only then does a check between changes say anything.
+    /// Whether no start, reload or shutdown is under way. Only then is the periodic check meaningful.
     fn is_steady(&self) -> bool;
 
-    /// For `--service`, apart from changes that have failed.
+    /// The state to report for `--service`. It ignores failed changes, which the caller adds.
     fn service_state(&self) -> ReportedState;
 
-    /// The host has had its first turn in a rollout.
+    /// Tells the target that the host has reached its first result in a rollout, so it need not wait for newer keys.
     fn on_first_turn(&mut self) {}
 }
 
@@ -71,10 +78,10 @@ pub(super) struct Activity {
     pub(super) due_at: BootTime,
 }
 
-/// Why a target does not have a change.
+/// Why the delivery of a change has failed or was interrupted.
 #[derive(Debug)]
 pub(super) enum Setback {
-    /// The keys cannot become files or variables, or not now.
+    /// The keys could not be turned into files or variables. A retry may succeed.
     Unplaced(Failure),
     /// An I/O error has prevented a trial.
     Io(Failure),
@@ -87,12 +94,12 @@ pub(super) enum Setback {
 }
 
 impl Setback {
-    /// The signal ends the process when the trial is over.
+    /// The setback that aborts a trial after a signal. The signal itself ends the process when the trial is over.
     pub(super) fn by_signal() -> Setback {
         Setback::Fault(Fault::new("a signal has stopped keva"))
     }
 
-    /// The error is the end of this process.
+    /// Converts the setback into the fault that a host reports. `Err` means that this process must exit.
     pub(super) fn into_fault(self) -> Result<Fault, Failure> {
         match self {
             Setback::Unplaced(failure) => {

@@ -39,12 +39,13 @@ pub(super) struct TrialOptions {
 }
 
 impl TrialOptions {
-    /// Without any of them, each change is kept at once.
+    /// Whether any option asks for a trial of each change. Without one, a change is kept at once.
     pub(super) fn are_given(&self) -> bool {
         self.validate.is_some() || self.check.is_some() || self.check_for.is_some() || self.rollout
     }
 
-    /// How long a change is observed. Without a check, only a program can fail in that time.
+    /// How long a change must stay healthy before it is kept. Files without `--check` get no time by default, because
+    /// nothing could fail. A program could still exit.
     pub(super) fn observation_time(&self, is_program: bool) -> Duration {
         match self.check_for {
             Some(time) => time,

@@ -5,16 +5,17 @@ use std::sync::Arc;
 use crate::client::watch::{KeySet, Values};
 use crate::secrets::sha256_base64;
 
-/// The keys below the prefix.
+/// The configuration to roll out: all keys below the prefix at one revision, with the hashes that identify them.
 #[derive(Clone, Debug, Default)]
 pub struct RolloutChange {
     pub set: KeySet,
     /// The keys of the set that have no time to live.
     pub permanent: Values,
-    /// Of the permanent keys and their values. Hosts see equal keys at different revisions, and a held key that comes
-    /// and goes must not end a stop.
+    /// The hash of the permanent keys and their values, by which the stop key names a change. Revisions are left out,
+    /// because hosts read equal keys at different revisions. Keys with a TTL are left out, because a lock that comes
+    /// and goes must not resume a stopped rollout.
     pub hash: String,
-    /// Of all keys and values, as the hosts get them.
+    /// The hash of all keys and values, including those with a TTL. A host's report names its keys by this hash.
     pub content_hash: String,
 }
 

@@ -1,60 +1,65 @@
-//! What a host does with its turn. Nothing here waits, or makes a request.
+//! Decides what a host does while it holds the rollout lock. The code is sans-I/O: it neither waits nor sends requests.
 //!
-//! **A mistake stays with the first serving host that finds it.** That host owns `stop`, and alone tries further changes,
-//! until it passes, or is gone, or a suspect changes.
+//! **A bad change stays on the first healthy host that tries it, the canary.** That host owns the stop key, which halts
+//! the rollout. Only the owner tries further changes, until one passes, or the owner is gone, or one of the keys of the
+//! failed trial changes.
 //!
-//! A sick host tries without a stop: its failure says nothing about the change, and it must not block the others.
-//! For the same reason, a host withdraws its new stop after an I/O error.
+//! A sick host, whose service is unhealthy already, tries a change without writing the stop key. Its failure says
+//! nothing about the change, and must not block the other hosts. For the same reason, a host deletes the stop key that
+//! it has just created if its trial fails with an I/O error.
 
 use crate::client::rollout::stop::StopScope;
 
-/// What a host knows in its turn.
+/// The input of `decide`: what a host knows while it holds the rollout lock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TurnFacts {
     pub(super) stop: Option<StopFacts>,
-    /// The keys would change nothing on this host.
+    /// The host is up to date: the current keys would change none of its files or variables.
     pub(super) has_keys: bool,
     /// The host has failed with these keys because it is sick or had an I/O error, and its pause is not over.
     pub(super) is_backing_off: bool,
     pub(super) health: ServiceHealth,
 }
 
+/// What the stop key, which halts a rollout, means for this host and for the current keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StopFacts {
     pub(super) scope: StopScope,
     pub(super) owner: Owner,
 }
 
+/// The writer of the stop key, as seen from this host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Owner {
     /// Another host, or the operator.
     Other,
-    /// Another host, which no longer reports.
+    /// Another host that counts as gone, because it no longer has a report in the cluster.
     Gone,
     ThisHost,
-    /// This host, but it has other templates now, or the trial has never begun, or an I/O error has prevented it.
+    /// This host, which may try the same change again: it has other templates now, or its trial never began, or an I/O
+    /// error prevented the trial.
     ThisHostUntried,
 }
 
-/// Of the service, before the change.
+/// The health of the host's service before it gets the change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum ServiceHealth {
-    /// An examination takes seconds, so it runs only if its result matters.
+    /// The service has not been checked yet. A check takes seconds, so it runs only if the decision depends on it.
     Unknown,
-    /// Its program is about to start, and has values that have passed before.
+    /// The program of `keva env` is about to start, and has cached values that passed an earlier trial.
     Starting,
     Serving,
     Sick,
 }
 
-/// After the first two, the host decides again.
+/// The next action of the host that holds the rollout lock. After `DeleteStop` and `Examine`, the host decides again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TurnDecision {
     DeleteStop,
     Examine,
-    /// The host has the keys.
+    /// Finish without a trial, because the host is up to date.
     Conclude,
-    /// No host may try these keys.
+    /// Wait, because the stop key forbids all hosts to try these keys.
     RespectStop,
     AwaitOwner,
     BackOff,
@@ -67,11 +72,11 @@ pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
     if let Some(StopFacts { scope, owner }) = facts.stop {
         return match (scope, owner) {
             (StopScope::Outdated, _) | (StopScope::AwaitsOwner, Owner::Gone) => TurnDecision::DeleteStop,
-            // It has crashed after it kept the change, or its old templates are back.
+            // The host has crashed after it kept the change, or its old templates are back.
             (_, Owner::ThisHost | Owner::ThisHostUntried) if facts.has_keys => TurnDecision::DeleteStop,
             _ if facts.has_keys => TurnDecision::Conclude,
             (_, Owner::ThisHostUntried) if facts.is_backing_off => TurnDecision::BackOff,
-            // Even if it is sick: the mistake may have made it so.
+            // The owner tries even if it is sick, because the bad change may have made it sick.
             (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::ThisHostUntried) => {
                 TurnDecision::TryAsOwner
             }

@@ -15,17 +15,17 @@ use crate::client::watch::KeySet;
 use crate::util::holder_name::is_holder_name;
 
 const FOLDER: &str = "rollout/";
-/// How often the keys are read while they keep changing.
+/// The most attempts to get a consistent view of the keys while other clients keep changing them.
 const READS_MAX: u32 = 10;
 
-/// The rollouts of one prefix.
+/// Names and reads the keys through which hosts coordinate the rollouts of one prefix.
 #[derive(Clone, Debug)]
 pub struct Rollout {
     prefix: String,
 }
 
 impl Rollout {
-    /// `prefix` ends with a slash.
+    /// Creates the rollout of `prefix`, which ends with a slash. Fails for a prefix below `rollout/`.
     pub fn new(prefix: &str) -> Result<Rollout, Error> {
         if prefix.starts_with(FOLDER) {
             return Err(Error::invalid(format!(
@@ -51,7 +51,8 @@ impl Rollout {
         self.folder() + "stop"
     }
 
-    /// Hosts write and delete such a key for each trial.
+    /// Whether `key` is the stop key of a rollout. A host writes that key before it tries a change, and deletes it when
+    /// the change has passed.
     pub(crate) fn is_stop_key(key: &str) -> bool {
         key.starts_with(FOLDER) && key.ends_with("/stop")
     }
@@ -69,13 +70,15 @@ impl Rollout {
         self.folder() + "hosts/"
     }
 
-    /// A key that no other process has. Hosts that were cloned with their name must not hide each other's failure.
+    /// Returns a unique key for the report of this process. Cloned hosts may share a host name, and must not overwrite
+    /// each other's report of a failure.
     #[must_use]
     pub fn new_report_key(&self, host: &dyn Host) -> String {
         self.report_folder() + &own_name(host)
     }
 
-    /// Deletes what earlier processes of this member have reported. A clone that still runs writes its report again.
+    /// Deletes the reports that earlier processes of this member have left. If one belongs to a cloned host that still
+    /// runs, that host writes it again.
     pub fn delete_earlier_reports(
         &self,
         call: &mut Call<'_>,
@@ -90,7 +93,7 @@ impl Rollout {
         Ok(())
     }
 
-    /// Whether a host has written this stop, and no longer reports.
+    /// Whether the host that wrote the stop key no longer has a report. False if the operator wrote the key.
     pub(super) fn is_owner_gone(&self, call: &mut Call<'_>, stop: &Stop) -> Result<bool, Error> {
         let Some(owner) = stop.owner() else { return Ok(false) };
         Ok(self.report_keys_of(call, owner)?.is_empty())
@@ -108,7 +111,7 @@ impl Rollout {
         Ok(call.get(&self.stop_key())?.map(|item| Stop::parse(&item.value)))
     }
 
-    /// Fails if the cluster would refuse to store this stop. It changes nothing, and needs no turn.
+    /// Checks with a dry run that the cluster would store this stop key. The caller need not hold the rollout lock.
     pub(super) fn check_stop_write(&self, call: &mut Call<'_>, stop: &Stop) -> Result<(), Error> {
         call.check_write(Put::new(&self.stop_key(), stop.value.clone()))
     }
@@ -118,7 +121,8 @@ impl Rollout {
         Ok(call.read_set(&self.prefix)?.values != change.set.values)
     }
 
-    /// Only a watch shows the values at one revision, and only a listing tells which keys are permanent.
+    /// Reads the keys below the prefix, and finds out which of them have no TTL. That takes two reads: only a watch
+    /// returns all values at one revision, and only a listing has the TTLs.
     pub fn read_change(&self, call: &mut Call<'_>) -> Result<RolloutChange, Error> {
         for _ in 0..READS_MAX {
             let set = call.read_set(&self.prefix)?;
@@ -138,7 +142,8 @@ impl Rollout {
     }
 }
 
-/// `None` if the later listing cannot tell which keys of the set were permanent.
+/// Combines the values in `set` with the TTLs from a later listing. Returns `None` if a key of the set was changed or
+/// deleted between the two reads.
 fn change_of(set: KeySet, listed: &BTreeMap<String, ListedKey>) -> Option<RolloutChange> {
     for key in set.values.keys() {
         if listed.get(key)?.revision > set.revision {
@@ -154,7 +159,8 @@ mod tests {
 
     use super::*;
 
-    /// The set has revision 5. Each listed key is a name, its revision, and its time to live.
+    /// Returns the hash of a change whose `values` were read at revision 5. Each item of `listing` is a key, its
+    /// revision, and its time to live.
     fn hash(values: &[(&str, &str)], listing: &[(&str, u64, Option<u64>)]) -> Option<String> {
         let mut set = KeySet::default();
         set.revision = 5;

@@ -1,19 +1,22 @@
-//! A change of the keys below a prefix reaches one host at a time, and a bad one stays with the first serving host.
+//! Canary rollouts: a change of the keys below a prefix reaches one host at a time.
+//!
+//! Each host runs a *trial*: it applies the change, checks its service, and rolls back if the check fails. A failure on
+//! a host that was healthy halts the rollout, so a bad change goes no further.
 //!
 //! The hosts agree through three kinds of keys below `rollout/PREFIX`:
 //!
 //! | key | what it is |
 //! |---|---|
-//! | `turn` | the lock of the host that may try the change |
-//! | `stop` | a permanent key, written before each trial and deleted after one that has passed |
-//! | `hosts/...` | a held report from each process. Hosts only look whether the owner of `stop` has one |
+//! | `turn` | the *rollout lock*: only its holder may try the change |
+//! | `stop` | the *stop key*, without a TTL: written before a trial, and deleted when the trial has passed |
+//! | `hosts/...` | a report with a TTL from each process. Hosts only check whether the writer of `stop` has one |
 //!
 //! | file | what it holds |
 //! |---|---|
-//! | `keys`, `change`, `stop` | these keys, what identifies a change, and for which changes a stop holds |
-//! | `decision` | the rule: what a host does with its turn |
+//! | `keys`, `change`, `stop` | these keys, what identifies a change, and which changes the stop key blocks |
+//! | `decision` | the rule: what a host does while it holds the rollout lock |
 //! | `backoff` | when a host repeats a trial whose failure says nothing about the change |
-//! | `turn` | the requests of a host that has the turn |
+//! | `turn` | the requests of a host that holds the rollout lock |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `report_key`, `survey` | what a host reports, how it keeps that key, and what all reports mean together |
 

@@ -18,50 +18,53 @@ use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
 use crate::client::rollout::turn::Turn;
 use crate::client::watch::Values;
 
-/// How often a host without the change looks whether it may try again.
+/// How often a host that lacks the change checks whether it may try again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a turn that the cluster has not served.
+/// The pause before a host takes the rollout lock again after a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// While the cluster refuses a stop, that pause doubles up to this limit.
+/// The longest pause between retries while the cluster refuses to store the stop key. The pause doubles up to this.
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 const UNFINISHED: &str = "its trial has failed or was interrupted, for example by a reboot; the host has \
                           undone the change, and its log says why";
 
-/// What a host remembers between its turns.
+/// One host in a rollout. It takes the rollout lock, tries each change on its `Service`, and reports the result.
 pub struct Participant<S> {
     rollout: Rollout,
     service: S,
-    /// The hash of its templates, if it has any.
+    /// The hash of the host's templates, if it has any.
     templates: Option<String>,
     report: Report,
-    /// The keys of the last turn.
+    /// The keys that the host read when it last held the rollout lock.
     change: RolloutChange,
-    /// The keys that it has, if this process knows them.
+    /// The keys that the service runs with, if this process knows them.
     kept: Option<Values>,
-    /// Its last failure, until it has passed a trial or its check.
+    /// The host's last failure. It is cleared when a trial or a health check passes.
     fault: Option<Fault>,
-    /// A stop of its own that stands for no failure. It may exist, because a request had no answer.
+    /// A value of the stop key that this host must delete if it finds it, because it stands for no bad change. The
+    /// request to write or delete it has failed, so it may still be stored.
     void_stop: Option<Stop>,
-    /// A stop of its own whose change it has not tried yet. It has replaced the stop of a failure, and so must stay.
-    /// After a failed write there are two, because the cluster may have the old one or the new one.
+    /// Values of the stop key that this host wrote for a change that it has not tried yet. They replaced the value from
+    /// a failed trial, so the key must stay. After a failed write there can be two, because the cluster may have the
+    /// old value or the new one.
     untried_stops: Vec<Stop>,
-    /// The stop of its last turn, if the cluster may lack the space for it.
+    /// The stop key that the host has just failed to write, if the cause may be that the cluster is out of space.
     refused_stop: Option<Stop>,
-    /// The next pause after a refused stop. It grows across turns, because the keys may change all the time.
+    /// The next pause after the cluster has refused the stop key. New keys do not reset it, because the keys may change
+    /// all the time.
     refused_pause: Duration,
     has_written_stop: bool,
-    /// Until then, its program waits with its start.
+    /// The time until which the program of `keva env` delays its first start, so that it can try the newest keys.
     starts_at: BootTime,
     backoff: TrialBackoff,
 }
 
-/// What a host waits for after its turn, apart from other keys.
+/// What a host waits for after it has released the rollout lock. A change of the keys always ends the wait.
 enum Awaited {
     Nothing,
-    /// It has the keys, but has failed before. So it is current only when it serves.
+    /// A passing health check. The host is up to date, but has failed before, so it reports `Current` only then.
     Recovery,
-    /// The end of its pause, or of its sickness.
+    /// The end of the backoff after a failed trial. A sick host also tries again as soon as it is healthy.
     Retry,
     EndOf(Stop),
 }
@@ -93,8 +96,10 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    /// Takes the turn if it is free, for a program that would start with the `cached` keys at `starts_at`. A new version
-    /// of the program may need the new keys. Returns whether the turn had a result. The next one explains any error.
+    /// Tries the newest keys before a program's first start, if the rollout lock is free. A new version of the program
+    /// may need them. Without this, the program starts with the `cached` keys at `starts_at`.
+    ///
+    /// Returns whether the host has reached a result. Errors are ignored here, because the next `advance` reports them.
     pub fn try_before_start(&mut self, client: &mut Client, cached: Values, starts_at: BootTime) -> bool {
         self.kept = Some(cached);
         self.starts_at = starts_at;
@@ -103,7 +108,8 @@ impl<S: Service> Participant<S> {
         result.is_ok() && !self.report.state.is_pending()
     }
 
-    /// Takes a turn, and returns when there is a reason for another one.
+    /// Takes the rollout lock, acts on the current keys, and releases the lock. Then waits until there is a reason to
+    /// do that again.
     pub fn advance(&mut self, client: &mut Client) {
         let awaited = match self.take_turn(client, None) {
             Ok(awaited) => awaited,
@@ -127,8 +133,9 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    /// Waits before the next turn. After a refused stop, it waits until the cluster would accept that, or the keys change.
-    /// On full disks, each turn uses some of the space that is reserved for all locks, and a refused dry run uses none.
+    /// Waits before the host takes the rollout lock again. If the cluster has refused the stop key, the wait lasts
+    /// until a dry run of that write passes, or the keys change. On full disks, taking the lock uses some of the space
+    /// that is reserved for all locks, while a refused dry run uses none.
     fn pause_after_error(&mut self, client: &mut Client) {
         let Some(stop) = &self.refused_stop else { return client.host().sleep(RETRY_PAUSE) };
         loop {
@@ -138,7 +145,7 @@ impl<S: Service> Participant<S> {
             if self.rollout.check_stop_write(&mut client.call(), stop).is_ok() {
                 return;
             }
-            // After an undo, the host needs no stop.
+            // If the operator has undone the change, the host needs no stop key.
             if self.rollout.has_other_keys(&mut client.call(), &self.change) == Ok(true) {
                 return;
             }
@@ -172,7 +179,7 @@ impl<S: Service> Participant<S> {
                 self.fault = None;
                 self.publish(None, HostState::Current);
             }
-            // The output may differ each time, and each report is a write.
+            // Report only the first failure: the check's output may differ each time, and each report is a write.
             Err(_) if self.has_failed() => {}
             Err(mut fault) => {
                 fault.reason =
@@ -231,7 +238,7 @@ impl<S: Service> Participant<S> {
     fn gather_facts(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<TurnFacts, Error> {
         Ok(TurnFacts {
             stop: stop.map(|stop| self.read_stop_facts(&mut turn.call(), stop)).transpose()?,
-            // Before the first step, whose time the program does not count.
+            // Read the clock before the first step, because the program adds the time of steps to its deadline.
             health: if turn.now() < self.starts_at {
                 ServiceHealth::Starting
             } else {
@@ -248,7 +255,7 @@ impl<S: Service> Participant<S> {
         let scope = stop.scope(&self.change);
         let has_other_templates = stop.templates().is_some() && stop.templates() != self.templates.as_deref();
         let owner = if self.is_own(stop) {
-            // Only once, or two hosts with the same name would alternate for ever.
+            // Other templates allow only one more trial, or two hosts with the same name would alternate forever.
             if (has_other_templates && !self.has_written_stop) || self.untried_stops.contains(stop) {
                 Owner::ThisHostUntried
             } else {
@@ -285,14 +292,15 @@ impl<S: Service> Participant<S> {
     }
 
     fn try_as_owner(&mut self, turn: &mut Turn<'_>, old: &Stop) -> Result<Awaited, Error> {
-        // The later keys are no suspects, or the next write to one of them would pass the mistake on.
+        // Keep the old suspects. If the keys that changed later were added, the next write to one of them would let
+        // other hosts try the bad change.
         let stop = self.write_stop(turn, old.suspects().cloned(), Some(old))?;
         let Err(fault) = self.run_trial(turn, Some(&stop))? else { return Ok(self.conclude()) };
         if fault.kind != FaultKind::Io {
             return Ok(self.respect(stop));
         }
 
-        // The stop stays, because the keys may still have the earlier mistake.
+        // The stop key stays, because the keys may still have the earlier mistake.
         self.untried_stops = vec![stop];
         self.back_off(turn, fault);
         Ok(Awaited::Retry)
@@ -368,7 +376,8 @@ impl<S: Service> Participant<S> {
         turn.delete_own_stop(stop).inspect_err(|_| self.void_stop = Some(stop.clone()))
     }
 
-    /// Keeps the change and deletes the stop, or goes back.
+    /// Tries the change. If it passes, the host keeps it and deletes the stop key; if not, the host rolls back. The
+    /// inner error is a failed trial, and the outer one a lost lock or a failed request.
     fn run_trial(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<Result<(), Fault>, Error> {
         self.publish(None, HostState::Trying);
         let tried = self.try_and_confirm(turn).inspect_err(|_| self.abandon_trial(turn, stop))?;
@@ -391,7 +400,7 @@ impl<S: Service> Participant<S> {
         Ok(result)
     }
 
-    /// The turn is lost, perhaps because of the change.
+    /// Rolls back and reports a failure after the rollout lock was lost. The change itself may have cut the host off.
     fn abandon_trial(&mut self, turn: &Turn<'_>, stop: Option<&Stop>) {
         let loss = Fault::new("the host lost contact with the cluster during its trial");
         let fault = finish(&mut self.service, Step::GoBack(loss.clone())).err().unwrap_or(loss);
@@ -402,7 +411,7 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    /// The host has the keys.
+    /// Records that the host is up to date. After an earlier failure, it must still pass a check to report `Current`.
     fn conclude(&mut self) -> Awaited {
         self.kept = Some(self.change.permanent.clone());
         if self.fault.is_some() {
@@ -430,7 +439,7 @@ impl<S: Service> Participant<S> {
         Ok(perform(&mut self.service, turn, Step::Test(test))?.is_ok())
     }
 
-    /// Between two turns.
+    /// Tests the service while the host does not hold the rollout lock.
     fn test(&mut self, test: Test) -> Result<(), Fault> {
         finish(&mut self.service, Step::Test(test))
     }

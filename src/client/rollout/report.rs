@@ -4,20 +4,21 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// It is longer than the time to live of a turn, so a host that was cut off can report why before it vanishes.
+/// The time to live of a host's report. It is longer than that of the rollout lock, so that a host that a change has
+/// cut off can roll back and report why before its report expires.
 pub const REPORT_TTL: Duration = Duration::from_secs(15);
 /// How much of the end of a failed command's output is kept.
 pub const OUTPUT_BYTES_MAX: usize = 2 << 10;
 
-/// Identifies a follower of the prefix, even after its process has started again.
+/// Identifies one `keva pull` or `keva env` that takes part in a rollout. A restart does not change this identity.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Member {
     pub host: String,
-    /// Its directory, or its cache.
+    /// The directory of `keva pull`, or the cache file of `keva env`.
     pub path: String,
 }
 
-/// Why a host does not have a change.
+/// Why a change or a check has failed on a host.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Fault {
     pub reason: String,
@@ -39,28 +40,29 @@ pub enum FaultKind {
     Other,
 }
 
+/// A host's progress with the current change.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum HostState {
-    /// It has not had a turn for these keys, or the owner of the stop must try them first.
+    /// The host waits for the rollout lock, or for the owner of the stop key to try these keys first.
     Waiting,
-    /// It has the turn.
+    /// The host holds the rollout lock.
     Trying,
-    /// It has the keys.
+    /// The host is up to date.
     Current,
     Failed(Fault),
-    /// Another host's trial has not passed.
+    /// The host does not try the change, because another host's trial or the operator has halted the rollout.
     Stopped,
 }
 
-/// The value of a key below `hosts/`.
+/// What one process publishes about its progress in a rollout, as the value of a key below `hosts/`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Report {
     #[serde(flatten)]
     pub member: Member,
-    /// Of the keys that the state is about. `None` before the first turn.
+    /// The hash of the keys that `state` refers to. `None` until the host has first held the rollout lock.
     pub content_hash: Option<String>,
-    /// The state lasts only as long as the stop with this ID.
+    /// The ID of the stop key's value that has caused `state`. The state is outdated once that value is gone.
     pub stop: Option<String>,
     #[serde(flatten)]
     pub state: HostState,
@@ -74,7 +76,7 @@ impl Fault {
 }
 
 impl HostState {
-    /// Whether it goes on without the operator.
+    /// Whether the host has no result yet, and will continue without the operator's help.
     pub(crate) fn is_pending(&self) -> bool {
         matches!(self, HostState::Waiting | HostState::Trying)
     }

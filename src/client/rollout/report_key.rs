@@ -14,8 +14,8 @@ const WRITE_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 3);
 
 /// Writes and renews a report.
 ///
-/// Nodes with full disks refuse a report that is longer than the old one. Then the old one is renewed: a host without a
-/// report counts as gone, so `keva rollout` would not wait for it, and another host could delete its stop.
+/// Nodes with full disks refuse a report that is longer than the old one. Then the old one is renewed, because a host
+/// without a report counts as gone: `keva rollout` would not wait for it, and another host could delete its stop key.
 pub(crate) struct ReportKey {
     key: String,
     /// The newest report, as JSON.
@@ -53,7 +53,7 @@ impl ReportKey {
         if self.held_key.is_held() {
             return Ok(Some(self.held_key.due_at()));
         }
-        // An earlier write has arrived late, or a clone has started.
+        // The key is lost: an earlier write has arrived late, or a cloned host has deleted it at its start.
         self.set(self.report.clone());
         Ok(None)
     }

@@ -11,47 +11,52 @@ use crate::client::watch::{KeySet, Values};
 /// What a host does to its files or its program.
 #[derive(Clone, Debug)]
 pub enum Step {
-    /// Succeeds if these keys change nothing.
+    /// Accepts these keys without a trial. Fails if they would change the host's files or variables.
     Adopt(KeySet),
-    /// Tests what the host has kept.
+    /// Tests the service with the configuration that it already has.
     Test(Test),
-    /// Places, validates, activates and checks the keys. After a failure, the host has gone back.
+    /// Runs a trial: places, validates, activates and checks the keys. After a failure, the host has rolled back.
     Try(KeySet),
-    /// Ends a trial that has passed. After a failure, the host has gone back.
+    /// Commits the change of a trial that has passed. If that fails, the host has rolled back.
     Keep,
-    /// Ends a trial for this reason, even before it has a result. It always fails.
+    /// Aborts a trial for this reason, even if it is still running, and rolls back. The result is always an error.
     GoBack(Fault),
 }
 
+/// A test of the service with the configuration that it already has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Test {
-    /// The check passes; without one, the validation.
+    /// The service is healthy: `--check` passes, or `--validate` if there is no check.
     Serves,
-    /// A host can serve with files that it could not load again, as after a certificate has moved.
+    /// The `--validate` script passes. A healthy service can still have files that it could not load again, for example
+    /// after a certificate has moved.
     IsValid,
-    /// The program starts, and passes as in a trial.
+    /// The program starts, and passes the same checks as in a trial.
     Starts,
 }
 
-/// Its steps take long, and the turn is renewed meanwhile.
+/// The files or the program that a rollout updates on one host. Steps run in the background, because they can take
+/// long, and the caller must renew the rollout lock meanwhile.
 pub trait Service {
-    /// Does not wait. The step before it is given up, and has no result.
+    /// Starts a step, and returns at once. An unfinished earlier step is abandoned, and gives no result.
     fn begin(&mut self, step: Step);
 
     /// Waits up to `time` for the result of the last step.
     fn await_result(&mut self, time: Duration) -> Option<Result<(), Fault>>;
 
-    /// After a turn: waits up to `time` for a change. Returns whether the host's watch shows other keys than `known`.
+    /// Waits up to `time` for the keys to change, after the rollout lock was released. Returns whether the host's watch
+    /// shows other keys than `known`.
     fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool;
 
-    /// Does not wait for the cluster.
+    /// Publishes the host's report, without waiting for the cluster.
     fn report(&mut self, report: &Report);
 
-    /// The turn is taken again after each error.
+    /// Handles a failed request or a lost rollout lock. After each such error, the host takes the lock again.
     fn on_error(&mut self, error: &Error);
 }
 
-/// The outer error means that the turn is lost, and the step may still run.
+/// Runs a step to its end while renewing the rollout lock. The inner result is that of the step. The outer error means
+/// that the lock is lost, and the step may still be running.
 pub(super) fn perform(
     service: &mut dyn Service,
     turn: &mut Turn<'_>,
@@ -63,7 +68,7 @@ pub(super) fn perform(
     Ok(running.result.expect("the turn is held until there is a result"))
 }
 
-/// Like [`perform`], for a step that needs no turn.
+/// Runs a step to its end. Unlike [`perform`], it neither needs nor renews the rollout lock.
 pub(super) fn finish(service: &mut dyn Service, step: Step) -> Result<(), Fault> {
     service.begin(step);
     loop {
@@ -73,6 +78,7 @@ pub(super) fn finish(service: &mut dyn Service, step: Step) -> Result<(), Fault>
     }
 }
 
+/// A step in progress. As a `Holder`, it has the rollout lock renewed until the step has a result.
 struct RunningStep<'a> {
     service: &'a mut dyn Service,
     result: Option<Result<(), Fault>>,

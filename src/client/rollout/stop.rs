@@ -1,4 +1,4 @@
-//! The key `stop`, and for which changes it holds.
+//! The stop key, which halts a rollout, and the rule for which changes it blocks.
 
 use std::collections::BTreeSet;
 
@@ -10,25 +10,28 @@ use crate::client::watch::Values;
 use crate::secrets::sha256_base64;
 
 const SUSPECTS_MAX: usize = 1_000;
-/// Of all their names. The transaction that replaces a stop has them twice, and escapes them twice.
+/// The most bytes of key names that one stop key lists as suspects. They must fit into the transaction that replaces
+/// the stop key, which contains them twice, with two levels of JSON escaping.
 const SUSPECT_BYTES_MAX: usize = 96 << 10;
 
+/// A value of the stop key, which halts a rollout. A host writes the key before it tries a change, and deletes it when
+/// the change has passed. The operator can write it to pause all changes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stop {
     pub(super) value: Vec<u8>,
-    /// `None` if no host has written it.
+    /// The parsed value, or `None` if the operator has written the key and not a host.
     pub(super) trial: Option<Trial>,
 }
 
-/// The value of a [`Stop`]. The history keeps it, so it has no output of a command. Release 0.4 ignores the optional
-/// fields.
+/// The JSON that a host stores in a [`Stop`]: which host tries which change. It contains no output of a command,
+/// because the key's history would keep that. Release 0.4 ignores the optional fields.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct Trial {
-    /// The owner of the stop.
+    /// The host that runs the trial, called the owner of the stop key.
     #[serde(flatten)]
     pub(super) member: Member,
     pub(super) hash: String,
-    /// The value of the lock, which is unique.
+    /// The value of the rollout lock during the trial. It is unique for each acquisition of the lock.
     pub(super) turn: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) suspects: Option<Suspects>,
@@ -44,18 +47,19 @@ pub(super) struct Suspects {
     hash: String,
 }
 
-/// Whether a stop holds for a change.
+/// How far the stop key blocks a given change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StopScope {
-    /// Its owner has tried this change, or an operator has stopped all changes.
+    /// The change is blocked: the stop key was written for exactly this change, or by the operator for all changes.
     Holds,
-    /// Other keys have changed, but no suspect. It holds while its owner reports, and only the owner tries the change.
+    /// Some keys have changed since the failed trial, but none of those that the trial changed. Only the host that
+    /// wrote the stop key may try this change. The other hosts wait as long as that host has a report.
     AwaitsOwner,
     Outdated,
 }
 
 impl Suspects {
-    /// `None` if there are none, or too many.
+    /// Finds the permanent keys that differ between `kept` and `change`. Returns `None` if there are none, or too many.
     pub(super) fn new(kept: &Values, change: &RolloutChange) -> Option<Suspects> {
         let mut keys = BTreeSet::new();
         for key in kept.keys().chain(change.permanent.keys()) {
@@ -101,7 +105,7 @@ impl Stop {
         }
     }
 
-    /// The host whose trial it is.
+    /// The host that wrote the stop key for its trial, or `None` if the operator wrote it.
     #[must_use]
     pub fn owner(&self) -> Option<&Member> {
         self.trial.as_ref().map(|trial| &trial.member)
@@ -115,7 +119,7 @@ impl Stop {
         self.trial.as_ref()?.templates.as_deref()
     }
 
-    /// It differs for each trial.
+    /// A hash that identifies this value of the stop key. It differs for each trial.
     #[must_use]
     pub fn id(&self) -> String {
         sha256_base64(&self.value)
@@ -127,7 +131,7 @@ mod tests {
     use super::*;
     use crate::client::watch::KeySet;
 
-    /// Each word is `KEY=VALUE`. The key `lock` is held.
+    /// Builds a change from words of the form `KEY=VALUE`. Only the key `lock` has a TTL.
     fn change(words: &str) -> RolloutChange {
         let mut set = KeySet::default();
         for (key, value) in words.split(' ').filter_map(|word| word.split_once('=')) {

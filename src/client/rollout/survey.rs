@@ -9,35 +9,37 @@ use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
 use crate::util::holder_name::is_holder_name;
 
-/// The keys of a rollout at one revision.
+/// The progress of a change on all hosts, computed from their reports, the stop key and the lock at one revision.
 #[derive(Debug)]
 pub struct Survey {
-    /// Those that have failed come first.
+    /// The progress of each host. Hosts that have failed come first.
     pub hosts: Vec<HostProgress>,
-    /// The stop of this very change, or of the operator.
+    /// The stop key, if a host wrote it for exactly this change, or if the operator wrote it.
     pub stop: Option<Stop>,
-    /// The holder of the lock `turn`: `HOST:PID` for a process of keva, and otherwise the lock's value.
+    /// The holder of the rollout lock: `HOST:PID` for a process of keva, and otherwise the lock's value.
     pub(crate) turn_holder: Option<String>,
 }
 
+/// One host in a `Survey`, with its state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HostProgress {
     pub member: Member,
-    /// `None` if it has written the stop, and no longer reports.
+    /// The host's state, or `None` if the host has vanished: it wrote the stop key, and no longer has a report.
     pub state: Option<HostState>,
 }
 
+/// The overall result of a rollout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// All hosts have the change.
     Complete,
     Failed,
-    /// A host still has its turn before it, or too few report.
+    /// There is no result yet: a host is still waiting or trying, or too few hosts report.
     Open,
 }
 
 impl Survey {
-    /// `values` has the keys below [`Rollout::folder`].
+    /// Computes the progress of `change` from `values`, which are the keys below [`Rollout::folder`].
     #[must_use]
     pub fn new(rollout: &Rollout, change: &RolloutChange, values: &Values) -> Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
@@ -78,7 +80,7 @@ impl Survey {
         let has_lost_its_stop = report.stop.is_some() && report.stop != self.stop.as_ref().map(Stop::id);
         let is_outdated = report.content_hash.as_deref() != Some(content_hash) || has_lost_its_stop;
         let mut state = report.state;
-        // The lock tells which host has the turn. The report of a host that hangs in its turn may be about older keys.
+        // The lock shows which host is trying. If a host hangs with the lock, its report may be about older keys.
         if is_outdated || state.is_pending() {
             let holds_lock = self.turn_holder.as_deref() == Some(process_of(name));
             state = if holds_lock { HostState::Trying } else { HostState::Waiting };
@@ -91,7 +93,8 @@ impl Survey {
         self.hosts.iter().map(|host| &host.member).collect::<BTreeSet<_>>().len()
     }
 
-    /// A member with several reports. They count as one, because a host that has just restarted has two.
+    /// Finds a member with several reports, as when hosts share a name. Such reports count as one member, because a
+    /// host that has just restarted has two.
     pub(crate) fn find_namesake(&self) -> Option<&Member> {
         let mut seen = BTreeSet::new();
         self.hosts.iter().map(|host| &host.member).find(|member| !seen.insert(*member))
@@ -117,7 +120,8 @@ impl Survey {
     }
 }
 
-/// The `HOST:PID` of a holder's name, which a process's lock and its report share. Any other text stays whole.
+/// Extracts `HOST:PID` from `HOST:PID:RANDOM`, to match the lock's holder with its report. Any other text is returned
+/// unchanged.
 fn process_of(name: &str) -> &str {
     match name.rsplit_once(':') {
         Some((process, _random)) if is_holder_name(name) => process,

@@ -60,13 +60,14 @@ fn join_with_templates(host: &FakeHost, hash: Option<&str>) -> Participant<FullS
     Participant::new(Rollout::new("app/").expect("a prefix"), member, hash.map(String::from), service)
 }
 
-/// Takes a turn whose further requests get these replies. Returns the seconds until the host wants the next turn.
+/// Runs `Participant::advance` once. The requests after the lock and the first reads get `replies`. Returns the seconds
+/// until the host wants the rollout lock again.
 #[track_caller]
 fn advance(host: &FakeHost, participant: &mut Participant<FullService>, replies: &[Reply]) -> u64 {
     advance_with_stop(host, participant, ABSENT, replies)
 }
 
-/// The reply to a read of the stop that the host has last tried to write.
+/// Builds the reply to a read of the stop key, with the value that the host last tried to write.
 fn last_stop(host: &FakeHost) -> Reply {
     let requests = host.world().requests.clone();
     let request = requests.iter().rfind(|request| request.contains(r#""put":"rollout/app/stop""#));

@@ -1,4 +1,4 @@
-//! The lock `turn`, and the requests that are made under it.
+//! The rollout lock (the key `turn`), and the requests that a host makes while it holds that lock.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use crate::client::rollout::keys::Rollout;
 use crate::client::rollout::stop::Stop;
 use crate::client::transaction::Condition;
 
-/// A host that is cut off goes back after two thirds of it. An election is much shorter.
+/// The time to live of the rollout lock. A host that is cut off rolls back after two thirds of this time. An election
+/// is much shorter, so it aborts no trial.
 pub const TURN_TTL: Duration = Duration::from_secs(10);
 
-/// The right to try a change.
+/// The rollout lock, held by this host. Only its holder may try a change.
 pub(super) struct Turn<'a> {
     client: &'a mut Client,
     lock: LockKey,
@@ -23,7 +24,7 @@ pub(super) struct Turn<'a> {
 }
 
 impl<'a> Turn<'a> {
-    /// Waits in line up to `wait`, or without a limit.
+    /// Acquires the rollout lock. Waits in the lock's queue for up to `wait`, or without a limit if that is `None`.
     pub(super) fn take(
         client: &'a mut Client,
         rollout: &Rollout,
@@ -35,7 +36,7 @@ impl<'a> Turn<'a> {
         Ok(Turn { client, lock, stop_key: rollout.stop_key() })
     }
 
-    /// A turn means nothing in another cluster.
+    /// Begins a request that only the cluster that granted the lock may answer. The lock means nothing in another one.
     pub(super) fn call(&mut self) -> Call<'_> {
         self.client.call().in_same_cluster()
     }
@@ -49,14 +50,14 @@ impl<'a> Turn<'a> {
         require_turn(self.lock.keep_while_needed(self.client, holder)?.is_some())
     }
 
-    /// Proves that the host reaches the cluster now. A firewall may spare connections that exist, so it uses a new one.
-    /// It is a read, because a write can take effect without an answer.
+    /// Confirms that the host still reaches the cluster and holds the lock. It opens a new connection, because a bad
+    /// firewall rule may spare existing ones. It uses a read, because a write can take effect without an answer.
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
         self.client.disconnect();
         require_turn(self.lock.look(self.client, self.lock.deadlines().give_up_at)?)
     }
 
-    /// No other turn has it.
+    /// The lock's value, which is unique for each acquisition.
     pub(super) fn name(&self) -> String {
         self.lock.value.clone()
     }
@@ -70,19 +71,21 @@ impl<'a> Turn<'a> {
         require_turn(self.transact(&[self.lock.held_condition(), before], &put)?)
     }
 
-    /// Only the holder of the turn knows that its keys are the newest.
+    /// Deletes a stop key that no longer applies. Fails if the rollout lock is lost, because only its holder knows that
+    /// it has judged the stop key by the newest keys.
     pub(super) fn delete_outdated_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         let conditions = [self.lock.held_condition(), self.stop_condition(stop)];
         require_turn(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
-    /// The stop stands for no failure, and that stays true if the turn is lost. The stop may be gone already.
+    /// Deletes this host's stop key, if it still exists, after a trial that has shown no bad change. That result stays
+    /// true even if the rollout lock is lost, so the lock is no condition.
     pub(super) fn delete_own_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         self.transact(&[self.stop_condition(stop)], &json!({"delete": self.stop_key}))?;
         Ok(())
     }
 
-    /// If it fails, the lock expires.
+    /// Releases the rollout lock. A failure is ignored, because the lock then expires.
     pub(super) fn release(self) {
         let _ = self.lock.release(&mut self.client.call().within(RELEASE_TIMEOUT));
     }
@@ -91,7 +94,7 @@ impl<'a> Turn<'a> {
         json!({"key": self.stop_key, "value": String::from_utf8_lossy(&stop.value)})
     }
 
-    /// Returns whether the conditions were true.
+    /// Runs `operation` in a transaction if all `conditions` are true, and returns whether they were.
     fn transact(&mut self, conditions: &[Value], operation: &Value) -> Result<bool, Error> {
         let body = json!({"if": conditions, "then": [operation]});
         match self.call().transact(body.to_string().into_bytes()) {

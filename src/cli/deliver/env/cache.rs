@@ -1,6 +1,7 @@
 //! The file of `keva env --cache`: a line with a checksum, and a line of JSON.
 //!
-//! It holds keys, not variables, so that the rules for names apply to it too. Trouble with it never stops a command.
+//! The file holds keys, not variables, so that the rules for variable names also apply to cached values. A problem with
+//! the file never stops a command.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -27,17 +28,19 @@ use crate::client::watch::KeySet;
 use crate::util::files::{create_private, sync, sync_name, with_suffix};
 
 const MAGIC: &str = "keva-env-cache ";
-/// Far more than the largest environment needs as JSON.
+/// The largest cache file that is read. The largest environment needs far less as JSON.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 const WRITTEN_BY_OTHERS: u32 = 0o002;
 const WRITTEN_BY_GROUP: u32 = 0o020;
-/// The error for a file that is a cache, but may be forged. If it stayed, it could be used after a `chmod`.
+/// The error kind for a cache file that another user may have forged. The next save replaces such a file, because it
+/// could otherwise be trusted after a `chmod`.
 const UNTRUSTED: ErrorKind = ErrorKind::InvalidData;
 /// Pause before a save that has failed is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
+/// Loads and saves the file with the last good keys, from which the command can start during an outage.
 pub(super) struct Cache<'a> {
-    /// `None`: the user wants no cache, and the methods do nothing.
+    /// The cache file. With `None`, no cache is used, and the methods do nothing.
     path: Option<&'a Path>,
     prefix: &'a Prefix,
     signals: &'a Signals,
@@ -46,6 +49,7 @@ pub(super) struct Cache<'a> {
     warnings: Warnings,
 }
 
+/// The keys from a cache file, with their prefix and the time at which they were saved.
 pub(super) struct Cached {
     pub(super) set: KeySet,
     prefix: String,
@@ -79,7 +83,7 @@ impl<'a> Cache<'a> {
         }
     }
 
-    /// Warns of a file that cannot be used.
+    /// Reads the cached keys, if there are any. Warns if the file exists but cannot be used.
     pub(super) fn load(&mut self) -> Option<Cached> {
         let path = self.path?;
         let problem = match read(path) {
@@ -93,7 +97,7 @@ impl<'a> Cache<'a> {
             Err(error) if error.kind() == ErrorKind::NotFound => return None,
             Err(error) if error.kind() == UNTRUSTED => format!("{error}; the next values will replace it"),
             Err(error) => {
-                // It may be a file that the user needs.
+                // Never overwrite this file, because the user may need it.
                 self.path = None;
                 format!("{error}; remove it, or name another file")
             }
@@ -133,7 +137,7 @@ impl<'a> Cache<'a> {
 }
 
 impl Cached {
-    /// When it was saved.
+    /// Describes when the keys were saved, for a message.
     pub(super) fn age_text(&self) -> String {
         match Duration::try_from(Timestamp::now().duration_since(self.saved)) {
             Ok(age) => format!("{} ago, at {}", rough_text(age), self.saved),
@@ -169,7 +173,7 @@ fn encode(prefix: &Prefix, set: &KeySet) -> String {
     format!("{}\n{body}", header(&body))
 }
 
-/// Follows no link, and does not wait for the other end of a pipe.
+/// Opens a file without following a symbolic link, and without blocking on a named pipe.
 fn open(path: &Path, access: OFlags) -> io::Result<File> {
     let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     match rustix::fs::open(path, flags, Mode::empty()) {
@@ -178,7 +182,7 @@ fn open(path: &Path, access: OFlags) -> io::Result<File> {
     }
 }
 
-/// Fails unless the file is this user's cache, or what a crash has left of it.
+/// Reads the cache file. Fails unless the file is this user's cache, or what a crash has left of it.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let file = open(path, OFlags::RDONLY)?;
     let metadata = file.metadata()?;

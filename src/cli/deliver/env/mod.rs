@@ -1,4 +1,4 @@
-//! `keva env`.
+//! `keva env`: runs a command with the keys below a prefix as its environment variables.
 
 mod cache;
 mod program;
@@ -107,7 +107,7 @@ pub struct Env {
 
 /// The keys with which the command may start. At least one set exists.
 struct Start {
-    /// They have passed a trial, or need none.
+    /// Keys that have passed a trial, or need none.
     good: Option<KeySet>,
     untried: Option<KeySet>,
 }
@@ -133,7 +133,8 @@ impl Env {
         Err(replace_process(&self.command, |process| process.envs(variables)))
     }
 
-    /// Fails unless some keys are valid.
+    /// Chooses between the newest and the cached keys for the command's first start. Fails if the newest keys are not
+    /// valid, unless a trial can fall back on the cached ones.
     fn choose_start(
         &self,
         newest: Option<KeySet>,
@@ -225,7 +226,7 @@ impl Env {
         Delivery::new(Program::new(options, cache, kept, signals), &self.trial, signals)
     }
 
-    /// The current keys, or in an outage the newest that can be found. `None` stands for the cached ones.
+    /// Reads the current keys, or in an outage the newest that can be found. `None` means to use the cached keys.
     fn read_first(&self, client: &mut Client, cached: Option<&Cached>) -> Result<Option<KeySet>, Failure> {
         if self.stale || self.cache.is_some() {
             return self.read_or_fall_back(client, cached);
@@ -240,7 +241,7 @@ impl Env {
             Some(cached) => set.revision > cached.set.revision && set.values != cached.set.values,
             None => true,
         };
-        // A single node cannot tell whether its keys are stopped.
+        // A single node cannot tell whether the rollout of its keys has been stopped.
         let takes_stale = self.stale && !(self.trial.rollout && cached.is_some());
         let fallback = Fallback {
             after: self.fallback_after,

@@ -1,7 +1,7 @@
 //! The command of `keva env --restart`, as the target of a change.
 //!
-//! It only says which variables the command should have. Each step then brings the command closer to that: it is
-//! stopped, or started. A change between both steps saves a second restart.
+//! A change only sets which variables the command should have. Each call of `advance` then takes one step towards that:
+//! it stops the command, or starts it. So a change that arrives between the two steps needs no second restart.
 
 use std::ffi::OsString;
 use std::iter;
@@ -27,10 +27,11 @@ use crate::client::watch::KeySet;
 use crate::services::{Reason, ReportedState};
 use crate::util::holder_name::is_holder_name;
 
-/// How long this process outlives a program that may need newer values. Then a service manager can start both again.
+/// How long `keva env` waits for the rollout if the command exits with its cached values, and may need newer ones.
+/// After that, `keva env` exits too, so that a service manager can restart both.
 const STAY_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// What the user has asked for.
+/// The options of `keva env` that determine how the command runs.
 #[derive(Clone, Copy)]
 pub(super) struct ProgramOptions<'a> {
     pub(super) prefix: &'a Prefix,
@@ -39,23 +40,24 @@ pub(super) struct ProgramOptions<'a> {
     pub(super) grace: Duration,
 }
 
+/// The user's command under `keva env --restart`, which is restarted when its variables change.
 pub(super) struct Program<'a> {
     options: ProgramOptions<'a>,
     cache: Cache<'a>,
     signals: &'a Signals,
     /// The last good variables.
     kept: Option<Variables>,
-    /// A change that is not kept yet.
+    /// The keys and variables of a change that is neither kept nor rolled back yet.
     placed: Option<(KeySet, Variables)>,
-    /// What the command should run with. `None` before its first start.
+    /// The variables that the command should run with. `None` before its first start.
     wanted: Option<Variables>,
     job: Job<'a>,
-    /// What the command of the job has got.
+    /// The variables with which the current command was started.
     running: Option<Variables>,
-    /// About the last keys.
+    /// The warnings about the last keys, kept so that they are not printed again.
     warnings: Vec<String>,
     has_warned_of_lock: bool,
-    /// Until then, an exit of the command does not end this process.
+    /// The time until which this process keeps running even if the command exits.
     stays_until: BootTime,
     stay_warnings: Warnings,
 }
@@ -85,7 +87,8 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// There are newer values than the cached ones, and the command may exit without them.
+    /// Keeps this process running until its first result in the rollout, for at most `STAY_MAX`, even if the command
+    /// exits. There are newer values than the cached ones, and the command may need them.
     pub(super) fn stay_for_first_turn(&mut self) {
         self.stays_until = BootTime::now() + STAY_MAX;
     }
@@ -113,7 +116,7 @@ impl<'a> Program<'a> {
         self.running = Some(variables);
     }
 
-    /// Stops the command for a restart. Also stops what a command that has exited has left.
+    /// Stops the command for a restart. If it has exited already, this stops the processes that it has left.
     fn stop(&mut self) {
         if self.running.take().is_none() {
             return;
@@ -127,9 +130,9 @@ impl<'a> Program<'a> {
         }
     }
 
-    /// Fails when the command has exited.
+    /// Polls the command. Fails if it has exited, unless this process is waiting for newer values from the rollout.
     fn supervise(&mut self) -> Result<(), Setback> {
-        // Later, a signal is for the next run.
+        // A signal aborts only before the first start. Later, it is passed on to the command's next run.
         if self.wanted.is_none() && self.signals.is_pending() {
             return Err(Setback::by_signal());
         }
@@ -149,12 +152,13 @@ impl<'a> Program<'a> {
         Ok(())
     }
 
-    /// After the command has exited. Other signals were meant for it.
+    /// Takes a pending signal that should end this process, after the command has exited. Other signals were meant for
+    /// the command, and are dropped.
     fn take_exit_signal(&self) -> Option<Signal> {
         iter::from_fn(|| self.signals.take()).find(|signal| as_exit_signal(*signal).is_some())
     }
 
-    /// A command that exits on request must not start again.
+    /// Returns `Setback::Exit` if the command is ending after a signal from the user. It must not be restarted then.
     fn finish_if_asked(&mut self) -> Result<(), Setback> {
         if self.job.shutdown().is_some_and(|command| command.was_asked() && command.is_ending()) {
             return Err(self.finish());
@@ -162,7 +166,8 @@ impl<'a> Program<'a> {
         Ok(())
     }
 
-    /// Each restart begins with this, because the command may be about to exit on request.
+    /// Waits to see whether the command survives a signal from the user. Each restart begins with this, because a
+    /// command that is about to exit on request must not start again.
     fn await_survival(&mut self) -> Result<(), Setback> {
         self.finish_if_asked()?;
         if !self.survives_at().has_passed() {
@@ -179,13 +184,13 @@ impl<'a> Program<'a> {
         let Some(command) = self.job.shutdown() else { return BootTime::default() };
         match command.last_signal() {
             None => BootTime::default(),
-            // Java only prints its threads.
+            // Some programs keep running after SIGQUIT: Java only prints its threads.
             Some(ExitSignal::Quit) => command.undisturbed_until(self.options.grace),
             Some(_) => command.undisturbed_until(self.options.grace.max(SURVIVAL_TIME)),
         }
     }
 
-    /// The end of the command is that of this process.
+    /// Waits for the command to end, and returns the `Setback::Exit` that ends this process with the same result.
     fn finish(&mut self) -> Setback {
         if let Some(failure) = self.job.start_failure() {
             return Setback::Exit(failure.clone());
@@ -199,7 +204,7 @@ impl<'a> Program<'a> {
         Setback::Exit(exit.result().err().unwrap_or_else(Failure::output_closed))
     }
 
-    /// Names only, because a value may be a secret.
+    /// Prints which variables cause the restart. It shows only names, because a value may be a secret.
     fn announce_restart(&mut self, old: &Variables, new: &Variables) {
         let names = differing_names(old, new);
         warn(&format!("restarting the command for a change of {}", names.join(", ")));

@@ -17,11 +17,12 @@ use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::watch::KeySet;
 use crate::util::holder_name::is_holder_name;
 
-/// Linux starts no program with a longer `NAME=value`, counting its final zero byte.
+/// The most bytes of one `NAME=value`, with its final zero byte. Linux starts no program with a longer one.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
-/// Half of what Linux allows for variables and arguments together, with the usual stack size.
+/// The most bytes of all variables from keys. It is half of what Linux allows for variables and arguments together,
+/// with the usual stack size.
 const ENVIRONMENT_BYTES_MAX: usize = 1 << 20;
-/// Linux counts a pointer for each variable, too.
+/// The size of the pointer that Linux adds for each variable when it checks the size of the environment.
 const POINTER_BYTES: usize = size_of::<usize>();
 
 /// Variables that make the loader, a shell or an interpreter run other code. With them, the right to write a
@@ -69,7 +70,8 @@ const DANGEROUS_NAMES: [&str; 41] = [
     "ZDOTDIR",
     "_JAVA_OPTIONS",
 ];
-/// The beginnings of more such names. Keva's own variables choose the cluster for the command.
+/// Prefixes that make a variable as dangerous as those in `DANGEROUS_NAMES`. `KEVA_` is among them, because those
+/// variables choose the cluster for the command.
 const DANGEROUS_BEGINNINGS: [&str; 3] = ["KEVA_", "LD_", "PERL5"];
 
 /// How keys become variables.
@@ -96,14 +98,14 @@ pub(super) struct VariableRules {
     exclude: Vec<Exclude>,
 }
 
-/// What a set of keys adds to the variables of this process.
+/// The variables that a set of keys adds to the command's environment, and the warnings about them.
 pub(super) struct Environment {
     pub(super) variables: Variables,
     warnings: Vec<String>,
 }
 
 impl Environment {
-    /// Prints the warnings that are not among the `earlier` ones, and replaces those.
+    /// Returns the variables, and prints the warnings that are not in `earlier`. Then `earlier` holds the current ones.
     pub(super) fn with_warnings(self, earlier: &mut Vec<String>) -> Variables {
         for warning in self.warnings.iter().filter(|warning| !earlier.contains(warning)) {
             warn(warning);
@@ -132,14 +134,16 @@ impl VariableRules {
         Ok(Environment { variables, warnings })
     }
 
-    /// The name of a lock with `--slots` is never that of a variable.
+    /// Whether a key is skipped: it matches `--exclude`, or is a lock whose key gives no valid variable name. The key
+    /// of a lock with `--slots` never gives one.
     fn leaves_out(&self, entry: &Entry<'_>) -> bool {
         let is_lock = str::from_utf8(entry.value).is_ok_and(is_holder_name);
         let is_excluded = self.exclude.iter().any(|pattern| pattern.matches(Path::new(entry.name)));
         is_excluded || (is_lock && variable_name(entry, self).is_err())
     }
 
-    /// An editor ends a file of one line with a line end, and `keva push` keeps that. Returns a warning.
+    /// Removes the final newline of one-line values with `--trim`, or else may return a warning about it. Editors add
+    /// such a newline to a file, and `keva push` keeps it.
     fn handle_line_ends(&self, entries: &mut [Entry<'_>]) -> Option<String> {
         let mut untrimmed = NameList::default();
         for entry in entries {
@@ -158,7 +162,7 @@ impl VariableRules {
     }
 }
 
-/// Returns a warning for each variable that loses its key's value.
+/// Drops the variables that are already set in this process. Returns a warning for each whose key has another value.
 fn remove_inherited(variables: &mut Variables) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, own_value) in env::vars_os() {
@@ -171,7 +175,7 @@ fn remove_inherited(variables: &mut Variables) -> Vec<String> {
     warnings
 }
 
-/// One variable for each key.
+/// Converts each key to a variable. Fails for an invalid, dangerous or duplicate name, and for values that do not fit.
 fn to_variables(entries: &[Entry<'_>], rules: &VariableRules) -> Result<Variables, Failure> {
     let mut variables = Variables::new();
     let mut keys_by_name = BTreeMap::new();
@@ -204,7 +208,8 @@ fn to_variables(entries: &[Entry<'_>], rules: &VariableRules) -> Result<Variable
     Ok(variables)
 }
 
-/// `db/url` becomes `DB_URL`. Shells drop variables whose names have other characters.
+/// Converts a key to the name of a variable: `db/url` becomes `DB_URL`. The result must have only letters, digits and
+/// underscores, because shells drop other variables.
 fn variable_name(entry: &Entry<'_>, rules: &VariableRules) -> Result<String, Failure> {
     let mut name = entry.name.replace(['/', '-', '.'], "_");
     if !rules.keep_case {

@@ -1,4 +1,4 @@
-//! The command of `keva pull --watch`, with its time limit and its retries.
+//! The reload command that `keva pull --watch` runs after each change, with its time limit and its retries.
 
 use std::ffi::OsString;
 use std::io;
@@ -24,9 +24,9 @@ use crate::os::launch::Stream;
 use crate::services::{Reason, ReportedState};
 use crate::util::systemd::NOTIFY_VARIABLE;
 
-/// A command that runs for longer causes a warning.
+/// How long the reload command may run before a warning is printed.
 const SLOW_AFTER: Duration = Duration::from_secs(10);
-/// The default of `--command-timeout` with trials. A change that makes the command hang must go back too.
+/// The default of `--command-timeout` with trials. A change that makes the command hang must be rolled back too.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The pause before a retry doubles between these limits.
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ struct PendingRun {
     due_at: BootTime,
 }
 
-/// Runs the command when it is due.
+/// Runs the user's reload command after the files have changed, and retries it if it fails.
 pub(super) struct Reloader<'a> {
     command: &'a PullCommand,
     /// Each change is tried before it is kept.
@@ -84,7 +84,8 @@ impl<'a> Reloader<'a> {
         self.pending.map(|run| run.due_at)
     }
 
-    /// The command is stopped as soon as the caller `has_given_up`. [`Setback::Exit`] means that it cannot be started.
+    /// Runs the scheduled command, if any, and stops it as soon as `has_given_up` returns true. [`Setback::Exit`] means
+    /// that the command cannot be started.
     pub(super) fn run_pending(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<(), Setback> {
         let Some(run @ PendingRun { revision, failures, .. }) = self.pending.take() else { return Ok(()) };
         if self.command.command.is_empty() {
@@ -120,7 +121,7 @@ impl<'a> Reloader<'a> {
         Ok(())
     }
 
-    /// Returns the exit, unless it was overdue, and the end of the output.
+    /// Runs the command once. Returns its exit status, or `None` after a timeout, and the end of its output.
     fn run_once(
         &self,
         revision: u64,
@@ -181,7 +182,8 @@ impl<'a> Reloader<'a> {
         }
     }
 
-    /// The output only helps to explain a failure, so the command also runs without a pipe for it.
+    /// Creates a pipe that forwards the command's output to `stream`, and keeps its end to explain a failed trial.
+    /// Without trials, or if no pipe can be created, the command inherits the stream.
     fn tap(&self, stream: impl AsFd) -> (Option<OutputTail>, Stream) {
         if self.has_trials
             && let Ok(copy) = stream.as_fd().try_clone_to_owned()

@@ -11,6 +11,7 @@ use crate::cli::terminal::table::quoted;
 use crate::client::watch::KeySet;
 use crate::secrets::sha256_base64;
 
+/// Computes the names and the contents of a pull's files from the keys.
 pub(super) struct Contents<'a> {
     options: &'a FileOptions,
     host_name: String,
@@ -32,14 +33,14 @@ impl<'a> Contents<'a> {
         Ok(Contents { options, host_name: host_name.to_owned(), templates: RefCell::new(templates) })
     }
 
-    /// Templates that cannot be read now stay as they are.
+    /// Reads the templates again. If one of them cannot be loaded, the old ones stay in use.
     pub(super) fn reload(&self) {
         if let Ok(newer) = Contents::new(self.options, &self.host_name) {
             self.templates.swap(&newer.templates);
         }
     }
 
-    /// `None` without templates.
+    /// A hash of the names and sources of all templates, or `None` if there are no templates.
     pub(super) fn templates_hash(&self) -> Option<String> {
         let templates = self.templates.borrow();
         if templates.is_empty() {
@@ -50,7 +51,7 @@ impl<'a> Contents<'a> {
         Some(sha256_base64(hashes.as_bytes()))
     }
 
-    /// Passes one entry for each file to `take`.
+    /// Computes the files for `set`, checks their names, and passes them to `take`, with one entry for each file.
     pub(super) fn with_files<R>(
         &self,
         set: &KeySet,

@@ -25,6 +25,7 @@ use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 use crate::services::{Reason, ReportedState};
 
+/// The target of `keva pull`: the files in a directory, and the command that reloads them.
 pub(super) struct Files<'a> {
     options: &'a FileOptions,
     contents: &'a Contents<'a>,
@@ -34,7 +35,7 @@ pub(super) struct Files<'a> {
     mount_warnings: Warnings,
     empty_warnings: Warnings,
 
-    /// `--delete` does not hold for now.
+    /// Suspends `--delete`, while the keys come from a stale read and the files may be newer.
     pub(super) spares_surplus: bool,
     /// The directory, while it is locked.
     locked: Option<Directory>,
@@ -45,24 +46,24 @@ pub(super) struct Files<'a> {
     is_incomplete: bool,
     /// The last pull has failed with [`PullError::Io`].
     has_io_error: bool,
-    /// The templates of this process have given files that are kept.
+    /// The loaded templates have produced files that were kept, so they are not read again.
     has_good_templates: bool,
     /// What the last pull has done, until it is printed.
     report: Option<Report>,
 }
 
-/// Where the files of a change are, until they are kept.
+/// The state of new files that are on trial, and may still be rolled back.
 enum FileTrial<'a> {
     Over,
-    /// In the directory, which is locked.
+    /// The new files are in the directory, which is locked.
     Placed {
         revision: u64,
-        /// The command has run with files that are not kept.
+        /// The reload command has run with files that are still on trial.
         is_loaded: bool,
-        /// A signal takes effect when the old files are back.
+        /// Delays an exit by a signal until the old files are back.
         _deferral: Deferral<'a>,
     },
-    /// Only in the service, until the command has run with the old files.
+    /// The files were rolled back, but the service still uses the new ones until the reload command runs again.
     TakenBack,
 }
 
@@ -114,7 +115,7 @@ impl<'a> Files<'a> {
         }
     }
 
-    /// Goes back from the trial of an earlier process.
+    /// Restores the old files if an earlier process was interrupted during a trial.
     pub(super) fn recover(&mut self) -> Result<(), Failure> {
         if undo::has_folder(&self.options.directory) {
             self.lock()?;
@@ -124,7 +125,7 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    /// Waits until no other pull writes, and goes back if one has not finished. The directory need not exist.
+    /// Locks the directory, if it exists. Waits for any other pull, and rolls back one that was interrupted.
     pub(super) fn lock(&mut self) -> Result<(), Failure> {
         if self.locked.is_some() {
             return Ok(());
@@ -159,7 +160,7 @@ impl<'a> Files<'a> {
         let Some(report) = self.report.take() else { return Ok(()) };
         let text = report.text("file", self.options.dry_run);
         if self.options.watch && self.reloader.has_trials {
-            // Signals are deferred, and other hosts may wait for this one.
+            // Printing must not block: signals are deferred, and other hosts may wait for this one.
             print_line_unless_stalled(&text);
             return Ok(());
         }
@@ -172,9 +173,10 @@ impl<'a> Files<'a> {
         self.options.delete && !self.spares_surplus
     }
 
-    /// Returns whether the directory has the keys. Without `may_change`, it must have them already.
+    /// Writes the keys as files, and returns whether the directory now matches them. If `may_change` is false, a
+    /// directory that differs is left as it is.
     fn pull(&mut self, set: &KeySet, may_change: bool) -> Result<bool, Failure> {
-        // It may be a typo.
+        // The prefix may be mistyped.
         if self.options.allow_empty && set.values.is_empty() {
             self.empty_warnings.warn(format!(
                 "no key begins with {}; going on without keys",
@@ -219,7 +221,7 @@ impl<'a> Files<'a> {
             self.locked = Some(created.map_err(cannot_write)?);
         }
 
-        // Only now does a path such as new/.. lead anywhere.
+        // Check after creating the directory, because a path such as new/.. cannot be resolved before.
         if let Some(directory) = &self.locked
             && options.delete
             && !options.force
@@ -305,7 +307,8 @@ impl Target for Files<'_> {
     const IS_PROGRAM: bool = false;
 
     fn adopt(&mut self, set: &KeySet) -> bool {
-        // The owner of a stop may have passed with a corrected template. This host must not try the wrong one next.
+        // The host that stopped the rollout may have passed with a corrected template. Read the templates again, so
+        // that this host does not try the wrong one next.
         if !self.has_good_templates {
             self.contents.reload();
         }

@@ -76,8 +76,8 @@ pub(super) fn check_plan(
     Ok(())
 }
 
-/// As `keva secret` writes it. That is no reason to refuse: an earlier pull may have written the secret of
-/// another program.
+/// Whether a file is private and has the format that `keva secret` writes. That causes only a warning, because an
+/// earlier pull may have written the secret of another program.
 fn looks_like_secret(directory: &Directory, path: &Path) -> bool {
     let is_private = directory.mode(path).is_ok_and(|mode| mode & READ_BY_OTHERS == 0);
     if !is_private {
@@ -96,7 +96,7 @@ fn is_secret(directory: &Directory, path: &Path, finder: &CredentialFinder) -> b
     }
 }
 
-/// For a dry run: names the first folder that this user cannot change.
+/// Warns in a dry run about the first folder of the plan that this user cannot change.
 pub(super) fn warn_unless_writable(plan: &PullPlan<'_>, directory: &Path) {
     let mut folders = BTreeSet::new();
     folders.extend(plan.writes.iter().filter_map(|file| file.path.parent()));

@@ -1,10 +1,10 @@
-//! `keva pull`.
+//! `keva pull`: writes the keys below a prefix as files, once or after each change.
 //!
 //! | file | what it holds |
 //! |---|---|
 //! | `options`, `contents` | which files the keys give |
 //! | `plan`, `guard` | what must change in the directory, and what must not |
-//! | `writer`, `undo` | how it changes, and the way back |
+//! | `writer`, `undo` | how the files are written, and rolled back |
 //! | `revision` | what is noted about the directory |
 //! | `files`, `command` | the order of these steps, and the reload |
 
@@ -236,7 +236,8 @@ impl Pull {
         follower.run()
     }
 
-    /// The files have passed their trial, so the service starts with them before any request.
+    /// Notifies systemd, joins the rollout if there is one, and reloads the service with the existing files. Those have
+    /// passed an earlier trial, so this does not wait for the cluster.
     fn resume(
         &self,
         delivery: &mut FileDelivery<'_>,
@@ -282,7 +283,7 @@ impl Pull {
         fallback.read(client, &self.files.prefix)
     }
 
-    /// `None` if the files stay as they are.
+    /// Chooses the keys to write at the start, from the first read. Returns `None` if the files stay as they are.
     fn choose_first(
         &self,
         files: &mut Files<'_>,

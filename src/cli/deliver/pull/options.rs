@@ -49,7 +49,7 @@ pub(super) struct FileOptions {
     pub(super) watch: bool,
 }
 
-/// The owner must be able to read the file, because the next pull compares it.
+/// Parses the octal value of `--mode`. The owner must be able to read the file, because the next pull compares it.
 fn file_mode(text: &str) -> Result<u32, &'static str> {
     match u32::from_str_radix(text, 8) {
         Ok(mode @ 0o400..=0o777) => Ok(mode),

@@ -1,4 +1,4 @@
-//! Finds what makes a directory equal to the keys. Every conflict shows before the first write.
+//! Plans the writes and deletions that make a directory match the keys. All conflicts are found before the first write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,17 +10,17 @@ use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::report::{Action, Report};
 use crate::cli::failure::Failure;
 
-/// The changes of a pull.
+/// The writes and deletions that make a directory match the keys.
 #[derive(Default)]
 pub(super) struct PullPlan<'a> {
-    /// What a killed pull has left.
+    /// The temporary files and folders that a killed pull has left.
     pub(super) leftovers: Tree,
-    /// A folder comes before those in it.
+    /// The folders to create, parents first.
     pub(super) new_folders: Vec<&'a Path>,
     pub(super) writes: Vec<NewFile<'a>>,
-    /// What is deleted because a key needs its name.
+    /// The files and folders to delete first, because a new file or folder needs their name.
     pub(super) obstacles: Tree,
-    /// All else that is deleted.
+    /// The other files and folders to delete. They go after the new files are in place.
     pub(super) surplus: Tree,
     /// The mount points in the directory. Nothing is deleted there.
     pub(super) mounts: BTreeSet<PathBuf>,
@@ -40,7 +40,8 @@ pub(super) enum PullError {
 type Wanted<'a> = BTreeMap<&'a Path, (Kind, Entry<'a>)>;
 
 impl<'a> PullPlan<'a> {
-    /// `directory` is `None` if it does not exist. With `deletes`, all that no key needs is removed.
+    /// Compares the keys with `directory`, which is `None` if it does not exist. With `deletes`, the plan also removes
+    /// the files and folders that no key needs.
     pub(super) fn new(
         entries: &[Entry<'a>],
         directory: Option<&Directory>,
@@ -88,7 +89,7 @@ impl<'a> PullPlan<'a> {
         Ok(plan)
     }
 
-    /// Whether a plan with deletions may have any. This reads only the folders of the keys and of the
+    /// Whether `--delete` might remove anything from the directory. This reads only the folders of the keys and of the
     /// cache, so it is quick even in the root directory.
     pub(super) fn may_delete(entries: &[Entry<'_>], directory: &Directory) -> Result<bool, Failure> {
         let wanted = wanted(entries);
@@ -101,7 +102,7 @@ impl<'a> PullPlan<'a> {
         Ok(!plan.obstacles.is_empty() || !plan.surplus.is_empty())
     }
 
-    /// Takes out of `tree` all that is not wanted.
+    /// Moves the paths that `--delete` removes from `tree` into the plan.
     fn add_removals(&mut self, directory: &Directory, tree: &mut Tree, wanted: &Wanted<'_>) {
         self.mounts = tree.keys().filter(|path| directory.is_mount(path)).cloned().collect();
         let cache = directory.own_cache();

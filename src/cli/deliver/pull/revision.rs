@@ -15,10 +15,10 @@ use crate::cli::slips::files::describe_special_directory;
 
 const DIGITS_MAX: usize = 20;
 const REVISION: &str = "user.keva.revision";
-/// It has no value.
+/// The attribute that marks a directory as holding only the files of one prefix. Its value is empty.
 const MIRROR: &str = "user.keva.mirror";
 
-/// The notes of one pull.
+/// Records the result of one pull, such as its revision, in extended attributes of the directory.
 pub(super) struct Notes<'a> {
     options: &'a FileOptions,
     directory: &'a Directory,
@@ -46,7 +46,7 @@ impl<'a> Notes<'a> {
         }
     }
 
-    /// After a power cut, no file may be newer than the recorded revision.
+    /// Updates the recorded revision before the files change, so that no file is newer than it after a power cut.
     pub(super) fn record_before_change(&self) {
         if self.needs_revision && self.was_pulled {
             record_revision(self.directory, &self.options.prefix, self.revision);
@@ -64,12 +64,13 @@ impl<'a> Notes<'a> {
     }
 }
 
-/// Several prefixes may share a directory. A prefix can be too long for a name.
+/// The name of an extended attribute for this prefix, since several prefixes may share a directory. It contains a
+/// checksum of the prefix, because the prefix itself can be too long.
 fn attribute(note: &str, prefix: &Prefix) -> String {
     format!("{note}.{:08x}", crc32c::crc32c(prefix.0.as_bytes()))
 }
 
-/// `None` if it is unknown, or the directory was emptied.
+/// The revision that a pull has recorded for the directory, or `None` if there is none, or the directory is empty.
 pub(super) fn pulled_revision(directory: &Path, prefix: &Prefix) -> Option<u64> {
     fs::read_dir(directory).ok()?.next()?.ok()?;
     let mut digits = [0; DIGITS_MAX];
@@ -77,7 +78,8 @@ pub(super) fn pulled_revision(directory: &Path, prefix: &Prefix) -> Option<u64> 
     str::from_utf8(&digits[..length]).ok()?.parse().ok()
 }
 
-/// A failure is no error: `--stale` leaves the files of an unknown revision alone.
+/// Stores the revision in an attribute of the directory. A failure is ignored, because `--stale` leaves files of an
+/// unknown revision alone.
 fn record_revision(directory: &Directory, prefix: &Prefix, revision: u64) {
     let top = Path::new("");
     let path = directory.full_path(top);
@@ -97,7 +99,8 @@ pub(super) fn is_mirror(directory: &Path, prefix: &Prefix) -> bool {
     getxattr(directory, attribute(MIRROR, prefix), &mut [0; DIGITS_MAX]).is_ok()
 }
 
-/// A failure is no error: a later deletion then needs `--force`, and says so.
+/// Marks the directory as holding only the files of this prefix. A failure is ignored: a later deletion then needs
+/// `--force`, and says so.
 fn record_mirror(directory: &Directory, prefix: &Prefix) {
     let top = Path::new("");
     let path = directory.full_path(top);

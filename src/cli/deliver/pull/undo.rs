@@ -1,8 +1,8 @@
-//! The way back from a pull. It survives `kill -9` and a power cut, and needs no space.
+//! The rollback of a pull. It works even after `kill -9` or a power cut, and needs no free disk space.
 //!
-//! A private folder gets a hard link to each file that is replaced, and then a list of all paths that change. What the
-//! pull deletes is moved there. The name of each is its position in the list. While the list exists, the pull is not
-//! kept, and any later pull goes back first.
+//! A private *undo folder* gets a hard link to each file that is replaced, and then the *undo list* of all paths that
+//! change. Files that the pull deletes are moved there too. Each saved file is named by its position in the list. While
+//! the list exists, the pull is not committed, and any later pull first rolls it back.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -21,28 +21,30 @@ use crate::client::watch::SET_BYTES_MAX;
 
 const LIST: &str = "list";
 const UNFINISHED_LIST: &str = "list.part";
-/// With 16 hexadecimal digits, the name of something new that was in the way of an old file.
+/// The start of the name under which a rollback moves a new entry into the undo folder, if that entry is in the way of
+/// an old one. 16 hexadecimal digits follow.
 const DISPLACED_PREFIX: &str = "new-";
-/// More than a list has paths. A higher number, such as a date, is a name of the user's.
+/// The limit for the numbers that name saved files in the undo folder. No undo list is that long, so a file with a
+/// higher number, such as a date, belongs to the user.
 const POSITIONS_MAX: usize = 10_000_000;
 
-/// The paths that a pull changes.
+/// The paths that a pull changes, stored on disk so that the pull can be rolled back after a crash.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize, Default)]
 pub struct UndoList {
-    /// What must go before the new files come.
+    /// The paths that are removed first, because new files or folders need their names.
     obstacles: Vec<OsString>,
     replaced: Vec<OsString>,
     surplus: Vec<OsString>,
-    /// A folder comes before its content.
+    /// The new folders and files. A folder comes before its content.
     created: Vec<OsString>,
 }
 
-/// The real path of something old, and its path in the folder.
+/// The original path of an old file or folder, and its path in the undo folder.
 type Saved<'a> = (&'a Path, PathBuf);
 
 impl UndoList {
-    /// `None` if the list is damaged, or names a path outside the directory.
+    /// Decodes a stored list. Returns `None` if it is damaged, or names a path outside the directory.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Option<UndoList> {
         rmp_serde::from_slice(bytes).ok().filter(UndoList::stays_inside)
@@ -62,7 +64,7 @@ impl UndoList {
         list
     }
 
-    /// The obstacles, the replaced files and the surplus.
+    /// Pairs each old path with its path in the undo folder, in three lists: `obstacles`, `replaced` and `surplus`.
     fn saved(&self) -> [Vec<Saved<'_>>; 3] {
         let mut numbers = 0_usize..;
         [&self.obstacles, &self.replaced, &self.surplus].map(|paths| {
@@ -79,7 +81,7 @@ impl UndoList {
     }
 }
 
-/// A folder is moved with its content.
+/// The paths in `tree` whose parent is not in it. Only these need to be moved, since a folder takes its content along.
 fn tops(tree: &Tree) -> Vec<OsString> {
     let is_top = |path: &&PathBuf| !path.parent().is_some_and(|folder| tree.contains_key(folder));
     tree.keys().filter(is_top).map(OsString::from).collect()
@@ -139,10 +141,10 @@ fn move_aside(directory: &Directory, old: &[Saved<'_>]) -> Result<(), Failure> {
     sync_parents(directory, old.iter().map(|(path, _)| *path))
 }
 
-/// After this, the new files stay. After a failure, [`go_back`] still works.
+/// Commits the new files by deleting the undo list. If that fails, [`go_back`] still works.
 pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
     directory.remove(&in_folder(LIST), Kind::File)?;
-    // Without the list, there is no way back, so a failure must not ask for one.
+    // Without the list, no rollback is possible, so a failure here is only a warning.
     if let Err(failure) =
         directory.sync_folder(Path::new(UNDO_FOLDER)).and_then(|()| remove_folder(directory))
     {
@@ -151,7 +153,8 @@ pub(super) fn keep(directory: &Directory) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Whether a pull may have left its folder in the directory at `path`. A folder with only other files is the user's.
+/// Whether a pull may have left its undo folder in the directory at `path`. If a folder of that name has only files
+/// that no pull creates, it belongs to the user.
 pub(super) fn has_folder(path: &Path) -> bool {
     let folder = path.join(UNDO_FOLDER);
     if !folder.symlink_metadata().is_ok_and(|metadata| metadata.is_dir()) {
@@ -162,7 +165,7 @@ pub(super) fn has_folder(path: &Path) -> bool {
     entries.peek().is_none() || entries.any(|entry| is_own_name(&entry.file_name()))
 }
 
-/// Whether a pull gives this name to something in its folder.
+/// Whether `name` is one that a pull uses inside its undo folder.
 fn is_own_name(name: &OsStr) -> bool {
     let Some(name) = name.to_str() else { return false };
     if let Some(digits) = name.strip_prefix(DISPLACED_PREFIX) {
@@ -188,7 +191,7 @@ pub(super) fn go_back(directory: &Directory) -> Result<bool, Failure> {
     }
     // A list must not come back after a power cut, when some of its files are gone.
     directory.sync_folder(Path::new(UNDO_FOLDER))?;
-    // What stays is only in the way of the next trial, which names the cause.
+    // Leftovers only hinder the next trial, which then reports the error.
     let _ = remove_folder(directory);
     Ok(list.is_some())
 }
@@ -198,7 +201,7 @@ fn read_list(directory: &Directory) -> Result<Option<UndoList>, Failure> {
         let shown = directory.shown(Path::new(UNDO_FOLDER));
         Failure::failed(format!("{shown} may have the files from before an unfinished pull, but {problem}"))
     };
-    // Its list would make this user delete files.
+    // Another user's list could make this user delete files.
     if !directory.is_trusted(Path::new(UNDO_FOLDER))? {
         return Err(refuse("it belongs to another user; pull as that user, or delete it"));
     }
@@ -217,7 +220,7 @@ fn read_list(directory: &Directory) -> Result<Option<UndoList>, Failure> {
 fn restore(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
     let [obstacles, replaced, surplus] = list.saved();
 
-    // While an obstacle is in its place, no new file is, and their names may be the same.
+    // While an obstacle is still in place, no new file is. A created path may then name an old file, which must stay.
     let mut are_obstacles_aside = true;
     for (_, saved) in &obstacles {
         are_obstacles_aside &= directory.kind(saved)?.is_some();
@@ -236,7 +239,8 @@ fn restore(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
     sync_parents(directory, old.iter().map(|(path, _)| *path))
 }
 
-/// A program may have changed the directory during the trial, as Python does with its caches.
+/// Prepares `path` for the return of an old entry: moves a conflicting entry away, or creates missing parent folders. A
+/// program may have changed the directory during the trial, as Python does with its caches.
 fn make_way(directory: &Directory, path: &Path, kind: Kind) -> Result<(), Failure> {
     match directory.kind(path)? {
         // A rename replaces anything else in one step.
@@ -279,7 +283,7 @@ fn sync_parents<'a>(directory: &Directory, paths: impl Iterator<Item = &'a Path>
     Ok(())
 }
 
-/// Deletes what a pull has put into the folder, and the folder itself if nothing else is there. It must have no list.
+/// Deletes a pull's files in the undo folder, and the folder if it is then empty. The undo list must be gone already.
 fn remove_folder(directory: &Directory) -> Result<(), Failure> {
     let folder = Path::new(UNDO_FOLDER);
     if directory.kind(folder)? != Some(Kind::Folder) {

@@ -1,7 +1,7 @@
-//! Carries out a pull: writes all new files aside, then renames them, then deletes.
+//! Carries out a pull: writes all new files under temporary names, renames them, and then deletes the surplus files.
 //!
-//! Files belong together, as a certificate and its key do. So all that needs space or time happens before the
-//! first old file is touched. A new folder is written aside with its whole content.
+//! Files belong together, as a certificate and its key do. So all work that needs space or time happens before the
+//! first old file is touched. A new folder gets its whole content while it has a temporary name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use crate::cli::failure::Failure;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::progress::ProgressMeter;
 
-/// The temporary path for each final one.
+/// Maps the final path of each new file or folder to its temporary path.
 pub(super) type Renames<'a> = BTreeMap<&'a Path, PathBuf>;
 
-/// What is written aside.
+/// The new files and folders of a pull, while they have temporary names.
 #[derive(Default)]
 struct Staging<'a> {
     renames: Renames<'a>,
@@ -23,7 +23,8 @@ struct Staging<'a> {
     created: Tree,
 }
 
-/// A signal takes effect only when the directory has all old files or all new ones.
+/// Writes the plan's files under temporary names, and then calls `put_in_place`. A signal takes effect only when the
+/// directory has all old files or all new ones.
 pub(super) fn execute(
     plan: &PullPlan<'_>,
     directory: &Directory,
@@ -90,7 +91,7 @@ impl<'a> Staging<'a> {
     }
 }
 
-/// Without a way back.
+/// Renames the new files into place, and makes the plan's deletions. It saves nothing for a rollback.
 pub(super) fn put_in_place(
     plan: &PullPlan<'_>,
     directory: &Directory,

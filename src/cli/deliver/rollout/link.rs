@@ -1,5 +1,6 @@
-//! Joins the main thread to a rollout. One thread takes the turns and another keeps the report, so the main thread never
-//! waits for the network: it can always go back, and pass signals on.
+//! Connects the main thread to a rollout. The *rollout thread* takes the rollout lock and requests steps, and another
+//! thread writes the host's report. So the main thread never waits for the network: it can always roll back, and pass
+//! signals on.
 
 use std::mem;
 use std::path::{self, Path};
@@ -24,14 +25,15 @@ use crate::services::Reason;
 /// The pause after a report that could not be written.
 const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The main thread's end.
+/// The main thread's handle to the threads of a rollout. It receives tasks from them, and returns the results.
 #[derive(Clone, Default)]
 pub(in crate::cli::deliver) struct RolloutLink {
     state: Arc<Mutex<LinkState>>,
     changed: Arc<Condvar>,
 }
 
-/// The steps that the main thread begins. The others end a trial.
+/// Work that the rollout thread gives to the main thread. `Step::Keep` and `Step::GoBack` have no task, because they
+/// only end a trial that has begun.
 pub(in crate::cli::deliver) enum Task {
     Adopt(KeySet),
     Test(Test),
@@ -39,59 +41,64 @@ pub(in crate::cli::deliver) enum Task {
     Exit(Failure),
 }
 
-/// What a host has when it joins.
+/// The state of a host at the time when it joins a rollout.
 pub(in crate::cli::deliver) struct Joiner<'a> {
-    /// It tells this follower from others on its host.
+    /// The directory or the cache file, which distinguishes this process from others on the same host.
     pub(in crate::cli::deliver) path: &'a Path,
-    /// The hash of its templates.
+    /// The hash of the host's templates, if it has any.
     pub(in crate::cli::deliver) templates: Option<String>,
-    /// It has no files. So it exits without the right to take a turn, instead of seeming to work.
+    /// The directory has no files yet. If the token may not take the rollout lock, the process then exits, instead of
+    /// seeming to work.
     pub(in crate::cli::deliver) is_empty: bool,
-    /// The cached keys of a program, and when it starts with them unless it gets the turn.
+    /// The cached keys of a program, and the time at which it starts with them unless it gets the rollout lock first.
     pub(in crate::cli::deliver) cached_start: Option<(Values, BootTime)>,
 }
 
+/// How far a process has come in joining a rollout.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(in crate::cli::deliver) enum LinkStage {
-    /// A program may get the turn before its start.
+    /// The host may take the rollout lock before its program starts, to try the newest keys at once.
     #[default]
     EarlyTurn,
     FirstTurn,
-    /// A turn has had a result, or was refused.
+    /// The host has reached its first result, or the cluster has denied it access.
     Following,
 }
 
+/// The state that the main thread shares with the threads of a rollout.
 #[derive(Default)]
 struct LinkState {
     stage: LinkStage,
     exit: Option<Failure>,
     next_step: Option<Step>,
-    /// What the rollout is told next.
+    /// The result of the current step, until the rollout thread takes it.
     answer: Option<Result<(), Fault>>,
-    /// How the last task has ended. A trial that has passed can still fail, up to its end.
+    /// The result of the last task, which answers `Step::Keep` or `Step::GoBack`. A trial that has passed its checks
+    /// can still fail until it is kept.
     last_result: Option<Result<(), Fault>>,
     watched_keys: Option<Values>,
     has_new_keys: bool,
     unwritten_report: Option<String>,
-    /// Why the host lacks the newest keys. It lasts through further turns, until one has passed.
+    /// Why the host lacks the newest keys. The reason stays during further trials, until the host is up to date.
     trouble: Option<Reason>,
     is_denied: bool,
 }
 
-/// The end of the thread that takes the turns.
+/// The rollout thread's side of the link: a `Service` that passes each step to the main thread.
 struct LinkedService {
     link: RolloutLink,
     waker: Waker,
     folder: String,
     warnings: Warnings,
-    /// See [`Joiner::is_empty`]. It ends with the first turn.
+    /// The directory has no files (see [`Joiner::is_empty`]). It is cleared when the host first holds the rollout lock.
     is_empty: bool,
-    /// The last report has no result.
+    /// The last report says that the host is still waiting or trying.
     is_pending: bool,
 }
 
 impl RolloutLink {
-    /// The host reports at once, but waits for no turn before the first [`RolloutLink::show_keys`].
+    /// Starts the rollout thread and the thread for reports. The host reports at once, but does not queue for the
+    /// rollout lock before the first [`RolloutLink::show_keys`].
     pub(in crate::cli::deliver) fn start(
         client: &Client,
         rollout: Rollout,
@@ -192,7 +199,7 @@ impl RolloutLink {
         drop(self.changed.wait_while(self.lock(), |state| state.watched_keys.is_none()));
     }
 
-    /// Runs until the process ends, and then the key expires.
+    /// Writes and renews the host's report until the process ends. The report's key then expires.
     fn keep_report(&self, client: &mut Client, rollout: &Rollout, member: &Member) {
         let key = &rollout.new_report_key(client.host());
         let mut has_earlier_reports = true;
@@ -238,7 +245,8 @@ fn spawn_with(client: &Client, work: impl FnOnce(&mut Client) + Send + 'static) 
 }
 
 impl LinkState {
-    /// It must not be taken for the result of a later step.
+    /// Passes a result to the rollout thread, unless that thread has already requested another step. It would mistake
+    /// the result for that of the new step.
     fn offer(&mut self, answer: Result<(), Fault>) {
         if self.next_step.is_none() {
             self.answer = Some(answer);

@@ -23,9 +23,9 @@ use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, Su
 use crate::client::watch::KeySet;
 use crate::util::columns::aligned;
 
-/// Most hosts that are shown. Any client with the right can write reports.
+/// The most hosts that the table shows. Any client with write access could create any number of reports.
 const HOSTS_SHOWN_MAX: usize = 1_000;
-/// Hosts that were just started have reported by then.
+/// How long to wait before a warning that too few hosts report. Hosts that were just started have reported by then.
 const MISSING_HOSTS_NOTICE: Duration = Duration::from_secs(3);
 
 /// The arguments of `keva rollout`.
@@ -170,7 +170,8 @@ impl AwaitRollout {
     }
 }
 
-/// Tells a user at a terminal that a write has not reached the hosts yet. The token need not have the right to look.
+/// Suggests `keva rollout` to a user at a terminal if hosts roll this prefix out, since a write has not reached them
+/// yet. Prints nothing if the token may not read their reports.
 pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
     if io::stderr().is_terminal()
         && let Ok(rollout) = Rollout::new(prefix)
@@ -184,7 +185,7 @@ pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
     }
 }
 
-/// Follows the keys and the reports. Both mirrors interrupt a pause when they have news.
+/// Watches the keys and the hosts' reports for `keva rollout`. A change of either wakes the main thread.
 struct Observer<'a> {
     client: Client,
     rollout: &'a Rollout,
@@ -197,7 +198,8 @@ struct Observer<'a> {
 }
 
 impl Observer<'_> {
-    /// `None` if nothing has changed.
+    /// Computes the hosts' progress again. Returns `None` if nothing has changed, or if the cluster has not answered by
+    /// the deadline.
     fn take_survey(&mut self, deadline: BootTime) -> Result<Option<Survey>, Failure> {
         let has_other_keys = self.key_mirror.take()?.is_some();
         match self.report_mirror.take()? {

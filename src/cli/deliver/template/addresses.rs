@@ -1,6 +1,6 @@
-//! The test `address`, and the servers that it has left out.
+//! The template test `is address`, and the search for servers that it has kept out of the result.
 //!
-//! It accepts no name and no final newline, because either could make the whole file invalid.
+//! The test accepts only `IP:PORT`. A host name or a final newline could make the whole file invalid.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -10,10 +10,11 @@ use minijinja::{Error, State, Value};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::template::filters::require_defined;
 
-/// A longer text is no host name with a port.
+/// The longest text that may still be a host name with a port.
 const SERVER_BYTES_MAX: usize = 300;
 
-/// The texts of the form `HOST:PORT` that have failed the test. The fuel bounds their number.
+/// The texts of the form `HOST:PORT` that have failed `is address`. The template's work limit, `FUEL`, bounds their
+/// number.
 #[derive(Default)]
 struct Rejected(BTreeSet<String>);
 
@@ -47,7 +48,7 @@ fn ends_server(character: char) -> bool {
     !character.is_ascii_alphanumeric() && !"._-:[]%".contains(character)
 }
 
-/// The keys with a server that the test has rejected, and that the template has not printed in another way.
+/// Finds the keys with a `HOST:PORT` that `is address` has rejected, and that appears nowhere in the output.
 pub(super) fn skipped_keys(state: &State<'_, '_>, output: &str, entries: &[Entry<'_>]) -> BTreeSet<String> {
     let Some(Rejected(rejected)) = state.get_extension() else { return BTreeSet::new() };
     let mut missing = rejected.clone();

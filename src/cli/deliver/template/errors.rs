@@ -7,12 +7,12 @@ use crate::cli::deliver::template::printing::{Unprintable, unprintable};
 use crate::cli::terminal::table::quoted;
 use crate::util::text::for_terminal;
 
-/// A longer tag is not quoted.
+/// The longest template tag that an error message quotes.
 const TAG_BYTES_MAX: usize = 200;
 const UNDEFINED_ADVICE: &str =
     "write keys.NAME or keys['NAME'] without the prefix, and create that key or add | default(...)";
 
-/// Like [`describe`], with the tag and the key.
+/// The message for an error during rendering: that of [`describe`], with the failed tag and the key, if they are known.
 pub(super) fn describe_rendering(shown: &str, source: &str, error: &Error, entries: &[Entry<'_>]) -> String {
     let mut message = describe(shown, error);
     if let Some(key) = refused_key(error, entries) {
@@ -36,7 +36,8 @@ fn failed_tag<'a>(source: &'a str, error: &Error) -> Option<&'a str> {
     if end - start <= TAG_BYTES_MAX { Some(&source[start..end]) } else { None }
 }
 
-/// `None` if the template has changed the value, or the field of JSON, before it was printed.
+/// Finds the key whose value the template has refused to print or parse. Returns `None` if the template had changed the
+/// value, or its JSON field, before that.
 fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
     let (Unprintable::NotPlain(text)
     | Unprintable::FinalLineEnd(text)
@@ -53,7 +54,7 @@ fn refused_key<'a>(error: &Error, entries: &[Entry<'a>]) -> Option<&'a str> {
     Some(entry.key)
 }
 
-/// The message for an error of the engine.
+/// The message for an error of the template engine. It begins with the template's path, `shown`, and the line.
 pub(super) fn describe(shown: &str, error: &Error) -> String {
     let problem = for_terminal(&describe_problem(error));
     match error.line() {

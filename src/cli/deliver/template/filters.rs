@@ -1,4 +1,5 @@
-//! The filters that differ from the engine's: all values are text, and any writer may choose them.
+//! Template filters that replace or extend those of the engine. Keva's values are always text, and are not trusted,
+//! because any writer of the prefix can choose them.
 
 use minijinja::value::{Kwargs, Rest, ValueKind};
 use minijinja::{Environment, Error, ErrorKind, State, Value, filters};
@@ -9,15 +10,17 @@ use crate::cli::deliver::template::printing::{COMMAS, Unprintable, text_of, unpr
 use crate::cli::terminal::output::escape_json;
 use crate::util::percent::percent_encoded_component;
 
-/// Any other text is true, such as `enabled`.
+/// The texts that the filter `bool` takes as false. Any other text is true, such as `enabled`.
 const FALSE_WORDS: [&str; 5] = ["", "false", "no", "off", "0"];
-/// Deeper values are no result of `from_json`.
+/// The deepest nesting that `tojson` accepts. No result of `from_json` is deeper.
 const JSON_DEPTH_MAX: usize = 200;
-/// One byte of text can become six of JSON, so this is less than the engine's rate.
+/// The bytes of text that `tojson` converts for one unit of fuel, the measure of a template's work. This is less than
+/// the engine's own rate, because one byte of text can become six of JSON.
 const JSON_BYTES_PER_FUEL: usize = 8;
-/// Even an object with one field takes a kilobyte while it is parsed.
+/// The fuel (units of a template's work limit) that `from_json` charges for each object. Even an object with one field
+/// takes a kilobyte while it is parsed.
 const FUEL_PER_OBJECT: usize = 16;
-/// YAML refuses these, or takes them for the end of a line. JSON does not.
+/// Characters that `tojson` escapes although JSON allows them. YAML refuses them, or takes them for the end of a line.
 const ODD_IN_YAML: [char; 4] = ['\u{2028}', '\u{2029}', '\u{fffe}', '\u{ffff}'];
 
 pub(super) fn add_filters(environment: &mut Environment<'_>) {
@@ -39,7 +42,8 @@ pub(super) fn require_defined(state: &State<'_, '_>, value: &Value) -> Result<()
     Ok(())
 }
 
-/// Unlike [`require_defined`], it accepts the result of an `if` without `else`.
+/// Fails if the value comes from an undefined name. Unlike [`require_defined`], it accepts the result of an `if`
+/// without `else`.
 fn refuse_missing_name(state: &State<'_, '_>, value: &Value) -> Result<(), Error> {
     if value.is_undefined() {
         // Only the engine's own error has the name.
@@ -48,7 +52,8 @@ fn refuse_missing_name(state: &State<'_, '_>, value: &Value) -> Result<(), Error
     Ok(())
 }
 
-/// The engine's own would turn a list of any size into text.
+/// The filter `safe`, which lets a value be printed with any characters. The engine's version would turn a list of any
+/// size into text.
 fn mark_safe(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     require_defined(state, value)?;
     Ok(Value::from_safe_string(text_of(value)?))
@@ -84,7 +89,7 @@ fn trimmed(value: &Value) -> Value {
     value.as_str().map_or_else(|| value.clone(), |text| Value::from(text.trim()))
 }
 
-/// The engine's own would print an undefined item as nothing.
+/// The filter `join`. It fails on an undefined item, which the engine's version would print as nothing.
 fn join(
     state: &mut State<'_, '_>,
     items: &Value,
@@ -96,7 +101,7 @@ fn join(
     let attribute = attribute.or(named.get("attribute")?).unwrap_or(Value::from(()));
     named.assert_all_used()?;
 
-    // This comes first, because it pays for the items.
+    // Join before the loop, because the engine's filter charges the fuel for the items.
     let joined =
         Value::from_function(filters::join).call(state, &[items.clone(), separator, attribute.clone()])?;
     for mut item in items.try_iter()? {
@@ -111,7 +116,8 @@ fn join(
     Ok(joined)
 }
 
-/// Like [`join`]. With a comma or a space, the result can be printed if each item can.
+/// A variant of [`join`] that trusts a comma or a space as the separator. The result may then be printed without
+/// `safe`, if each item may.
 pub(super) fn join_printably(
     state: &mut State<'_, '_>,
     items: &Value,
@@ -133,7 +139,7 @@ pub(super) fn join_printably(
     join(state, items, separator, attribute, named)
 }
 
-/// The engine's own leaves the slash, which would end a password.
+/// The filter `urlencode`. Unlike the engine's version, it also encodes a slash, which would end a password in a URL.
 fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     require_defined(state, value)?;
     let text = text_of(value)?;
@@ -143,7 +149,8 @@ fn url_encode(state: &State<'_, '_>, value: &Value) -> Result<Value, Error> {
     Ok(Value::from_safe_string(percent_encoded_component(&text)))
 }
 
-/// The engine's own would print an undefined value as `null`, and pay only after it has taken the memory.
+/// The filter `tojson`. The engine's version would print an undefined value as `null`, and would check the template's
+/// work limit only after it has allocated the memory.
 fn to_json(state: &State<'_, '_>, value: &Value, indent: Option<u8>, named: Kwargs) -> Result<Value, Error> {
     let indent = indent.or(named.get("indent")?);
     pay_for_json(state, value, indent.map_or(0, usize::from), 0)?;
@@ -174,7 +181,8 @@ fn pay_for_json(state: &State<'_, '_>, value: &Value, indent: usize, depth: usiz
     Ok(())
 }
 
-/// With a default, one bad key does not block a list. Like values, the texts and names of the result are not safe.
+/// The filter `from_json`. Its optional default replaces invalid JSON, so that one bad key does not block a whole list.
+/// The strings and field names in the result are untrusted, like all values.
 fn from_json(state: &mut State<'_, '_>, value: &Value, Rest(defaults): Rest<Value>) -> Result<Value, Error> {
     require_defined(state, value)?;
     let Some(text) = value.as_str() else {

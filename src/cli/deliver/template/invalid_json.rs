@@ -7,11 +7,12 @@ use minijinja::State;
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::template::warning::Warning;
 
-/// The trimmed texts that were not JSON. The keys and the fuel bound their size.
+/// The trimmed texts that `from_json` could not parse. The size of the keys and the work limit, `FUEL`, bound them.
 #[derive(Default)]
 struct InvalidTexts(BTreeSet<String>);
 
-/// Records a text that is not JSON. An empty one has no record to lose, and often stands for a missing key.
+/// Records a text that is not JSON, for a warning. An empty text is ignored: it holds no data, and often stands for a
+/// missing key.
 pub(super) fn note_invalid_json(state: &mut State<'_, '_>, text: &str) {
     let text = text.trim();
     if !text.is_empty() {
@@ -19,7 +20,8 @@ pub(super) fn note_invalid_json(state: &mut State<'_, '_>, text: &str) {
     }
 }
 
-/// A warning for each key that has a recorded text as its value or as a line, and one for all other recorded texts.
+/// Returns a warning for each key whose value, or a line of it, `from_json` could not parse. One more warning covers
+/// all invalid texts that match no key.
 pub(super) fn json_warnings(state: &State<'_, '_>, entries: &[Entry<'_>]) -> BTreeSet<Warning> {
     let mut warnings = BTreeSet::new();
     let Some(InvalidTexts(invalid)) = state.get_extension() else { return warnings };

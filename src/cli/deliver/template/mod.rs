@@ -38,17 +38,17 @@ use crate::secrets::sha256_base64;
 use crate::util::text::decode;
 
 const EXTENSIONS: [&str; 3] = [".j2", ".jinja", ".jinja2"];
-/// Longest template. It also bounds how deeply its expressions and lists nest.
+/// The largest template file. This also bounds how deeply its expressions and lists nest.
 const TEMPLATE_BYTES_MAX: usize = 128 << 10;
-/// Longest result.
+/// The largest file that a template may produce.
 const OUTPUT_BYTES_MAX: usize = 16 << 20;
-/// Each instruction takes one unit, and so do 64 bytes of data. So this bounds both time and memory.
-/// It is enough for a list of 5,000 servers.
+/// The work limit for one run of a template. Each instruction takes one unit, and so do 64 bytes of data, so this
+/// bounds both time and memory. It is enough for a list of 5,000 servers.
 const FUEL: u64 = 1_000_000;
-/// Most loops and `with` blocks inside each other, also by recursion.
+/// The deepest nesting of loops and `with` blocks, including recursive loops.
 const DEPTH_MAX: usize = 100;
-/// The engine recurses for each operator of an expression, so its stack grows with the template. Only the pages that it
-/// touches take memory, but all count against `ulimit -v`.
+/// The smallest stack of the thread that runs a template. The engine recurses for each operator of an expression, so
+/// its stack grows with the template. Only the pages that it touches take memory, but all count against `ulimit -v`.
 const STACK_BYTES_MIN: usize = 16 << 20;
 const STACK_BYTES_PER_BYTE: usize = 1 << 10;
 
@@ -60,7 +60,7 @@ pub(super) struct Template {
     file_name: String,
     pub(super) source_hash: String,
     stack_bytes: usize,
-    /// The warnings of the last result.
+    /// The warnings from the last rendering, kept so that they are not printed again.
     warnings: RefCell<BTreeSet<Warning>>,
 }
 
@@ -99,7 +99,7 @@ impl Template {
         &self.file_name
     }
 
-    /// The content of that file.
+    /// Renders the template with these keys, prints any new warnings, and returns the content of the file.
     pub(super) fn render(&self, entries: &[Entry<'_>]) -> Result<Vec<u8>, Failure> {
         let Template { environment, file_name, shown, .. } = self;
         let template = environment.get_template(file_name).expect("it was added");
@@ -122,7 +122,7 @@ impl Template {
         Ok(text.into_bytes())
     }
 
-    /// Prints these warnings and those of final newlines, unless the last result had them too.
+    /// Prints `warnings`, and warns of values whose final newline matters. Skips what the last rendering had too.
     fn warn_once(&self, mut warnings: BTreeSet<Warning>, entries: &[Entry<'_>]) {
         let Template { environment, file_name, .. } = self;
         let earlier = self.warnings.take();
@@ -143,8 +143,10 @@ struct Rendered {
     warnings: BTreeSet<Warning>,
 }
 
-/// Separators pass only in a second run. A printable result of `join` has later filters check their arguments, which
-/// would refuse some templates that work without it.
+/// Renders a template. If it refuses to print a value, a second run also allows commas and spaces as separators.
+///
+/// The first run does not allow them, because the result of `join` is then marked as safe. That makes later filters
+/// check their arguments, which would break some templates that otherwise work.
 fn render(environment: &Environment<'_>, name: &str, entries: &[Entry<'_>]) -> Result<Rendered, Error> {
     match render_once(environment, name, entries) {
         Err(error) if unprintable(&error).is_some() => {}
@@ -175,7 +177,7 @@ fn name_of_result(path: &Path) -> Option<&str> {
     Some(result)
 }
 
-/// The text of the file, with the line ends of Linux.
+/// Reads a template file as text, and converts CRLF line ends to LF.
 fn read_source(path: &Path, shown: &str) -> Result<String, Failure> {
     let bytes = read_bytes(path)
         .map_err(|error| Failure::usage(format!("cannot read the template {shown}: {error}")))?;
@@ -217,7 +219,8 @@ fn new_environment() -> Environment<'static> {
     environment
 }
 
-/// A value that is not text is an error only where it is printed, so that a template can skip it.
+/// Converts a key's value for the template. Invalid UTF-8 is an error only where it is printed, so that a template can
+/// skip such a value.
 fn value_of(entry: &Entry<'_>) -> Value {
     Value::from(String::from_utf8_lossy(entry.value))
 }

@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::template::warning::Warning;
 
-/// Most keys with this warning at one time. Finding each takes several runs of the template.
+/// The most keys that have a warning about a final newline at one time. Finding each takes several runs of the
+/// template.
 pub(super) const NEWLINE_WARNINGS_MAX: usize = 10;
 
-/// Adds the warnings of final newlines. Those in `earlier` stay while their values have the newline.
-/// `render` returns the result of the template, or `None` if that fails.
+/// Adds a warning for each key whose final newline changes the template's result. Warnings in `earlier` stay while
+/// their values have the newline. `render` returns the result, or `None` if the template fails.
 pub(super) fn add_newline_warnings(
     warnings: &mut BTreeSet<Warning>,
     earlier: &BTreeSet<Warning>,
@@ -50,7 +51,7 @@ pub(super) fn add_newline_warnings(
     }
 }
 
-/// The only line of a value. `None` if the value has several lines, or no final newline.
+/// Strips the final newline from a one-line value. Returns `None` if the value has several lines, or no final newline.
 fn without_final_newline(value: &[u8]) -> Option<&[u8]> {
     let line = value.strip_suffix(b"\n")?;
     if line.contains(&b'\n') {
@@ -59,7 +60,8 @@ fn without_final_newline(value: &[u8]) -> Option<&[u8]> {
     Some(line.strip_suffix(b"\r").unwrap_or(line))
 }
 
-/// The numbers of up to `count_max` suspects that change the result. `render_trimmed(n)` trims the first `n` suspects.
+/// Finds by bisection up to `count_max` values whose final newline changes the result, and returns their indexes.
+/// `suspects` is the number of candidates, and `render_trimmed(n)` renders with the first `n` of them trimmed.
 fn find_causes(
     suspects: usize,
     count_max: usize,

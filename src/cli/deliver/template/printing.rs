@@ -6,10 +6,11 @@ use minijinja::{AutoEscape, Error, ErrorKind, Output, State, Value};
 /// What a printed value may have besides ASCII letters and digits: enough for addresses, names and paths.
 const PLAIN_PUNCTUATION: &str = "._:/@[]-";
 
-/// The engine cannot tell the template's own commas from values.
+/// The separators that a template may print without `safe`. A value that equals one passes too, because the engine
+/// cannot tell the template's own strings from values.
 pub(super) const COMMAS: [&str; 2] = [",", ", "];
 
-/// Why a value is not printed. It has the value only to find its key.
+/// Why a template refuses to print a value. A variant holds the value only so that the message can name its key.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unprintable {
     #[error(
@@ -46,7 +47,7 @@ pub(super) fn print_value(
     }
 
     let text = text_of(value)?;
-    // It stands for bytes that are not UTF-8. With `safe`, the file would get a damaged value.
+    // This character stands for bytes that are not UTF-8. With `safe`, the file would get a damaged value.
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return Err(Unprintable::NotText(text).into());
     }
@@ -59,7 +60,7 @@ pub(super) fn print_value(
     Err(Unprintable::NotPlain(text).into())
 }
 
-/// Like [`print_value`], but the [`COMMAS`] pass.
+/// Like [`print_value`], but also prints a text that is one of the [`COMMAS`].
 pub(super) fn print_value_or_comma(
     output: &mut Output<'_>,
     state: &mut State<'_, '_>,

@@ -5,11 +5,11 @@ use crate::cli::terminal::table::quoted;
 /// A value that probably has not had the effect that its writer meant. A variant holds the name of the key.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Warning {
-    /// The test `address` has rejected a server, and the result lacks it.
+    /// The test `is address` has rejected a `HOST:PORT` in this key, so the file lacks that server.
     SkippedServer(String),
-    /// `from_json` has used its default.
+    /// The key's value is not JSON, so `from_json` has used its default.
     InvalidJson(String),
-    /// The same for a text that the template has made, or has cut out of a value.
+    /// `from_json` has used its default for a text that matches no key: the template built it, or cut it from a value.
     InvalidJsonWithoutKey,
     /// The result would be different without the newline at the end of a one-line value.
     FinalNewline(String),
