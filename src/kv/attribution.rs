@@ -29,7 +29,8 @@ pub struct Attribution {
     pub writer: Writer,
 }
 
-/// The name of a writer. Each version and each change has two, so it is a single pointer.
+/// The name of the client that made a change. It is a single pointer to save memory, because each version and
+/// each change holds two names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub struct Writer(Arc<String>);
@@ -98,7 +99,7 @@ impl Attribution {
     }
 }
 
-/// Recent writers. All versions and changes of one writer share its name.
+/// A cache of the names of recent writers, so that all versions and changes of one writer share one allocation.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct SharedWriters(BTreeMap<Box<str>, Writer>);
 

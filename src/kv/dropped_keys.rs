@@ -1,9 +1,10 @@
 //! The idempotency keys whose outcomes were dropped before their time, so that the leader can reject their retries.
 //!
-//! They are not part of the state: each process has those whose outcomes it has seen. Only hashes are kept. If two
-//! collide, a new write is doubted, which is safe.
+//! They are not part of the state: each process has those whose outcomes it has seen. Only hashes are kept.
+//! If two collide, a new write is rejected with an unknown outcome, which is safe.
 //!
-//! Only writes that have written are here. Clients rely on that: after a lost reply, they take the rejection for a success.
+//! Only writes that took effect are recorded. Clients rely on that: after a lost reply, they take the
+//! rejection for a success.
 
 use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::IDEMPOTENCY_MS_MIN;
@@ -11,24 +12,27 @@ use crate::util::time::LogicalTime;
 
 /// At least this many keys are kept. Beyond that, those of the oldest writes go.
 const KEYS_MIN: usize = 64 << 10;
-/// A lookup searches each block, and an insertion moves half of one.
+/// Most keys in one block. A lookup searches each block, and an insertion moves half of one.
 const BLOCK_KEYS_MAX: usize = 4 << 10;
 /// A block grows by this many keys. Doubling would waste memory that small nodes need for outcomes.
 const GROWTH_KEYS: usize = 256;
-/// A block has writes of one such period, so a key is kept up to this much longer than an outcome.
+/// The span of time whose writes share a block, in milliseconds. A key is kept up to this much longer than
+/// its outcome would have been.
 const PERIOD_MS: u64 = 60_000;
 
+/// The hashes of the idempotency keys whose stored outcomes were dropped early.
 #[derive(Clone, Default, Debug)]
 pub(super) struct DroppedKeys {
-    /// In the order in which they expire.
+    /// The blocks, in the order in which they expire.
     blocks: Vec<Block>,
     count: usize,
 }
 
+/// Hashes that expire together.
 #[derive(Clone, Debug)]
 struct Block {
     expires_at: LogicalTime,
-    /// Sorted.
+    /// The hashes of the idempotency keys, sorted.
     hashes: Vec<u64>,
 }
 

@@ -16,9 +16,11 @@ use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 use crate::util::cache::touch;
 
-/// Most gaps that a history remembers. It then begins after the oldest.
+/// Most gaps that a history remembers. A gap is an entry with too many changes to keep. With more gaps, the
+/// history begins after the oldest.
 const GAPS_MAX: usize = 16;
-/// Most bytes of forgotten names that are collected before one search finds the changes of all.
+/// Most bytes of forgotten keys and prefixes that are collected before one pass over the history erases all
+/// their values.
 const FORGOTTEN_BYTES_MAX: usize = 128 << 10;
 
 /// A change to one key.
@@ -47,17 +49,18 @@ pub enum ChangeKind {
     Expire,
 }
 
-/// What a history frees of a change that no client may receive. The change keeps its sequence number.
+/// Which parts of a change are freed when no client may receive it any more. The change keeps its sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Erased {
-    /// The value was forgotten. The key still finds the watchers that must begin again.
+    /// Only the value, because it was forgotten. The key is still needed to find the watchers that must restart.
     Value,
-    /// A gap covers the key, so its watchers begin again anyway.
+    /// Both key and value. A gap in the history covers the key, so its watchers restart anyway.
     KeyAndValue,
 }
 
 impl Change {
-    /// Returns the bytes that are freed. [`ChangeKind`] cannot grow, so what remains looks like a deletion.
+    /// Frees the value of this change, and possibly its key, and returns the bytes freed. What remains looks
+    /// like a deletion, because the public [`ChangeKind`] cannot get a new variant.
     fn erase(&mut self, erased: Erased) -> usize {
         let bytes_before = self.bytes();
         self.kind = ChangeKind::Delete;
@@ -103,7 +106,8 @@ pub(super) struct Changes {
 impl Changes {
     /// Resets the list for the next entry.
     pub(super) fn clear(&mut self) {
-        /// Most entries change a few keys, and should not allocate for that.
+        /// The capacity that the list keeps between entries. Most entries change a few keys, and should not
+        /// allocate for that.
         const CAPACITY_KEPT: usize = 4;
         self.list.clear();
         self.list.shrink_to(CAPACITY_KEPT);
@@ -225,7 +229,7 @@ impl History {
         self.changes.extend(changes);
     }
 
-    /// Withholds the values that these keys had before `revision`. One later search frees them all.
+    /// Hides from watchers the values that these keys had before `revision`. One later search frees them all.
     pub(crate) fn withhold(&mut self, keys: Keys<'_>, revision: Index) {
         self.forgotten.mark(keys, revision);
         if self.forgotten.bytes() > FORGOTTEN_BYTES_MAX {
@@ -266,8 +270,9 @@ impl History {
         self.gaps.push_back((revision, range));
     }
 
-    /// Frees the keys and values of the changes in the range of a new gap. A watcher that wants one of them begins
-    /// again because of that gap. After a mass deletion, they would pin many times their size of the heap.
+    /// Frees the keys and values of the changes in the range of a new gap. A watcher that wants one of them
+    /// begins again because of that gap. After a mass deletion, these small allocations would keep much more
+    /// heap memory from being released.
     fn erase_range(&mut self, range: &KeyRange) {
         for change in &mut self.changes {
             if range.contains(&change.key) {
@@ -308,7 +313,7 @@ impl History {
         }
     }
 
-    /// Prepares for dropping this many changes: see [`cache`](crate::util::cache).
+    /// Loads the `count` oldest changes into the CPU cache before they are dropped: see [`cache`](crate::util::cache).
     pub(crate) fn prefetch_oldest(&self, count: usize) {
         for change in self.changes.iter().take(count) {
             touch((change.revision, Arc::strong_count(&change.key)));

@@ -66,7 +66,7 @@ pub struct ListedChange {
     pub attribution: Option<Attribution>,
     /// The length of the new value in bytes. `None`: the key was deleted.
     pub size: Option<u32>,
-    /// The new value can be read.
+    /// Whether the value that this change wrote can still be read.
     pub is_kept: bool,
     /// No later change of the key is known.
     pub is_latest: bool,
@@ -75,7 +75,7 @@ pub struct ListedChange {
 }
 
 impl HistoryQuery {
-    /// The positions that are wanted. `None`: no position is.
+    /// The range of version positions that the query covers. `None` if it is empty.
     fn positions(&self) -> Option<(Bound<Position>, Bound<Position>)> {
         let oldest = Position::first_of(self.revision.unwrap_or(Index(0)));
         let newest = Position::last_of(self.revision.unwrap_or(Index(u64::MAX)));
@@ -114,7 +114,8 @@ impl ListedChange {
 }
 
 impl HistoryPage {
-    /// The first of `candidates` that fit. Each has its position, and its change if the query wants it.
+    /// Builds a page from the first `candidates` that fit. Each candidate has a position, and a change if it
+    /// matches the query.
     fn of(
         candidates: impl Iterator<Item = (Position, Option<ListedChange>)>,
         query: &HistoryQuery,

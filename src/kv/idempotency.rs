@@ -29,7 +29,7 @@ const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
     "the newest record must always fit"
 );
-/// An outcome that has read more bytes than this is not copied.
+/// An outcome that has read more bytes than this shares its values with the store instead of copying them.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
@@ -60,7 +60,7 @@ pub(super) struct Record {
     pub(super) outcome: StoredOutcome,
     /// The client of the write. It is not part of the state, and a snapshot does not have it.
     pub(super) client: ClientId,
-    /// See [`Applied::has_written`].
+    /// Whether the write has written or deleted anything: see [`Applied::has_written`].
     pub(super) has_written: bool,
     /// The bytes of all records that this process has added before it. [`Idempotency::push`] sets it.
     pub(super) offset: u64,
@@ -79,7 +79,7 @@ impl PartialEq for Record {
 /// An outcome, in the form that needs less memory.
 #[derive(Clone, Debug)]
 pub(super) enum StoredOutcome {
-    /// As in a snapshot: see [`decode_outcome`].
+    /// The outcome encoded as in a snapshot: see [`decode_outcome`].
     Encoded(Box<[u8]>),
     /// A large outcome, with its encoded length. It shares the values that were read with the store and with
     /// other outcomes, so reading one value many times costs its memory once.
@@ -138,11 +138,11 @@ impl Record {
     }
 }
 
-/// Tests lower these limits.
+/// The limits on stored outcomes. Tests lower them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutcomeLimits {
     pub(crate) records_max: usize,
-    /// Above this, the leader lets outcomes expire even if all nodes have the memory.
+    /// The bytes of outcomes above which the leader lets some expire, even if all nodes have the memory.
     pub(crate) memory_bytes_max: u64,
 }
 
@@ -155,7 +155,7 @@ impl Default for OutcomeLimits {
 /// The idempotency records, indexed by key.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Idempotency {
-    /// In log order. The records are shared with a snapshot in progress.
+    /// The records in log order. They are shared with a snapshot in progress.
     pub(super) records: VecDeque<Arc<Record>>,
     by_key: BTreeMap<Arc<str>, Arc<Record>>,
     /// The records whose outcomes have values of keys.
@@ -212,14 +212,16 @@ impl Idempotency {
         }
     }
 
-    /// A command that has changed nothing may be executed again.
+    /// Remembers the idempotency key of a record that is dropped early, so that its retry can be rejected. A
+    /// command that has changed nothing is left out, because it may be executed again.
     fn note_dropped(&mut self, record: &Record) {
         if record.has_written {
             self.dropped.insert(&record.key, record.time);
         }
     }
 
-    /// Keeps what this process knew before a snapshot replaced the `earlier` records.
+    /// Carries the knowledge of dropped idempotency keys over from `earlier`, the records that a snapshot has
+    /// just replaced.
     pub(super) fn inherit(&mut self, earlier: Idempotency) {
         self.limits = earlier.limits;
         self.dropped = earlier.dropped;
@@ -308,7 +310,7 @@ impl Idempotency {
 
 /// A hash of the encoded command, which detects an idempotency key that is reused for a different command.
 /// The `bytes_max` of an append is left out: it is a setting of the node that received the request, and may
-/// differ on a retry. So may the time that a write waits in line.
+/// differ on a retry. So may the time that a write waits in a queue.
 pub(super) fn fingerprint(command: &mut Command) -> u64 {
     if let Command::Acquire(acquisition) = command
         && acquisition.wait_ms.is_some()

@@ -33,8 +33,8 @@ pub(crate) fn memory_bytes(key: &str, value_len: usize, content_type: Option<&st
     bytes as u64
 }
 
-/// What the lease of a key counts for, in bytes. A leader of Keva 0.2.0 needs that much, and the budget of the
-/// versions depends on it. On this node, the bytes that any key with a TTL counts for cover its lease too.
+/// The memory that is charged for the lease of a key, in bytes. A leader of Keva 0.2.0 needs that much, and the budget
+/// of the versions depends on it. On this node, the bytes that any key with a TTL counts for cover its lease too.
 pub(super) fn lease_memory_bytes(key: &str) -> u64 {
     (LEASE_OVERHEAD_BYTES + key.len()) as u64
 }
@@ -51,7 +51,7 @@ pub struct Item {
     /// When the key expires, if it has a time to live. For a key with a lease, this is the *horizon*: the
     /// latest time at which it expires, unless another renewal is logged.
     pub expires_at: Option<LogicalTime>,
-    /// Set if the key was renewed since its last write. Keys that were renewed together have equal leases.
+    /// The key's lease, if it was renewed since its last write. Keys that were renewed together have equal leases.
     pub lease: Option<Arc<Lease>>,
     /// Who wrote the key, and when. `None` if that happened below format level 3.
     pub attribution: Option<Attribution>,
@@ -62,7 +62,7 @@ pub struct Item {
 pub struct Lease {
     /// The time to live that each renewal gives.
     pub ttl_ms: u64,
-    /// The last renewal that was logged.
+    /// The index of the last renewal that was logged.
     pub entry: Index,
 }
 

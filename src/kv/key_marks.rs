@@ -8,7 +8,8 @@ use crate::raft::types::Index;
 /// Bytes of memory that a mark needs besides its name.
 const MARK_OVERHEAD_BYTES: usize = 80;
 
-/// Marked keys. The mark of a prefix holds for all keys that begin with it.
+/// A set of keys and prefixes, each marked with a revision. The mark of a prefix applies to all keys that
+/// begin with it.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct KeyMarks {
     keys: BTreeMap<Box<str>, Index>,

@@ -1,5 +1,6 @@
-//! Renewals in the state machine. A logged renewal gives its keys a [`Lease`] and a horizon. Up to that
-//! horizon, the leader renews them without the log: see `replica/renewal`.
+//! Renewals in the state machine. A logged renewal gives its keys a [`Lease`] and a *horizon*: the latest
+//! time at which they expire without another entry. Up to that horizon, the leader renews them without the
+//! log: see `replica/renewal`.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -15,11 +16,11 @@ use crate::raft::types::Index;
 /// What a renewal does in a given state.
 #[derive(Debug)]
 pub enum RenewalPlan<'a> {
-    /// It renews these keys, at least one, and has this outcome.
+    /// The renewal extends these keys, at least one, and has this outcome.
     Renew(Vec<(&'a str, Item)>, Applied),
-    /// It writes its value.
+    /// The renewal must write its value, like a put.
     Write,
-    /// It changes nothing, and has this outcome.
+    /// The renewal changes nothing, and has this outcome.
     Nothing(Applied),
 }
 
@@ -170,7 +171,7 @@ impl Store {
         self.items.get(key)
     }
 
-    /// The part of [`Store::memory_bytes`] that is for leases. This node does not use it.
+    /// The part of [`Store::memory_bytes`] that is for leases. It is only charged: this release needs no such memory.
     pub(crate) fn lease_bytes(&self) -> u64 {
         self.items.lease_bytes()
     }

@@ -1,4 +1,5 @@
-//! The writes that wait in line for a lock or a slot, with their indexes. `apply/waiting.rs` has the rules.
+//! The writes that wait in a queue for a lock or a semaphore slot, with their indexes. `apply/waiting.rs` has
+//! the rules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -22,7 +23,7 @@ use crate::util::fair_queue::ClientId;
 use crate::util::pack::{element_len, pack_elements, unpack_elements};
 use crate::util::time::LogicalTime;
 
-/// Bytes of memory that a waiter needs in addition to its future item: its line, and its indexes.
+/// Bytes of memory that a waiter needs in addition to its future item: its queue, and its indexes.
 const WAITER_OVERHEAD_BYTES: usize = 608;
 
 /// The approximate memory of a waiter, in bytes. It covers the item that the waiter becomes, so a grant needs
@@ -32,10 +33,10 @@ pub(crate) fn waiter_memory_bytes(acquisition: &Acquisition) -> u64 {
     memory_bytes(key, value.len(), content_type.as_deref(), ttl_ms.is_some()) + WAITER_OVERHEAD_BYTES as u64
 }
 
-/// What the waiters of a line wait for.
+/// What the waiters of a queue wait for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LineName {
-    /// This key.
+    /// The lock with this key.
     Lock(String),
     /// One of the slots below this prefix.
     Slots(String),
@@ -56,21 +57,22 @@ impl LineName {
     }
 }
 
-/// A write that waits.
+/// A write that waits in the queue for a lock or a slot.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Waiter {
-    /// The entry with which it joined, which decides its place.
+    /// The index of the entry with which the waiter joined the queue, which decides its place.
     pub(super) joined: Index,
-    /// Its latest attempt, whose node has the client.
+    /// The ID of the write's latest attempt. The client is connected to the node of that attempt.
     pub(super) owner: WriteId,
     pub(super) retry_id: Option<RetryId>,
     pub(super) acquisition: Acquisition,
-    /// That of the write with which it joined. The entry that grants the key may have none.
+    /// The writer and time of the write that joined the queue. They are kept because the entry that grants
+    /// the key may have none.
     pub(super) attribution: Option<Attribution>,
     pub(super) joined_time: LogicalTime,
 }
 
-/// A grant that its client may not have received.
+/// The record of a lock or slot that was given to a waiter, whose client may not have learned of it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Grant {
     pub(super) owner: WriteId,
@@ -82,37 +84,37 @@ pub(super) struct Grant {
 /// A waiter as a client sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ListedWaiter {
-    /// Its position in its line, from 1.
+    /// Its position in its queue, from 1.
     pub place: usize,
-    /// The entry with which it joined.
+    /// The index of the entry with which the waiter joined the queue.
     pub joined: Index,
-    /// Its latest attempt.
+    /// The ID of the waiting write's latest attempt.
     pub owner: WriteId,
     /// The key that it will write.
     pub key: String,
     /// The value that it will write.
     pub value: Arc<[u8]>,
-    /// Who has joined.
+    /// Which client joined the queue, and when.
     pub attribution: Option<Attribution>,
 }
 
-/// Some of the lines below a prefix.
+/// One page of the lock and slot queues below a prefix.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LinesPage {
     /// The key of each lock or the prefix of its slots, in order, with the waiters.
     pub lines: Vec<(String, Vec<ListedWaiter>)>,
     /// The approximate size in bytes.
     pub bytes: usize,
-    /// Whether more lines follow.
+    /// Whether more queues follow.
     pub has_more: bool,
 }
 
-/// All lines, and the latest grants.
+/// All queues for locks and slots, and the latest grants.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Lines {
     /// All waiters, by the entry with which they joined. The other maps refer to this one.
     waiters: BTreeMap<Index, Waiter>,
-    /// No line is empty.
+    /// The waiters of each queue. No queue is empty.
     by_line: BTreeMap<LineName, BTreeSet<Index>>,
     by_owner: BTreeMap<WriteId, Index>,
     by_idempotency_key: BTreeMap<String, Index>,
@@ -121,20 +123,20 @@ pub struct Lines {
     by_client: BTreeMap<ClientId, u64>,
     /// The length of [`Lines::encode_waiters`].
     waiters_len: usize,
-    /// Oldest first. At most [`RECENT_GRANTS_MAX`].
+    /// The recent grants, oldest first. At most [`RECENT_GRANTS_MAX`].
     grants: VecDeque<Grant>,
     /// The length of [`Lines::encode_grants`].
     grants_len: usize,
 }
 
 impl Lines {
-    /// The number of lines.
+    /// The number of queues.
     #[must_use]
     pub fn count(&self) -> usize {
         self.by_line.len()
     }
 
-    /// The number of waiters in all lines.
+    /// The number of waiters in all queues.
     #[must_use]
     pub fn waiter_count(&self) -> usize {
         self.waiters.len()
@@ -145,7 +147,7 @@ impl Lines {
         self.memory_bytes
     }
 
-    /// The first owner of a waiter in each process that has one.
+    /// One write ID for each process that has waiters: the lowest of that process.
     pub fn processes(&self) -> impl Iterator<Item = WriteId> {
         let first = self.by_owner.keys().next().copied();
         std::iter::successors(first, |owner| {
@@ -155,14 +157,14 @@ impl Lines {
         })
     }
 
-    /// The owners of the waiters of one process.
+    /// The write IDs of all waiters of one process.
     pub fn owners_in(&self, origin: NodeId, incarnation: Incarnation) -> impl Iterator<Item = WriteId> {
         let first = WriteId { origin, incarnation, seq: 0 };
         let last = WriteId { origin, incarnation, seq: u64::MAX };
         self.by_owner.range(first..=last).map(|(owner, _)| *owner)
     }
 
-    /// When the waiter that this write owns has joined.
+    /// The index at which the waiter with this write ID joined its queue.
     #[must_use]
     pub fn joined_at(&self, owner: WriteId) -> Option<Index> {
         self.by_owner.get(&owner).copied()
@@ -191,7 +193,7 @@ impl Lines {
         self.by_idempotency_key.get(key).map(|joined| &self.waiters[joined])
     }
 
-    /// The first waiter of a line that joined after the entry `after`.
+    /// The first waiter of a queue that joined after the entry `after`.
     pub(super) fn next_in(&self, name: &LineName, after: Index) -> Option<&Waiter> {
         let joined = self.by_line.get(name)?.range(after.next()..).next()?;
         Some(&self.waiters[joined])
@@ -219,7 +221,7 @@ impl Lines {
         next
     }
 
-    /// The lines whose key or slot the command may delete.
+    /// The queues whose key or slot the command may delete.
     fn freed_by(&self, command: &Command) -> BTreeSet<LineName> {
         let mut names = BTreeSet::new();
         match command {
@@ -245,7 +247,7 @@ impl Lines {
         names
     }
 
-    /// Adds to `names` the lines in which a change of `key` may let a waiter pass.
+    /// Adds to `names` the queues in which a change of `key` may let a waiter pass.
     pub(super) fn find_affected(&self, key: &str, names: &mut BTreeSet<LineName>) {
         if self.by_line.is_empty() {
             return;
@@ -270,14 +272,14 @@ impl Lines {
         self.list_in(&names, |acquisition| acquisition.key == key || key.ends_with('/'))
     }
 
-    /// The values that wait for a lock, or for the slots below a prefix.
+    /// The values that the waiters will write, for one lock or for the slots below one prefix.
     pub(crate) fn values(&self, name: &str, has_slots: bool) -> BTreeSet<&[u8]> {
         let name = if has_slots { LineName::Slots(name.to_owned()) } else { LineName::Lock(name.to_owned()) };
         let line = self.by_line.get(&name).into_iter().flatten();
         line.map(|joined| self.waiters[joined].acquisition.value.as_slice()).collect()
     }
 
-    /// The wanted waiters of these lines, in the order of joining.
+    /// The waiters of these queues that pass `is_wanted`, in the order of joining.
     fn list_in(&self, names: &[LineName], is_wanted: impl Fn(&Acquisition) -> bool) -> Vec<ListedWaiter> {
         let mut listed = Vec::new();
         for line in names.iter().filter_map(|name| self.by_line.get(name)) {
@@ -299,8 +301,8 @@ impl Lines {
         listed
     }
 
-    /// The first lines of a range: at most `limit`, and none after the one that reaches `bytes_max`. A lock and
-    /// slots with the same name count as one line, as in [`Lines::list`].
+    /// The first queues of a range: at most `limit`, and none after the one that reaches `bytes_max`. A lock
+    /// and slots with the same name count as one queue, as in [`Lines::list`].
     pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> LinesPage {
         let mut names = BTreeSet::new();
         for kind in [LineName::Lock, LineName::Slots] {
@@ -326,7 +328,7 @@ impl Lines {
         page
     }
 
-    /// Checks that the write agrees with its line about the number of slots.
+    /// Checks that the write agrees with its queue about the number of slots.
     pub(super) fn check_slots(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
         let first = self.first_in(&LineName::of(acquisition));
         match first.and_then(|waiter| waiter.acquisition.slots) {
@@ -392,7 +394,7 @@ impl Lines {
         self.grants.push_back(grant);
     }
 
-    /// Removes and returns the latest grant that is wanted.
+    /// Removes and returns the latest grant that passes `is_wanted`.
     pub(super) fn take_grant(&mut self, is_wanted: impl Fn(&Grant) -> bool) -> Option<Grant> {
         let position = self.grants.iter().rposition(is_wanted)?;
         Some(self.remove_grant(position))

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::raft::types::Index;
 
-/// No key has this revision.
+/// The revision that marks a forgotten value in a stored outcome. No key has this revision.
 const FORGOTTEN_REVISION: Index = Index(0);
 
 /// The outcome of applying a write.
@@ -52,7 +52,7 @@ pub enum Applied {
     Renewed(Index),
     /// This many keys with the prefix were renewed.
     RenewedPrefix(u64),
-    /// The write waits in line. A later entry decides its outcome.
+    /// The write waits in the queue for a lock or a slot. A later entry decides its outcome.
     Waiting,
     /// All slots are taken; nothing changed.
     NoFreeSlot,
@@ -107,7 +107,7 @@ impl Applied {
     }
 }
 
-/// How a wait in line ended.
+/// How a wait for a lock or a slot ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum WaitEnd {
     /// The write that waited has this outcome.
@@ -163,9 +163,9 @@ pub enum Refusal {
     },
     /// The prefix to renew exceeds `RENEWED_KEYS_MAX` or `RENEWED_PREFIX_KEYS_MAX`.
     TooManyToRenew,
-    /// Other writes wait for another number of slots.
+    /// The writes in the queue have specified a different number of slots.
     OtherSlots {
-        /// Their number.
+        /// The number of slots that the queued writes have specified.
         slots: u32,
     },
     /// The waiter would exceed `LINE_WAITERS_MAX` or `LINES_BYTES_MAX`.

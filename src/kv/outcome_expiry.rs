@@ -1,4 +1,5 @@
-//! Stored outcomes that go before their time: which must, which may, and which have.
+//! Early removal of stored outcomes, the results that are kept for retries: which must expire to free memory,
+//! which may be evicted, and which are gone already.
 
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
@@ -72,9 +73,9 @@ impl Store {
         self.idempotency.records.front().is_some_and(|oldest| oldest.revision < index)
     }
 
-    /// Up to `max` outcomes that must expire so that `bytes_max` are left. Each is the oldest of the client that
-    /// has most, so a client cannot take the outcomes of a more modest one away. The outcomes
-    /// that this node has loaded from a snapshot count as those of one client.
+    /// Chooses up to `max` stored outcomes to expire, so that at most `bytes_max` remain. Each is the oldest
+    /// of the client that uses most memory, so a busy client cannot evict the outcomes of a quiet one. The
+    /// outcomes that this node has loaded from a snapshot count as those of one client.
     pub(crate) fn outcomes_to_expire(&self, bytes_max: u64, max: usize) -> Vec<(&str, Index)> {
         let mut by_client: BTreeMap<ClientId, VecDeque<&Record>> = BTreeMap::new();
         for record in &self.idempotency.records {
@@ -105,7 +106,7 @@ mod tests {
     use crate::kv::idempotency::RetryId;
     use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 
-    /// A client reports a success when its retry is rejected.
+    /// Only a write that took effect is remembered, because a client reports a success when its retry is rejected.
     #[test]
     fn only_a_write_that_has_written_leaves_a_dropped_key() {
         let transaction = |results| Applied::Transaction(TransactionResult { succeeded: true, results });

@@ -19,11 +19,11 @@ pub struct Listed<'a> {
     pub revision: Index,
     /// Length of its value in bytes.
     pub size: u64,
-    /// See [`Item::expires_at`].
+    /// When the key expires: see [`Item::expires_at`].
     pub expires_at: Option<LogicalTime>,
-    /// See [`Item::lease`].
+    /// The key's lease, if it was renewed: see [`Item::lease`].
     pub lease: Option<&'a Lease>,
-    /// See [`Item::attribution`].
+    /// Who wrote the key, and when: see [`Item::attribution`].
     pub attribution: Option<&'a Attribution>,
     /// The value or its beginning, if that was requested.
     pub value: Option<&'a [u8]>,
@@ -44,7 +44,7 @@ impl<'a> Listed<'a> {
         }
     }
 
-    /// See [`Item::ms_left`].
+    /// The remaining time to live in milliseconds: see [`Item::ms_left`].
     #[must_use]
     pub fn ms_left(&self, now: LogicalTime) -> Option<u64> {
         ms_left(self.expires_at, self.lease, now)
@@ -57,12 +57,13 @@ pub struct Page {
     /// All keys, concatenated.
     keys: String,
     entries: Vec<PageEntry>,
-    /// See [`Page::bytes`].
+    /// The size that counts towards limits: see [`Page::bytes`].
     bytes: usize,
     /// Whether the range has more keys after the last one.
     pub has_more: bool,
 }
 
+/// The metadata of one listed key, and its value if that was requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct PageEntry {
     /// Where the key ends in `keys`. It starts where the previous key ends.

@@ -32,7 +32,7 @@ use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
 pub(crate) const HEADER_BYTES: usize = 34;
-/// The first bytes of a payload that hold its ID, its idempotency key, and all that is stamped on it.
+/// How many bytes at the start of a payload cover its ID, its idempotency key, and the times that the leader sets.
 pub const PAYLOAD_HEAD_BYTES: usize = HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
 /// Marks the time field as a deadline. The mark is needed because a former leader that runs Keva 0.1.0
@@ -204,8 +204,8 @@ fn split_attribution<'a>(
     Some((Some(Attribution::decode(encoded, writers)?), rest))
 }
 
-/// A client's write has a sequence number. An internal command has no sequence number, idempotency key or
-/// attribution.
+/// Whether the ID fits the kind of write. A client's write has a sequence number. An internal command has no
+/// sequence number, idempotency key or attribution.
 fn has_valid_id(id: WriteId, write: &Write) -> bool {
     if write.command.is_internal() {
         return id.seq == 0 && write.idempotency_key.is_none() && write.attribution.is_none();

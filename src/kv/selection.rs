@@ -22,21 +22,21 @@ const FOLDER_OVERHEAD_BYTES: usize = 32;
 pub struct Selection {
     /// The maximum number of keys and folders.
     pub limit: usize,
-    /// Which keys.
+    /// Which keys the page shows.
     pub filter: Filter,
-    /// How much of their values.
+    /// How much of each value the page shows.
     pub values: Values,
 }
 
 /// Which keys of a range a page shows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Filter {
-    /// Those with no slash after the prefix. The others are counted in their folders. The range must have no
-    /// `start` and no `end`.
+    /// The keys with no slash after the prefix. The others are counted in their folders. The range must have
+    /// no `start` and no `end`.
     Folders,
-    /// Those that meet both conditions.
+    /// The keys that meet both conditions.
     Matching {
-        /// A part of the key, in any ASCII case.
+        /// Text that the key must contain, ignoring ASCII case.
         contains: String,
         /// The key must have a time to live.
         needs_ttl: bool,
@@ -50,11 +50,11 @@ pub enum Values {
     None,
     /// The first [`PREVIEW_BYTES_MAX`] bytes. They do not make the page shorter.
     Preview,
-    /// All of it.
+    /// The whole value.
     Whole,
 }
 
-/// The keys that begin with one name.
+/// A folder in a listing: the keys that share a prefix which ends with a slash.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Folder {
     /// The prefix of the range, and what follows it up to and with the next slash.
@@ -72,7 +72,7 @@ pub struct SelectedPage {
     pub folders: Vec<Folder>,
     /// The last key or folder that was looked at, if the range goes on after it.
     pub next: Option<String>,
-    /// The work for this page: see [`SCANNED_BYTES_MAX`].
+    /// The bytes of keys that were examined for this page: see [`SCANNED_BYTES_MAX`].
     pub scanned_bytes: usize,
 }
 
@@ -166,7 +166,7 @@ impl<'a> Builder<'a> {
         None
     }
 
-    /// Returns whether the key has fitted.
+    /// Adds a key to the page if it fits, and returns whether it did.
     fn add_key(&mut self, key: &str) -> bool {
         let item = self.items.get(key).expect("the key was just seen");
         let value_bytes = if self.selection.values == Values::Whole { item.value.len() } else { 0 };
@@ -181,7 +181,7 @@ impl<'a> Builder<'a> {
         true
     }
 
-    /// Returns whether the folder has fitted.
+    /// Adds a folder to the page if it fits, and returns whether it did.
     fn add_folder(&mut self, name: &str) -> bool {
         let bytes = FOLDER_OVERHEAD_BYTES + name.len();
         if !self.has_room(bytes) {
@@ -194,7 +194,7 @@ impl<'a> Builder<'a> {
         true
     }
 
-    /// The first key or folder always fits.
+    /// Whether another key or folder of this size fits in the page. The first key or folder always fits.
     fn has_room(&self, bytes: usize) -> bool {
         let len = self.page.keys.len() + self.page.folders.len();
         len == 0 || (len < self.selection.limit && self.bytes + bytes <= PAGE_BYTES_MAX)

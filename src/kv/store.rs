@@ -52,25 +52,25 @@ pub struct Store {
     pub(super) tokens: Tokens,
     pub(super) lines: Lines,
     pub(super) versions: Versions,
-    /// See [`Store::set_level`].
+    /// The format level by whose rules entries are applied: see [`Store::set_level`].
     pub(super) level: u16,
-    /// The lines in which a waiter may be able to pass. It may name others too, so it is not part of the
-    /// state.
+    /// The queues in which a waiter may be able to get its key. The set may include other queues too, so it
+    /// is not part of the replicated state.
     pub(super) due_lines: BTreeSet<LineName>,
     /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
-    /// See [`Store::lease_changes`].
+    /// The keys whose lease the last step of applying has set or ended.
     pub(super) lease_changes: Vec<Arc<str>>,
-    /// See [`Store::replaced_leases`].
+    /// The leases that keys have lost in the last step of applying.
     pub(super) replaced_leases: Vec<Lease>,
-    /// See [`Store::scanned`].
+    /// About how many keys, waiters and versions the last entry has handled, beyond the keys that it has changed.
     pub(super) scanned: usize,
-    /// See [`Store::ended_waits`].
+    /// The waits for locks and slots that the last entry has ended.
     pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
     /// The attribution of the last write that was executed.
     pub(super) attribution: Option<Attribution>,
     pub(super) shared_writers: SharedWriters,
-    /// Set while the state is not settled.
+    /// The progress of a partly applied entry. Set while the state is not settled.
     pub(super) progress: Option<PartialEntry>,
     pub(super) views: Views,
 }
@@ -78,11 +78,11 @@ pub struct Store {
 /// How far an entry is applied.
 #[derive(Clone, Default, Debug)]
 pub(super) struct PartialEntry {
-    /// The number of keys that it has deleted.
+    /// The number of keys that the entry has deleted.
     pub(super) deleted: u64,
-    /// The key and position of the last version that it has searched for values to forget.
+    /// The key and position of the last version that the entry has searched for values to forget.
     pub(super) searched: Option<(String, Position)>,
-    /// The last stored outcome that it has searched for values to forget.
+    /// The last stored outcome that the entry has searched for values to forget.
     pub(super) last_outcome: Option<RecordId>,
 }
 
@@ -198,7 +198,7 @@ impl Store {
         self.changes.count
     }
 
-    /// Whether a write with this idempotency key has a stored outcome, or waits in line.
+    /// Whether a write with this idempotency key has a stored outcome, or waits in a queue.
     #[must_use]
     pub fn remembers(&self, idempotency_key: &str) -> bool {
         self.idempotency.get(idempotency_key).is_some()
@@ -296,7 +296,7 @@ impl Store {
         self.items.get(key)
     }
 
-    /// Prepares for reads of these keys: see [`cache`](crate::util::cache).
+    /// Loads these keys into the CPU cache before they are read: see [`cache`](crate::util::cache).
     pub(crate) fn prefetch_reads(&mut self, keys: &Batch<&[u8]>) {
         let found = self.items.prefetch(keys);
         if found < keys.len() {
@@ -309,7 +309,7 @@ impl Store {
         self.items.has_hints()
     }
 
-    /// Prepares for writes of these keys.
+    /// Loads what writes of these keys will need into the CPU cache.
     pub(crate) fn prefetch_writes(&self, keys: &Batch<&[u8]>) {
         self.items.prefetch(keys);
         self.versions.prefetch(keys);
@@ -328,7 +328,7 @@ impl Store {
     }
 
     /// The approximate memory of all keys, values and waiters, in bytes. It is computed, and so is the same
-    /// on all nodes. Versions do not count: they give way.
+    /// on all nodes. Old versions do not count, because they are dropped when keys need the memory.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
         self.items.memory_bytes() + self.lines.memory_bytes()
@@ -544,7 +544,8 @@ mod tests {
     use crate::util::cache::BATCH_LEN_MAX;
     use crate::util::rng::Rng;
 
-    /// Leaves versions of every kind: packed and long ones, repeats, deletions, and some without a value.
+    /// A random command. Such commands leave versions of every kind: packed and long ones, repeats,
+    /// deletions, and some without a value.
     fn random_command(key: String, rng: &mut Rng) -> Command {
         let condition = Condition::default();
         let value_len = match rng.range(0, 19) {

@@ -12,7 +12,7 @@ use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_M
 use crate::raft::types::Index;
 use crate::util::pack::{pack, unpack_compact};
 
-/// Stands for the hash of the stored token. No token has this hash.
+/// A placeholder hash that means "keep the hash that is stored". No token has this hash.
 const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";
 /// The administrator's token. It has all rights, and can be replaced but not removed.
 const ROOT: &str = crate::limits::ROOT_TOKEN_NAME;
@@ -20,7 +20,7 @@ const ROOT: &str = crate::limits::ROOT_TOKEN_NAME;
 /// One token. The token itself is known only to its client.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StoredToken {
-    /// 1 to `IDENTITY_BYTES_MAX` bytes.
+    /// The token's name: 1 to `IDENTITY_BYTES_MAX` bytes.
     pub name: String,
     /// The hash of the token.
     #[serde(with = "serde_bytes")]
@@ -38,7 +38,7 @@ pub enum TokenChange {
     Put {
         /// The token.
         token: StoredToken,
-        /// The name may have another hash so far.
+        /// Whether a stored token with this name and another hash may be replaced.
         replace: bool,
     },
     /// Remove a token.
@@ -48,7 +48,8 @@ pub enum TokenChange {
     },
 }
 
-/// What a [`TokenChange`] means. That type cannot grow, so it has a change of rights as a `Put` with a special hash.
+/// The decoded meaning of a [`TokenChange`]. That public type cannot get a new variant, so it encodes a
+/// change of rights as a `Put` with a special hash.
 enum TokenAction<'a> {
     Put { token: &'a StoredToken, replace: bool },
     SetRights { name: &'a str, read: &'a [String], write: &'a [String] },
@@ -64,6 +65,7 @@ pub type AddedToken = (Index, StoredToken);
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Tokens(Arc<Table>);
 
+/// The tokens that clones of `Tokens` share.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct Table {
     by_name: BTreeMap<String, Arc<AddedToken>>,

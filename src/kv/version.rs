@@ -47,7 +47,8 @@ pub enum Before {
     Absent,
     /// The key had this item, from the item's revision until the change.
     Kept(Item),
-    /// The key had an item with this revision. It had a time to live, was too large, or was forgotten.
+    /// The key had an item with this revision, whose value is not kept: it had a time to live, was too large,
+    /// or was forgotten.
     NotKept(Index),
 }
 
@@ -57,8 +58,8 @@ pub(super) enum VersionKind {
     Creation,
     /// The key was overwritten or deleted.
     Replacement,
-    /// The latest of some writes that have changed nothing. Its item has the revision and the attribution of the
-    /// write before them, and neither value nor content type: the key still has those.
+    /// The latest of a series of writes that left the value unchanged. Its item has the revision and the attribution
+    /// of the write before the series. It stores neither value nor content type, because the key still has those.
     Repeat,
 }
 
@@ -70,7 +71,7 @@ impl VersionKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum After {
     Deleted,
-    /// See [`VersionKind::Repeat`].
+    /// The write left the value as it was: see [`VersionKind::Repeat`].
     Unchanged,
     Value {
         bytes: u32,
@@ -122,7 +123,7 @@ impl Position {
         Position { revision, number: u32::MAX }
     }
 
-    /// A number with the same order, which is quicker to compare.
+    /// The position as a single number that sorts in the same order, and is quicker to compare.
     pub(super) fn rank(self) -> u128 {
         u128::from(self.revision.0) << u32::BITS | u128::from(self.number)
     }
@@ -188,7 +189,8 @@ impl Version {
         self
     }
 
-    /// Dates the replaced item back to the write that `first` is of. All writes since have repeated that one.
+    /// Gives the replaced item the revision and the attribution of `first`. All writes since `first` had the
+    /// same value.
     pub(super) fn date_back_to(&mut self, first: Item) {
         match &mut self.before {
             Before::Kept(item) => {

@@ -16,7 +16,7 @@ use crate::util::time::{LogicalTime, Millis};
 /// a turn, and the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
 pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 
-/// What to do about a node whose committed entries differ from the leader's.
+/// The advice for the operator when a node's committed entries differ from the leader's.
 pub(crate) const CONFLICT_ADVICE: &str = "Most likely, the working directory of the leader or of another node was \
     replaced by an older copy. This node keeps its data, and stays stopped. First save that data: `keva backup \
     --working-directory DIRECTORY FILE`. To continue with it: stop the other nodes, and run `keva backup \

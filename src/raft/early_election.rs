@@ -1,11 +1,12 @@
 //! Early elections: followers replace a silent leader before the election timeout, if a request waits.
 //!
-//! 1. A follower *suspects* its leader when the silence is unusual (`failure_detector`), and it has a waiting
-//!    request or has received a pre-vote. So one request involves all nodes that miss the leader.
+//! 1. A follower *suspects* its leader when the silence is unusual (`failure_detector`), and it has a waiting request
+//!    or has received a pre-vote. So one waiting request is enough to alert all nodes that no longer hear the leader.
 //! 2. It sends a pre-vote with each tick. It keeps its leader and its election timer, and any message from the
 //!    leader ends the suspicion. So a false suspicion changes nothing.
-//! 3. After a few ticks it knows the other suspecting voters, and the suspicion is *confirmed*. It then grants
-//!    pre-votes, but only to the best of them. So there is normally one candidate, and no split vote.
+//! 3. After a few ticks it knows the other suspecting voters, and the suspicion is *confirmed*. It then
+//!    grants pre-votes, but only to the best-ranked of these *competitors*. So there is normally one
+//!    candidate, and no split vote.
 //! 4. With pre-votes from a majority, that voter starts an ordinary election.
 //!
 //! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those of older releases,
@@ -34,7 +35,8 @@ impl<S: Storage> Raft<S> {
         self.has_demand = has_demand;
     }
 
-    /// `None` unless this node follows a leader, and takes part in early elections.
+    /// How long this node waits before it suspects a silent leader. `None` unless it follows a leader and
+    /// takes part in early elections.
     pub(crate) fn patience(&self) -> Option<Patience> {
         let Role::Follower(Follower { leader: Some(_), .. }) = &self.role else { return None };
         self.detector.as_ref().map(FailureDetector::patience)
@@ -63,7 +65,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Begins or continues a suspicion, if there is a reason.
+    /// Handles a tick of the failure detector: begins or continues to suspect the leader, if there is a reason.
     pub(super) fn handle_tick(&mut self, now: Millis) -> Result<()> {
         let Some(detector) = &mut self.detector else { return Ok(()) };
         let Role::Follower(follower) = &mut self.role else { return Ok(()) };
@@ -77,7 +79,7 @@ impl<S: Storage> Raft<S> {
         }
         let Some(suspicion) = self.suspicion() else { return Ok(()) };
 
-        // A node that cannot be the candidate only alerts the others. With an empty log it is not their rival.
+        // A node that cannot be the candidate only alerts the others. With an empty log it is not their competitor.
         let last = suspicion.own_rank.map_or(EntryId::default(), |rank| rank.last);
         self.broadcast(&Message::PreVote { campaign_term: self.term().next(), last, moved: self.moved() });
         self.maybe_campaign_early(now)
@@ -98,7 +100,7 @@ impl<S: Storage> Raft<S> {
         Rank { last, leads: self.leads(id), id }
     }
 
-    /// Learns from a pre-vote that its sender misses the leader.
+    /// Records a received pre-vote request, which shows that its sender no longer hears the leader.
     pub(super) fn note_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
         if self.detector.is_none() || campaign_term <= self.term() || !self.has_peer(from) {
             return;
@@ -147,8 +149,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether the end of the current role may leave no other node that can win. That happens after an outage,
-    /// and if the leader continues during an early election: the candidate deposes it, but has missed entries.
+    /// Whether this node may be the only one that can win the next election once its current role ends. That
+    /// happens after an outage. It also happens if a stalled leader resumes during an early election: the
+    /// candidate deposes that leader, but lacks its newest entries.
     pub(super) fn may_be_needed_as_candidate(&self) -> bool {
         match &self.role {
             // A successor has the whole log, and must get the time for its sync.

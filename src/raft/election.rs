@@ -39,7 +39,8 @@ impl<S: Storage> Raft<S> {
         self.timer.reset(now, self.is_voter());
     }
 
-    /// The leader is known to lead no longer, so this node campaigns soon.
+    /// Forgets a leader that is known to lead no longer, and shortens the election timer so that this node
+    /// campaigns soon.
     pub(super) fn forget_leader(&mut self, now: Millis) {
         self.role = Role::Follower(Follower::of(None));
         self.timer.set_fast(true);
@@ -71,8 +72,8 @@ impl<S: Storage> Raft<S> {
         self.config.is_founding_unanimous && last.index == Index(0)
     }
 
-    /// In a unanimous founding, only the first voter may lead. A node that is not ready has no founders, and
-    /// so refuses.
+    /// Whether the rules of founding allow `candidate` to lead. If the first election needs all votes, only the first
+    /// voter may lead. A node that is not ready to found a cluster has no list of founders, and so refuses.
     fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
         if !self.needs_all_votes(last) {
             return true;
@@ -81,7 +82,7 @@ impl<S: Storage> Raft<S> {
         first_voter == Some(candidate)
     }
 
-    /// The election timer has fired.
+    /// Handles the election timeout: starts a pre-vote if this node may campaign.
     pub(super) fn handle_election_deadline(&mut self, now: Millis) -> Result<()> {
         // The vote requests are still waiting for the sync. A new election would drop them, and on a slow
         // disk that would repeat forever.
@@ -249,7 +250,8 @@ impl<S: Storage> Raft<S> {
         self.send(from, Message::PreVoteResponse { campaign_term, granted });
     }
 
-    /// A node that missed elections learns the current term from these responses.
+    /// Counts a response to this node's pre-vote request. A node that missed elections also learns the
+    /// current term from it.
     pub(super) fn handle_pre_vote_response(
         &mut self,
         now: Millis,

@@ -7,8 +7,8 @@ use crate::util::time::Millis;
 
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
 pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
-/// The short timeouts that the candidate of an early election skips. It has no rival, so slow voters are more
-/// likely than a split vote.
+/// How many of the shortest timeouts the candidate of an early election skips. It has no competitor, so slow
+/// voters are more likely than a split vote.
 const EARLY_ELECTION_SKIPPED_TRIES: u32 = 3;
 
 /// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of
@@ -21,8 +21,8 @@ pub(super) struct ElectionTimer {
     deadline: Millis,
     /// When the leader was last heard from. Meaningful only for a follower that knows its leader.
     leader_contact: Millis,
-    /// `Some` in fast mode, which is used when there is probably no leader: the number of short timeouts so
-    /// far.
+    /// The number of short timeouts so far in fast mode, which is used when there is probably no leader.
+    /// `None` outside that mode.
     fast_tries: Option<u32>,
     rng: Rng,
 }

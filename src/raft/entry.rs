@@ -180,10 +180,11 @@ pub struct Entries {
     last: EntryId,
 }
 
+/// The memory that holds a batch of encoded entries.
 #[derive(Clone)]
 enum EntryBytes {
     Own(Vec<u8>),
-    /// See [`Entries::shared`].
+    /// Bytes that all clones of the batch share: see [`Entries::shared`].
     Shared(Arc<Vec<u8>>),
 }
 
@@ -210,7 +211,7 @@ impl Entries {
         Ok(Entries { bytes: EntryBytes::Own(bytes), last })
     }
 
-    /// A batch of one new command, in the memory of its payload.
+    /// Builds a batch with one new command entry. The batch reuses the allocation of `payload`.
     ///
     /// # Panics
     /// When the payload exceeds [`PAYLOAD_BYTES_MAX`].
@@ -297,7 +298,7 @@ impl Entries {
         }
     }
 
-    /// The same bytes, without a copy.
+    /// Converts the batch into its encoded bytes, without copying them.
     #[must_use]
     pub fn into_shared_bytes(self) -> Arc<Vec<u8>> {
         match self.bytes {

@@ -1,8 +1,8 @@
 //! Decides when a leader's silence is unusual. Like the election timer, it never affects safety.
 //!
-//! While a heartbeat is overdue, a follower counts *ticks*. It skips those that it misses, so a pause of its
-//! own process does not count against the leader. Each silence that turns out to be a delay raises the number of
-//! ticks that a suspicion needs: the *patience*. A delay teaches at most the patience that it has exceeded, so
+//! While a heartbeat is overdue, a follower counts *ticks*. It skips those that it misses, so a pause of its own
+//! process does not count against the leader. Each silence that turns out to be a delay raises the number of ticks
+//! that a suspicion needs: the *patience*. A delay is recorded as no longer than the current patience, so repeated
 //! stalls raise the wait step by step: from 0.4 s to 0.8 s, 1.9 s and the election timeout.
 //!
 //! | the silence ends | it was a delay |
@@ -17,31 +17,35 @@ use crate::limits::HEARTBEATS_PER_ELECTION_TIMEOUT;
 use crate::raft::types::{NodeId, Patience};
 use crate::util::time::Millis;
 
-/// A tick is 25 ms.
+/// The number of ticks in a heartbeat interval. By default, a tick is 25 ms.
 const TICKS_PER_HEARTBEAT: u64 = 12;
-/// On a steady link, the silence is unusual from this tick on: after 425 ms.
+/// The fewest ticks after which the leader's silence is unusual. This applies on a steady link, and means 425
+/// ms by default.
 const UNUSUAL_TICKS_MIN: u64 = 5;
 /// A delay is unusual if it is this many times the longest recent one. TCP doubles its pause with each loss in
 /// a row, so two would not be enough.
 const DELAY_FACTOR: u64 = 3;
-/// The ticks end after 2T, when the election timers of all voters have fired.
+/// Most ticks that are counted in one silence. They cover two election timeouts, after which the election
+/// timers of all voters have fired.
 const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT;
 /// A delay is remembered for one to two periods of this many election timeouts: two to four minutes.
 const PERIOD_TIMEOUTS: u64 = 40;
 
-/// See the module documentation.
+/// A follower's adaptive failure detector. It measures the leader's silence in ticks, and compares it with
+/// recent delays.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FailureDetector {
     timeout_ms: u64,
     heartbeat_ms: u64,
     /// When the leader was last heard from.
     heard_at: Millis,
-    /// When the contact began, or came back after a failure.
+    /// When contact with the leader began, or came back after a failure.
     contact_since: Millis,
     /// The ticks since `heard_at`.
     ticks: u64,
     next_tick_at: Millis,
-    /// The ticks that a suspicion needs. It is fixed at `heard_at`, so that one silence raises it only once.
+    /// How many ticks of silence make this node suspect the leader. It is fixed at `heard_at`, so that one
+    /// silence raises it only once.
     patience_ticks: u64,
     /// The leader that this node has agreed to replace, and when it was last heard from.
     replaced: Option<(NodeId, Millis)>,
@@ -109,12 +113,13 @@ impl FailureDetector {
         current.max(previous)
     }
 
-    /// This node has agreed to replace its silent leader.
+    /// Records that this node has agreed to replace its silent leader.
     pub(super) fn on_replacing(&mut self, leader: NodeId) {
         self.replaced = Some((leader, self.heard_at));
     }
 
-    /// Records a message of any term. A leader that has only stalled answers the pre-votes when it continues.
+    /// Records a message of any term, which may show that a replaced leader had only stalled. Such a leader
+    /// answers the pre-votes when it resumes.
     pub(super) fn on_message(&mut self, now: Millis, from: NodeId) {
         let Some((_, heard_at)) = self.replaced.take_if(|(leader, _)| *leader == from) else { return };
         let silence_ms = now - heard_at;

@@ -16,7 +16,8 @@ pub(super) struct Watermarks {
 }
 
 impl<S: Storage> Raft<S> {
-    /// Must be called after each input.
+    /// Asserts the invariants of the current state, and of the change since the last call. Must be called
+    /// after each input.
     pub(super) fn check_invariants(&mut self) {
         self.check_state();
 

@@ -57,8 +57,9 @@ pub struct Member {
     pub votes: bool,
     /// Whether the node may be promoted to voter once it has caught up. `false` for a read-only node.
     pub may_vote: bool,
-    /// `false`: the node leads only while no other voter can. Older releases drop this field, so ask
-    /// [`Raft::leads`](crate::raft::raft::Raft::leads), which also knows what the node itself has reported.
+    /// Whether the node keeps leadership when it gets it. With `false`, it leads only while no other voter
+    /// can. Older releases drop this field, so ask [`Raft::leads`](crate::raft::raft::Raft::leads), which
+    /// also knows what the node itself has reported.
     #[serde(default = "leads_default", skip_serializing_if = "bool::clone")]
     pub leads: bool,
     /// The node's latest process that the cluster knows of. Incarnation 0 means that the node was never
@@ -69,11 +70,11 @@ pub struct Member {
     /// it writes.
     #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
-    /// Always [`LEVEL_FIRST`]. A leader of level 1 raises the cluster's level to the lowest of these numbers
-    /// without being asked, even if it cannot read the result.
+    /// The format level to which the cluster may rise without an operator: always [`LEVEL_FIRST`]. A leader of level 1
+    /// raises the cluster's level to the lowest of these numbers, even if it cannot read the result.
     #[serde(rename = "level_max")]
     pub level_automatic: u16,
-    /// `keva recover` made a new cluster from this node's data. The other members accept no writes while it
+    /// Whether `keva recover` made a new cluster from this node's data. The other members accept no writes while it
     /// remains a member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
@@ -98,11 +99,12 @@ pub struct Configuration {
     pub before: Option<ClusterId>,
     /// The format level in use: see [`LEVEL`]. Never decreases.
     pub level: u16,
-    /// Sorted by ID, without duplicates.
+    /// The members, sorted by ID, without duplicates.
     #[serde(deserialize_with = "short_list")]
     members: Vec<Member>,
-    /// The nodes that the operator has removed and the voters that were replaced, oldest first. One that was
-    /// still catching up does not know that it was a member, and asks to join again. At most [`REMOVED_MAX`].
+    /// The nodes that the operator has removed and the voters that were replaced, oldest first. They are
+    /// remembered because a node that was still catching up does not know that it was a member, and asks to
+    /// join again. At most [`REMOVED_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
     removed: Vec<NodeId>,
 }
@@ -112,13 +114,13 @@ pub struct Configuration {
 pub struct Membership {
     /// The cluster's ID.
     pub cluster: ClusterId,
-    /// See [`Configuration::before`].
+    /// The cluster from which this one was recovered: see [`Configuration::before`].
     pub before: Option<ClusterId>,
-    /// See [`Configuration::level`].
+    /// The cluster's format level: see [`Configuration::level`].
     pub level: u16,
     /// The index of the newest committed configuration that includes the node, or 0 if there is none yet.
     pub listed: Index,
-    /// The CRC-32C of that configuration.
+    /// The CRC-32C of the configuration at the index `listed`.
     #[serde(default)]
     pub list_crc: u32,
 }

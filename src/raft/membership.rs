@@ -7,10 +7,10 @@
 //! overlap, so only one initial configuration is ever committed. On a node that wrote a different one, the
 //! leader's entry overwrites it.
 //!
-//! Nodes that were started with the same `--join` list use that command for life, also after the loss of a
-//! disk. So their first leader needs the vote of every founder. A node that has any entry refuses that vote,
-//! so no second cluster is founded while one disk of the first is left. Only one founder campaigns, because
-//! two candidates would block each other.
+//! Nodes that were started with the same `--join` list keep that command permanently, even after the loss of
+//! a disk. So their first leader needs the vote of every founder. A node that has any entry refuses that
+//! vote, so no second cluster is founded while one disk of the first is left. Only one founder campaigns,
+//! because two candidates would block each other.
 //!
 //! # Changing the configuration
 //!
@@ -20,9 +20,9 @@
 //!
 //! # Changing votes
 //!
-//! A node that answered a moment ago may have ended since, and a vote for it can stop the cluster. So when
-//! the plan calls for a change of votes, the leader first starts a heartbeat round, the *roll call*. Only
-//! nodes that answer it count.
+//! A node that answered a moment ago may have ended since, and making it a voter can stop the cluster. So
+//! when the plan calls for a change of votes, the leader first starts a heartbeat round, the *roll call*.
+//! Only nodes that answer it count.
 //!
 //! # Member updates
 //!
@@ -73,7 +73,8 @@ impl MemberTracker {
         self.index
     }
 
-    /// An `Arc`, so that a caller can clone it cheaply and change the node while it iterates.
+    /// The IDs of the other members. They are in an `Arc`, so that a caller can clone the list cheaply and
+    /// change the node while it iterates.
     pub(super) fn peers(&self) -> &Arc<[NodeId]> {
         &self.peers
     }
@@ -382,7 +383,8 @@ impl<S: Storage> Raft<S> {
         None
     }
 
-    /// The next step of the plan. For a change of votes, starts a roll call and waits for its answers.
+    /// The next configuration that `plan` chooses. If it changes the voters, this first starts a heartbeat
+    /// round (the roll call) and waits for the answers.
     fn planned_configuration(
         &mut self,
         now: Millis,

@@ -112,8 +112,8 @@ pub enum Message {
         /// The sender's disk is full.
         #[serde(default)]
         is_full: bool,
-        /// As in [`Message::PreVote`]. A member that has moved may not know the new leader, and the leader
-        /// cannot reach it at its old address.
+        /// Members that the sender has seen at a new address, as in [`Message::PreVote`]. A member that has
+        /// moved may not know the new leader, and the leader cannot reach it at its old address.
         #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         moved: Vec<Member>,
         /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this
@@ -146,8 +146,8 @@ pub enum Message {
     /// Names a process of the receiver that the cluster has seen. If the receiver's current process cannot
     /// follow it, the working directory was rolled back.
     StartKnown {
-        /// The process that was known before any that have connected to the sender's current process. The
-        /// default value if there was none.
+        /// The receiver's process that the sender had on record before any newer one connected to the
+        /// sender's current process. The default value if there was none.
         #[serde(rename = "life")]
         process_id: ProcessId,
     },
@@ -233,12 +233,14 @@ pub enum Message {
         #[serde(with = "serde_bytes")]
         outcome: Vec<u8>,
     },
-    /// Tells a peer that the leader has renewed a key in place of a write. It may be lost.
+    /// Tells a peer that the leader has only renewed a key, because a write had the same value. The message
+    /// may be lost.
     Renewed {
         /// The key.
         key: String,
     },
-    /// Stands for a [`Message::AppendEntries`], without the large values that the receiver has forwarded.
+    /// A shortened [`Message::AppendEntries`]. It omits the large values that the receiver itself has
+    /// forwarded to the leader.
     AppendAbridged {
         /// The entry immediately before the first one.
         prev: EntryId,
@@ -252,7 +254,7 @@ pub enum Message {
     },
     /// The state of the sender and of its peers, for the status. It never leaves the module `peer`.
     Reports {
-        /// The sender's own report, and those that it has from their authors.
+        /// The sender's own report, and those that it has received directly from other nodes.
         #[serde(deserialize_with = "short_list")]
         reports: Vec<Report>,
     },
@@ -288,14 +290,14 @@ pub struct Trouble {
     pub lag: Option<u64>,
     /// Its disk has no space for more data. It still accepts entries while its reserve lasts.
     pub is_full: bool,
-    /// It refused what the leader last sent.
+    /// Whether the member refused what the leader last sent.
     pub refuses: bool,
-    /// It has no memory for more data, so no node accepts more.
+    /// Whether the member has no memory for more data. No node accepts more data then.
     pub is_out_of_memory: bool,
 }
 
 impl Trouble {
-    /// Nothing is wrong with this member.
+    /// The value for a healthy member, with no problem set.
     #[must_use]
     pub fn none(id: NodeId) -> Trouble {
         Trouble { id, silent_ms: None, lag: None, is_full: false, refuses: false, is_out_of_memory: false }
@@ -321,7 +323,7 @@ pub enum RemoveError {
     NotFound,
     /// Too few of the other voters are available to continue without it.
     IsNeeded,
-    /// It is the only voter.
+    /// The member is the only voter.
     VotesAlone,
 }
 
@@ -395,7 +397,7 @@ enum MessageClass {
 }
 
 impl Message {
-    /// Deliberately exhaustive, so that every new variant has to be classified.
+    /// The message's class. The match is deliberately exhaustive, so that every new variant has to be classified.
     fn class(&self) -> MessageClass {
         match self {
             // The candidate's term, its vote for itself, and the log that it advertises.

@@ -1,4 +1,4 @@
-//! The Raft protocol, as a synchronous state machine without clock, sockets, files or threads.
+//! The Raft protocol, as a sans-I/O state machine: synchronous, and without clock, sockets, files or threads.
 //!
 //! A few nodes keep the same log of commands. Each node applies the log in order and reaches the same state.
 //! A committed command is not lost as long as a majority of the disks survives.

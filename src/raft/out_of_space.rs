@@ -49,7 +49,8 @@ impl<S: Storage> Raft<S> {
         (self.storage.is_full() || self.out_of_space.is_some()) && !self.storage.has_lost_files()
     }
 
-    /// Whether freeing space would help. Lost files are reported apart, because a leader drops history for a full disk.
+    /// Whether this node's storage is full for lack of disk space, and not because its files are lost. Lost
+    /// files are reported separately, because a leader drops old versions of keys to relieve a full disk.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.storage.is_full() && !self.storage.has_lost_files()
     }
@@ -64,7 +65,7 @@ impl<S: Storage> Raft<S> {
         self.storage.has_lost_files() || !self.without_files.is_empty()
     }
 
-    /// Replaces the peers that have lost their files. The leader treats them as full.
+    /// Sets the list of peers that have lost their files. The leader treats them as full.
     pub(crate) fn set_peers_without_files(&mut self, peers: impl Iterator<Item = NodeId>) {
         let peers: BTreeSet<NodeId> = peers.collect();
         for id in self.without_files.difference(&peers) {

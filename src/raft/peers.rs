@@ -121,7 +121,8 @@ impl<S: Storage> Raft<S> {
         self.mark_rolled_back(now, peer);
     }
 
-    /// On the leader: the peer rejected an entry at or before `matched`, which it had acknowledged.
+    /// Handles a peer that rejected an entry at or before `matched`, which it had acknowledged. The leader
+    /// treats its disk as rolled back, and tells it so.
     ///
     /// This never happens to a peer whose disk is intact:
     ///

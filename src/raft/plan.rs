@@ -175,8 +175,8 @@ mod tests {
     const GONE: PeerHealth = PeerHealth { silent_ms: REPLACEMENT_SILENCE_MS, ..SILENT };
     const HEALTH_STATES: [PeerHealth; 5] = [READY, BUSY, NEW_LEADER, SILENT, GONE];
 
-    /// `a` is a voter called a, `+b` a learner called b, and `+b!` a read-only node. An apostrophe gives the
-    /// same name a different address.
+    /// Builds a member from a short notation. `a` is a voter called a, `+b` a learner called b, and `+b!` a
+    /// read-only node. An apostrophe gives the same name a different address.
     fn member(id: u64, text: &str) -> Member {
         let name = text.trim_matches(['+', '\'', '!']);
         Member {
@@ -288,7 +288,8 @@ mod tests {
         assert_eq!(check("a b c d e f g h i", SILENT, "c"), Ok(()), "a replacement adds no name");
     }
 
-    /// Node 1 is the leader. Each other node has one digit of `choice`, which selects its health.
+    /// The health of node `id` in the test case `choice`. Node 1 is the leader. Each other node has one digit
+    /// of `choice`, which selects its health.
     fn chosen_health(choice: usize, id: NodeId) -> PeerHealth {
         if id == NodeId(1) {
             return READY;

@@ -99,8 +99,7 @@ pub struct Raft<S: Storage> {
     /// The highest index known to be committed. It never decreases, and lies between the start and the end of
     /// the log. It may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
-    /// The copy in `hard_state` is brought up to this index as soon as possible: see
-    /// [`Raft::keep_committed`].
+    /// The commit index that is to be stored in `hard_state` as soon as possible: see [`Raft::keep_committed`].
     commit_index_to_keep: Index,
     /// On a follower: this process has verified that its log matches the current leader's up to this index.
     /// Reset to 0 in each new term. A heartbeat cannot advance `commit_index` beyond it.
@@ -108,11 +107,11 @@ pub struct Raft<S: Storage> {
     /// The role in the current term, with the state that belongs to it.
     pub(super) role: Role,
     pub(super) timer: ElectionTimer,
-    /// `None` if this node takes no part in early elections.
+    /// Detects an unusually silent leader. `None` if this node takes no part in early elections.
     pub(super) detector: Option<FailureDetector>,
     /// Whether a request waits for the leader on this node.
     pub(super) has_demand: bool,
-    /// New entries are encoded here, except those of [`Raft::propose_large`].
+    /// The buffer in which new entries are encoded, except those of [`Raft::propose_large`].
     entry_buffer: Vec<u8>,
     pub(super) members: MemberTracker,
     pub(super) durability: Durability,
@@ -314,9 +313,9 @@ impl<S: Storage> Raft<S> {
         Ok(true)
     }
 
-    /// A message from an earlier term changes no state. A stale leader or candidate gets a reply, from which
-    /// it learns the current term. Without the reply, a leader could never reach a node whose term has run
-    /// ahead.
+    /// Handles a message from an earlier term, which changes no state. A stale leader or candidate gets a
+    /// reply, from which it learns the current term. Without the reply, a leader could never reach a node
+    /// whose term has run ahead.
     fn handle_stale(&mut self, from: NodeId, message: &Message) {
         if message.is_from_leader() {
             let response = Message::HeartbeatResponse {
@@ -484,8 +483,8 @@ impl<S: Storage> Raft<S> {
         index <= self.durability.hard_state().commit_index
     }
 
-    /// Like [`checkpoint`](Raft::checkpoint) for the committed entry at `index`, but in the background, once
-    /// that entry is durable here.
+    /// Stores durably that the entry at `index` is committed, like [`checkpoint`](Raft::checkpoint) but
+    /// without blocking. The record is written once that entry is durable here.
     ///
     /// # Errors
     /// When the disk fails.

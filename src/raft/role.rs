@@ -26,7 +26,7 @@ pub(super) type Votes = BTreeMap<NodeId, bool>;
 pub(super) enum Role {
     Follower(Follower),
     PreCandidate {
-        /// The responses for the next term.
+        /// The responses to this node's pre-vote request for the next term.
         pre_votes: Votes,
         /// The votes of the current term, while this node can still win it. Slow disks deliver them late.
         votes: Option<Votes>,
@@ -36,6 +36,7 @@ pub(super) enum Role {
     Leader(Leader),
 }
 
+/// The state that only a follower has.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Follower {
     /// The leader of the current term, if known. Never this node.
@@ -46,7 +47,7 @@ pub(super) struct Follower {
     pub(super) has_reported_full: bool,
     /// A peer has asked for a pre-vote since the leader was last heard from.
     pub(super) is_asked: bool,
-    /// A candidate of a later term has asked for a vote in vain, because the leader seemed alive.
+    /// Whether this node has ignored a candidate of a later term, because the leader seemed alive.
     pub(super) has_ignored_candidate: bool,
     pub(super) suspicion: Option<Suspicion>,
 }
@@ -65,6 +66,7 @@ impl Follower {
     }
 }
 
+/// The state that only a leader has. It lasts for one term.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Leader {
     /// The replication state of each peer. The keys are exactly the members other than this node.
@@ -121,7 +123,8 @@ impl Leader {
 pub(super) struct Removal {
     /// When the request first arrived.
     pub(super) since: Millis,
-    /// A refusal is remembered because a duplicate of the request may still arrive and must not be granted.
+    /// Whether the leader has refused the removal. That is remembered because a duplicate of the request may
+    /// still arrive and must not be granted.
     pub(super) is_refused: bool,
 }
 
@@ -131,7 +134,7 @@ pub(super) enum Successor {
     Named(NodeId),
     Any,
     WithSpace,
-    /// One that would keep leadership.
+    /// Any voter that can take over now, and would not pass leadership on again.
     Willing,
 }
 
@@ -139,11 +142,12 @@ pub(super) enum Successor {
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Transfer {
     pub(super) wanted: Successor,
-    /// The voter that is to become leader. Until TimeoutNow is sent, another wanted one may overtake it.
+    /// The voter that is to become leader. Until TimeoutNow is sent, another voter that matches `wanted` may
+    /// replace it.
     pub(super) to: NodeId,
     /// The heartbeat round that the successor must have answered.
     pub(super) round: ReadRound,
-    /// When `to` has been silent for so long that a last choice may overtake it.
+    /// When `to` has been silent for so long that even a voter with `leads = false` may replace it as the target.
     pub(super) overdue_at: Millis,
     /// When the transfer is abandoned.
     pub(super) deadline: Millis,

@@ -208,7 +208,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Must be called when the commit index may have advanced.
+    /// Discards a partly received snapshot whose last entry is now committed here. Must be called when the
+    /// commit index may have advanced.
     pub(super) fn drop_overtaken_installation(&mut self) -> Result<()> {
         if let Some(snapshot) = self.incoming.meta
             && snapshot.last.index <= self.commit_index

@@ -20,6 +20,7 @@ pub(super) struct SnapshotSender {
     silent_intervals: u32,
 }
 
+/// Whether the leader is still probing for the peer's offset, or streaming chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 enum SenderStage {
     /// The peer's offset is unknown. `sent`: a probe is in flight.
@@ -97,7 +98,7 @@ impl SnapshotSender {
         is_first
     }
 
-    /// Called when the peer answered heartbeats for a whole interval but reported no snapshot progress.
+    /// Handles a heartbeat interval in which the peer answered heartbeats but reported no snapshot progress.
     ///
     /// A probe or its response may be lost, so a probe is retried at once. Chunks may only be slow, and a
     /// new probe would make the slow link carry them twice. So a stream falls back to probing only after an

@@ -53,26 +53,26 @@ pub enum Purpose {
     Essential,
 }
 
-/// How far an erasure is: see [`NodeStorage::begin_erasure`].
+/// The progress of an erasure, which removes forgotten values from the files: see [`NodeStorage::begin_erasure`].
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErasureStage {
-    /// None is in progress.
+    /// No erasure is in progress.
     Idle,
-    /// It waits for a snapshot that covers this entry.
+    /// The erasure waits for a snapshot that covers this entry.
     NeedsSnapshot(Index),
     /// The disk has no file for a new segment, except for its reserve. That is enough if a snapshot covers the
     /// whole log, which ends with this entry.
     LacksFile(Index),
-    /// It needs only further calls of [`NodeStorage::prepare`] and [`NodeStorage::maintain`].
+    /// The erasure needs only further calls of [`NodeStorage::prepare`] and [`NodeStorage::maintain`].
     Working,
 }
 
-/// Since when a node has had the same rights in its keva.toml.
+/// Identifies the access rights in a node's keva.toml, and records since when they are unchanged.
 #[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileRights {
-    /// The SHA-256 of those rights and their tokens.
+    /// The SHA-256 of the access rights and their tokens.
     pub digest: [u8; 32],
     pub cluster: ClusterId,
     pub since: Index,
@@ -356,13 +356,15 @@ pub trait NodeStorage: Storage {
     #[doc(hidden)]
     fn hint_committed(&mut self, _index: Index) {}
 
-    /// What the directly preceding process has passed to [`NodeStorage::hint_rights`], unless that was lost.
+    /// The access rights that the directly preceding process stored with [`NodeStorage::hint_rights`], unless
+    /// that record was lost.
     #[doc(hidden)]
     fn previous_rights(&self) -> Option<FileRights> {
         None
     }
 
-    /// See [`NodeStorage::previous_rights`].
+    /// Stores the access rights of this process for the next start, without a sync: see
+    /// [`NodeStorage::previous_rights`].
     #[doc(hidden)]
     fn hint_rights(&mut self, _rights: FileRights) {}
 
@@ -383,12 +385,13 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Whether the disk counts as full unless it has a second spare file. A follower needs that one, because the
-    /// leader keeps sending until it has heard of the full disk.
+    /// Sets whether the disk counts as full unless it has a second preallocated log file. A follower needs
+    /// that one, because the leader keeps sending until it has heard of the full disk.
     #[doc(hidden)]
     fn keep_second_spare(&mut self, _is_wanted: bool) {}
 
-    /// How many bytes of entries the reserve of a full disk can give to locks. 0 once half of it is gone.
+    /// How many bytes of log entries for locks may still be written to the reserve of a full disk. 0 once
+    /// half of the reserve is used.
     #[doc(hidden)]
     fn reserve_for_locks(&self) -> usize {
         usize::MAX
@@ -404,8 +407,9 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Whether the files may have forgotten values. The storage assumes that when a leader's snapshot replaces
-    /// its log, because that snapshot may cover an entry that has forgotten some.
+    /// Whether the files may still contain values that a client has told the cluster to forget. The storage
+    /// assumes that when a leader's snapshot replaces its log, because that snapshot may cover an entry that
+    /// has forgotten some.
     #[doc(hidden)]
     fn is_erasure_due(&self) -> bool {
         false
@@ -438,7 +442,7 @@ pub trait NodeStorage: Storage {
         Ok(true)
     }
 
-    /// How far the erasure is.
+    /// The progress of the current erasure of forgotten values.
     #[doc(hidden)]
     fn erasure_stage(&self) -> ErasureStage {
         ErasureStage::Idle

@@ -6,19 +6,19 @@ use crate::raft::types::{EntryId, NodeId};
 
 /// A suspicion is confirmed after this many ticks.
 const CONFIRMATION_TICKS: u8 = 3;
-/// A rival is forgotten after this many ticks without a pre-vote from it.
+/// A competitor in an early election is forgotten after this many ticks without a pre-vote request from it.
 const RIVAL_TICKS: u8 = 6;
 
 /// A follower's suspicion of its leader.
 #[derive(Clone, Debug, Hash)]
 pub(super) struct Suspicion {
     ticks_to_confirm: u8,
-    /// `None` if this node cannot be the candidate.
+    /// This node's rank among the possible candidates. `None` if it cannot be the candidate.
     pub(super) own_rank: Option<Rank>,
-    /// The best other voter that asks for pre-votes.
+    /// The rank of the best competitor: another voter that asks for pre-votes.
     rival: Option<Rank>,
     ticks_to_forget_rival: u8,
-    /// The latest response of each peer.
+    /// The latest response of each peer to this node's pre-vote requests.
     pub(super) votes: BTreeMap<NodeId, bool>,
 }
 
@@ -50,7 +50,7 @@ impl Suspicion {
         self.is_confirmed() && best.is_some_and(|best| best.id == candidate)
     }
 
-    /// Another voter has asked for a pre-vote.
+    /// Records that a competitor has asked for a pre-vote. Only the best-ranked one is remembered.
     pub(super) fn on_rival(&mut self, rank: Rank) {
         if Some(rank) >= self.rival {
             self.rival = Some(rank);

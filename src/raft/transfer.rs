@@ -28,7 +28,7 @@ const TRANSFER_PAUSE_TIMEOUTS_MAX: u64 = 64;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resignation {
     at: Millis,
-    /// The pause before the next attempt. It doubles until a successor has lasted.
+    /// The pause before the next attempt. It doubles with each attempt, until a successor stays leader.
     pause_ms: u64,
 }
 
@@ -58,7 +58,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// `peer` cannot lead. If it was the successor, looks for another one in the time that is left.
+    /// Handles a `peer` that cannot lead. If it was the target of the transfer, looks for another target in
+    /// the time that is left.
     pub(super) fn replace_successor(&mut self, now: Millis, peer: NodeId) {
         let Role::Leader(leader) = &mut self.role else { return };
         if let Some(ended) = leader.transfer.take_if(|transfer| transfer.to == peer) {
@@ -85,7 +86,7 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// The best of the [`Raft::successors`]: a willing one, and the one with the longest log.
+    /// The best of the [`Raft::successors`]. A voter that would keep leadership comes first, and then the longest log.
     fn likely_successor(&self, now: Millis, wanted: Successor) -> Option<NodeId> {
         let (best, _) = self.successors(now, wanted).max_by_key(|(id, progress)| {
             (self.is_willing(now, *id, progress), progress.match_index(), self.leads(*id))
@@ -93,7 +94,7 @@ impl<S: Storage> Raft<S> {
         Some(best)
     }
 
-    /// On the leader: the wanted voters that may be able to take over.
+    /// On the leader: the voters that match `wanted` and may be able to take over.
     fn successors(&self, now: Millis, wanted: Successor) -> impl Iterator<Item = (NodeId, &Progress)> {
         self.peers().filter(move |(id, progress)| {
             let is_wanted = match wanted {

@@ -176,7 +176,7 @@ impl fmt::Display for Incarnation {
 }
 
 impl fmt::Display for EntryId {
-    /// `index@term`.
+    /// Formats the ID as `index@term`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.index, self.term)
     }
@@ -185,9 +185,10 @@ impl fmt::Display for EntryId {
 /// How long a follower waits for a silent leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// The silence after which it suspects the leader, if a request waits.
+    /// The silence after which the follower suspects the leader, if a request waits.
     pub(crate) wait_ms: u64,
-    /// A recent delay would have been unusual on a steady link. Mere jitter does not count.
+    /// Whether the wait was raised by a recent delay that would have been unusual on a steady link. Mere
+    /// jitter does not count.
     pub(crate) is_raised: bool,
 }
 
@@ -195,7 +196,7 @@ pub(crate) struct Patience {
 mod tests {
     use super::*;
 
-    /// Otherwise the log would show IDs instead of names.
+    /// An ID reaches the formatter as one string. Otherwise log messages would show IDs instead of node names.
     #[test]
     fn an_id_is_written_in_one_piece() {
         struct Pieces(Vec<String>);

@@ -40,7 +40,7 @@ impl<S: Storage> Raft<S> {
         self.members.latest()
     }
 
-    /// The index of that configuration's entry, or 0 if there is no such entry.
+    /// The index of the entry with the newest configuration, or 0 if there is no such entry.
     #[must_use]
     pub fn configuration_index(&self) -> Index {
         self.members.index()

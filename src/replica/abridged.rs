@@ -1,4 +1,4 @@
-//! Spares the origin of a large write from receiving its own value back.
+//! Avoids sending a large value back to its *origin*, the follower that forwarded the write.
 //!
 //! The leader cuts such an entry after the head of its payload, which has all that the leader has stamped.
 //! The origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
@@ -22,12 +22,12 @@ use crate::raft::types::{EntryId, Index, NodeId};
 use crate::replica::encoded_write::LARGE_PAYLOAD_BYTES_MIN;
 use crate::replica::replica::Replica;
 
-/// What is left of an abridged entry.
+/// The size of a log entry after the leader has cut off its large value, in bytes.
 const ABRIDGED_BYTES: usize = ENTRY_HEADER_BYTES + PAYLOAD_HEAD_BYTES;
 
 const _: () = assert!(PAYLOAD_HEAD_BYTES < LARGE_PAYLOAD_BYTES_MIN);
 
-/// The leader's side.
+/// The leader's state for cutting large values out of the entries that go back to the follower that forwarded them.
 #[derive(Default, Debug)]
 pub(super) struct Abridger {
     /// For each peer, the entries up to this index are sent whole from now on.
@@ -35,7 +35,7 @@ pub(super) struct Abridger {
 }
 
 impl Abridger {
-    /// Abridges the large entries that go to their origin for the first time.
+    /// Cuts the value out of each large entry that is sent for the first time to the follower that forwarded it.
     pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
         if level < ABRIDGED_LEVEL {
             return;
@@ -74,7 +74,8 @@ impl Abridger {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// The `AppendEntries` that the fields of [`Message::AppendAbridged`] stand for, or else a probe.
+    /// Rebuilds the `AppendEntries` from a [`Message::AppendAbridged`]. Returns an empty probe if this node
+    /// cannot restore the omitted values.
     pub(super) fn unabridge(
         &mut self,
         prev: EntryId,

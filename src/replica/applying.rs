@@ -130,8 +130,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The size above which watchers get a `reset` instead of the changes of an entry. Only those of a prefix can be
-    /// much larger than the entry's values.
+    /// The size above which watchers get a `reset` instead of the changes of an entry. Only the changes of a
+    /// command for a whole prefix can be much larger than the entry's values.
     fn changes_bytes_max(&self, traits: &CommandTraits) -> usize {
         let bytes_max = self.history.bytes_max();
         if traits.is_for_prefix { bytes_max.min(self.shares.bytes(Share::Changes) / 2) } else { bytes_max }

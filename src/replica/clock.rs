@@ -42,7 +42,7 @@
 use crate::raft::types::Term;
 use crate::util::time::{LogicalTime, Millis};
 
-/// The logical clock. See the module documentation.
+/// A node's view of the cluster-wide logical time by which keys expire.
 #[derive(Debug)]
 pub(crate) struct Clock {
     /// The term whose leader's timeline this clock follows. 0: unknown.
@@ -105,8 +105,8 @@ impl Clock {
         2 * setback_ms > elapsed_ms
     }
 
-    /// An entry of `term` was applied and moved the state to `time`. `now` must have been read after the
-    /// entry arrived.
+    /// Updates the clock after an entry of `term` was applied and moved the state to `time`. `now` must have
+    /// been read after the entry arrived.
     pub(crate) fn on_applied(&mut self, term: Term, time: LogicalTime, now: Millis) {
         // Within a term, an entry never sets the clock back: it is applied later than a heartbeat is
         // received.
@@ -114,7 +114,7 @@ impl Clock {
         self.adopt(term, time, now, replaces);
     }
 
-    /// A snapshot with this time was installed. Its last entry is of `last_term`.
+    /// Updates the clock after a snapshot with this time was installed. The snapshot's last entry is of `last_term`.
     pub(crate) fn on_installed(&mut self, last_term: Term, time: LogicalTime, now: Millis) {
         // A clock of that term or a later one is more accurate than the snapshot.
         if self.term < last_term {
@@ -122,7 +122,8 @@ impl Clock {
         }
     }
 
-    /// This node leads `term` and has applied its first entry. `time` is the time of the state machine.
+    /// Starts this node's own timeline, once it leads `term` and has applied the term's first entry. `time`
+    /// is the time of the state machine.
     ///
     /// # Panics
     /// When the clock already belongs to this term or a later one: a term has one leader, which starts

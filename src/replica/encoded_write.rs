@@ -1,5 +1,5 @@
-//! A write on its way into the log. A large one shares its memory with its entry, and gives it
-//! up when the entry is committed, so that a node has two copies of a value on its way, not five.
+//! A write on its way into the log. A large one shares its memory with its entry, and gives it up when the
+//! entry is committed, so that a node holds two copies of the value instead of five.
 
 use std::ops::Deref;
 
@@ -20,9 +20,9 @@ pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
 pub(crate) struct EncodedWrite {
     pub(super) payload: PayloadBytes,
     pub(super) kind: WriteKind,
-    /// See [`record_bytes_max`].
+    /// An upper bound on the size of the write's stored outcome: see [`record_bytes_max`].
     pub(super) record_bytes_max: u64,
-    /// See [`Store::work_of`].
+    /// The estimated work of applying the write: see [`Store::work_of`].
     pub(super) work_bytes: usize,
     /// When this node got the write, from a client or a peer.
     pub(super) arrived_at: Millis,
@@ -32,9 +32,9 @@ pub(crate) struct EncodedWrite {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum WriteKind {
     Upgrade,
-    /// It takes a lock or a slot.
+    /// The write takes a lock or a slot.
     Acquisition {
-        /// The memory that it needs in a line. `None` if it does not wait.
+        /// The memory that the write needs in a queue. `None` if it does not wait.
         waiter_bytes: Option<u64>,
     },
     #[default]
@@ -42,7 +42,7 @@ pub(super) enum WriteKind {
 }
 
 impl EncodedWrite {
-    /// `payload` is the encoding of `write`.
+    /// Wraps `payload`, the encoding of `write`, with the facts that admission control needs.
     pub(super) fn new(payload: Vec<u8>, write: &Write, store: &Store, arrived_at: Millis) -> EncodedWrite {
         let kind = match &write.command {
             Command::Upgrade => WriteKind::Upgrade,
@@ -73,7 +73,7 @@ impl EncodedWrite {
         if key.is_empty() { None } else { Some(key) }
     }
 
-    /// Copies the value, which may have megabytes.
+    /// Decodes the write. This copies the value, which may have megabytes.
     pub(super) fn decode(&self) -> Write {
         Payload::decode(&self.payload).expect("it was checked on arrival").write
     }
@@ -82,16 +82,16 @@ impl EncodedWrite {
 /// An encoded [`Payload`].
 #[derive(Debug)]
 pub(crate) enum PayloadBytes {
-    /// In memory of its own.
+    /// The payload in its own allocation.
     Own(Vec<u8>),
-    /// The payload of this single entry.
+    /// The payload inside its log entry, which is the only one in this batch.
     InEntry(Entries),
-    /// Its entry is being applied, so it is never offered again. Only its head is left.
+    /// Only the head of the payload. Its entry is being applied, so the write is never sent to a leader again.
     Committed(Vec<u8>),
 }
 
 impl PayloadBytes {
-    /// The bytes, for stamping them. Copies them out of their entry.
+    /// The payload for changing its timestamps. If it is shared with a log entry, it is copied first.
     pub(crate) fn to_mut(&mut self) -> &mut Vec<u8> {
         match self {
             PayloadBytes::Own(bytes) => bytes,
@@ -103,13 +103,12 @@ impl PayloadBytes {
         }
     }
 
-    /// Whether this is the write of the entry that has its ID, is being applied, and has `applied` as its
-    /// payload.
+    /// Whether `applied`, the payload of the entry that is being applied under this write's ID, is really this write.
     pub(crate) fn is_applied_as(&self, applied: &[u8]) -> bool {
         matches!(self, PayloadBytes::Committed(_)) || is_same_write(self, applied)
     }
 
-    /// Frees all but the head.
+    /// Frees all of the payload but its head, because its entry is committed.
     pub(crate) fn set_committed(&mut self) {
         *self = PayloadBytes::Committed(self[..PAYLOAD_HEAD_BYTES].to_vec());
     }

@@ -1,4 +1,4 @@
-//! When this node erases forgotten values from its files. The storage does the work.
+//! Schedules *erasures*, which remove forgotten values from this node's files. The storage does the work.
 //!
 //! An erasure costs a snapshot, and serves all entries before it. A pause and a budget bound what erasures write,
 //! whatever the clients do. Time is counted in rounds of maintenance, which are a second apart.
@@ -8,16 +8,17 @@ use crate::raft::storage::{ErasureStage, NodeStorage, StorageError};
 use crate::raft::types::Index;
 use crate::replica::replica::Replica;
 
-/// Rounds between the beginning of an erasure and its snapshot. Peers get the entries that it will drop meanwhile.
+/// Maintenance rounds between the beginning of an erasure and its snapshot. In that time, peers can receive
+/// the entries that the erasure will drop.
 const GRACE_ROUNDS: u32 = 5;
-/// Rounds after that snapshot in which no erasure begins.
+/// Maintenance rounds after an erasure's snapshot in which no further erasure begins.
 const PAUSE_ROUNDS: u32 = 20;
-/// A value that is still in the files after this many rounds causes a warning.
+/// A forgotten value that is still in the files after this many maintenance rounds causes a warning.
 const LATE_ROUNDS: u32 = 60;
 /// Bytes that erasures may write in a row.
 const BURST_BYTES: u64 = 1 << 30;
-/// Bytes that they may write in the long run: 4 GiB a day. With up to 400 KiB of data and history, no erasure
-/// ever waits for this. A restart forgets what was written.
+/// Bytes that erasures may write per maintenance round in the long run: 4 GiB a day. With up to 400 KiB of
+/// data and history, no erasure ever waits for this. A restart forgets what was written.
 const BYTES_PER_ROUND: u64 = (4 << 30) / (24 * 3_600_000 / MAINTENANCE_PAUSE_MS);
 /// What an erasure writes besides its snapshot, in bytes: headers, and the journal of the file system.
 const OVERHEAD_BYTES: u64 = 256 << 10;
@@ -27,12 +28,13 @@ const OVERHEAD_BYTES: u64 = 256 << 10;
 pub(super) struct Erasures {
     /// The next erasure removes the entries up to this one.
     last: Index,
-    /// The rounds since the first entry that no erasure has begun for.
+    /// The age, in maintenance rounds, of the oldest request to forget for which no erasure has begun.
     waiting: Option<u32>,
-    /// The rounds since the first entry of the erasure in progress.
+    /// The age, in maintenance rounds, of the oldest request to forget that the running erasure serves.
     running: Option<u32>,
     /// Stored outcomes before this index were in the state when a value was forgotten. They have checksums of
-    /// their writes, and below format level 4 the values that they read. One more erasure follows their end.
+    /// their writes, and below format level 4 the values that they read. So one more erasure is needed when
+    /// they have all expired.
     outcomes_before: Option<Index>,
     /// The last entry of the log in the previous round.
     log_end: Index,
@@ -40,7 +42,7 @@ pub(super) struct Erasures {
     lacks_space: bool,
     /// Rounds until the next erasure or its snapshot may begin.
     pause: u32,
-    /// Bytes that erasures have written, less those that the rounds since then allow.
+    /// The used part of the write budget, in bytes. Erasures add to it, and each maintenance round lowers it.
     spent_bytes: u64,
 }
 
@@ -68,7 +70,7 @@ impl Erasures {
         self.spent_bytes += 2 * bytes;
     }
 
-    /// Counts a round. Returns whether an erasure is late from now on.
+    /// Counts a maintenance round. Returns whether an erasure has just become overdue.
     fn count_round(&mut self) -> bool {
         self.pause = self.pause.saturating_sub(1);
         self.spent_bytes = self.spent_bytes.saturating_sub(BYTES_PER_ROUND);
@@ -80,15 +82,15 @@ impl Erasures {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// The entry that was just applied has forgotten values.
+    /// Schedules an erasure, because the entry that was just applied has forgotten values.
     pub(super) fn on_forgotten(&mut self) -> Result<(), StorageError> {
         self.raft.storage_mut().set_erasure_due(true)?;
         self.schedule_erasure_if_due();
         Ok(())
     }
 
-    /// Takes over from the storage that an erasure is due. Call it whenever the state was loaded from a snapshot,
-    /// which may cover an entry that has forgotten values.
+    /// Schedules an erasure if the storage has recorded that one is due. Call it whenever the state was
+    /// loaded from a snapshot, which may cover an entry that has forgotten values.
     pub(super) fn schedule_erasure_if_due(&mut self) {
         if !self.raft.storage().is_erasure_due() {
             return;
@@ -133,7 +135,8 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().set_erasure_due(is_due)
     }
 
-    /// Without a file for a new segment, a snapshot is in vain if an entry arrives while it is written.
+    /// Postpones the erasure while the log grows and the disk has no file for a new segment. In that state, a
+    /// snapshot is useless if an entry arrives while it is written.
     fn wait_for_idle_log(&mut self) {
         let erasures = &mut self.erasures;
         let storage = self.raft.storage();
@@ -154,8 +157,8 @@ impl<S: NodeStorage> Replica<S> {
         self.store.applied_index() >= index && self.erasures.may_write() && !self.raft.is_sending_snapshot()
     }
 
-    /// Reserves and charges a snapshot of `bytes` that only the erasure wants. Without space it has to wait, but
-    /// the node refuses no write for that.
+    /// Reserves disk space for a snapshot of `bytes` that only an erasure needs, and charges it to the write
+    /// budget. Without space the erasure waits, but the node refuses no write because of that.
     pub(super) fn admit_erasure_snapshot(&mut self, bytes: u64) -> Result<bool, StorageError> {
         let has_space = self.raft.storage_mut().reserve_snapshot(bytes)?;
         if has_space {

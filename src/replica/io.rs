@@ -52,7 +52,7 @@ pub enum Request {
         /// How fresh the answer must be.
         consistency: Consistency,
     },
-    /// List the writes that wait in line for a key.
+    /// List the writes that wait in a queue for a key.
     Waiters {
         /// The key, or the prefix of slots.
         key: String,
@@ -129,9 +129,9 @@ pub enum Listing {
     },
     /// One page with folders, a filter or previews.
     Selected(Box<Selection>),
-    /// One page of the lines in which writes wait.
+    /// One page of the queues in which writes wait.
     Lines {
-        /// The maximum number of lines.
+        /// The maximum number of queues.
         limit: usize,
     },
     /// All keys with their values, in one page of up to `WHOLE_RANGE_BYTES_MAX`.
@@ -169,13 +169,13 @@ pub enum Outcome {
     /// [`Applied::Skipped`], [`Applied::Waiting`] or [`Applied::Repeated`]: a retry gets the revision and
     /// outcome of the first attempt.
     Applied(Applied),
-    /// The key's value, `None` when it is absent. For [`Request::ReadAt`]: when it is not known.
+    /// The key's value, `None` when it is absent. For [`Request::ReadAt`], `None` means that the value is not known.
     Value(Option<Item>),
     /// A page of keys.
     Page(Page),
     /// A page with folders, a filter or previews.
     Selected(Box<SelectedPage>),
-    /// A page of lines.
+    /// A page of the queues for locks and slots.
     Lines(LinesPage),
     /// The number of keys.
     Count(u64),
@@ -225,7 +225,8 @@ pub enum NotApplied {
     NotReady,
     /// A new cluster was made from a member's data (`keva recover`), and clients may be using that one now.
     GivenUp,
-    /// The write waited in line, and the leader dropped this node's waiters because the node did not keep up.
+    /// The write waited for a lock or a slot, and the leader dropped this node's waiters because the node did
+    /// not keep up.
     LostPlace,
 }
 
@@ -244,15 +245,15 @@ pub struct TurnOutput {
 /// A node's part in its cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum MemberStatus {
-    /// It votes.
+    /// A member that votes.
     Voter,
-    /// It replicates the log, and gets a vote when it has caught up.
+    /// A member that replicates the log, and gets a vote when it has caught up.
     Learner,
     /// A learner that gets a vote when another node loses its vote, or together with a second spare.
     Spare,
     /// A learner that never gets a vote (`votes = false`).
     ReadOnly,
-    /// It belongs to no cluster yet.
+    /// A node that belongs to no cluster yet.
     #[default]
     New,
 }
@@ -281,7 +282,7 @@ pub struct ReplicaStatus {
     pub role: RoleName,
     /// Its term.
     pub term: Term,
-    /// The leader of that term, if known.
+    /// The leader of the current term, if known.
     pub leader: Option<NodeId>,
     /// The highest index known to be committed.
     pub commit_index: Index,
@@ -319,7 +320,7 @@ pub struct ReplicaStatus {
     pub keys: u64,
     /// The size of all keys and values in bytes.
     pub data_bytes: u64,
-    /// The memory that they need, in bytes.
+    /// The memory that the keys and values need, in bytes.
     pub data_memory_bytes: u64,
     /// This node's memory and its limit. `None` until measured.
     pub memory: Option<MemoryUse>,
@@ -327,7 +328,7 @@ pub struct ReplicaStatus {
     pub level: u16,
     /// All members support a higher level.
     pub can_upgrade: bool,
-    /// Leases, lines, and how this node's clients have used them.
+    /// Leases, queues, and how this node's clients have used them.
     pub coordination: CoordinationStatus,
     /// The versions of keys. `None` below format level 3.
     pub history: Option<HistoryStatus>,
@@ -340,7 +341,7 @@ pub struct ReplicaStatus {
 pub struct HistoryStatus {
     /// The number of versions.
     pub versions: usize,
-    /// What they cost, in bytes.
+    /// What the versions cost, in bytes.
     pub bytes: u64,
     /// The budget that the operator has set.
     pub keep_bytes: u64,
@@ -350,38 +351,38 @@ pub struct HistoryStatus {
     pub oldest: Option<(Index, u64)>,
 }
 
-/// The leases and lines of the cluster, and what this process has done for its own clients.
+/// The leases and queues of the cluster, and what this process has done for its own clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CoordinationStatus {
     /// The number of keys that have a lease.
     pub leases: u64,
-    /// The number of lines.
+    /// The number of queues for locks and slots.
     pub lines: usize,
-    /// The number of waiters in them.
+    /// The number of waiters in all queues.
     pub waiters: usize,
     /// This process's renewals.
     pub renewals: RenewalCounts,
-    /// This process's waits in line.
+    /// How this process's waits for locks and slots have ended.
     pub waits: WaitCounts,
 }
 
 /// How many renewals have succeeded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RenewalCounts {
-    /// Without an entry.
+    /// The renewals that the leader made in memory, without a log entry.
     pub in_memory: u64,
-    /// With an entry.
+    /// The renewals that needed a log entry.
     pub logged: u64,
 }
 
-/// How many waits in line have ended.
+/// How many waits for locks and slots have ended, by result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct WaitCounts {
-    /// The client got its key.
+    /// The waits in which the client got its key.
     pub granted: u64,
-    /// The time was up.
+    /// The waits that timed out.
     pub timed_out: u64,
-    /// The client disconnected, or this node could not keep its place.
+    /// The waits that ended because the client disconnected, or this node could not keep its place.
     pub abandoned: u64,
 }
 
@@ -392,7 +393,7 @@ pub struct MemoryUse {
     pub process_bytes: u64,
     /// What the process may use: the lowest of `memory_max` and the limits of the system.
     pub process_bytes_max: u64,
-    /// The part of that which keys and values may use.
+    /// The part of `process_bytes_max` that keys and values may use.
     pub data_bytes_max: u64,
 }
 
@@ -412,7 +413,7 @@ pub struct PeerStatus {
 pub struct InFlight {
     /// Writes of this node's clients.
     pub writes: usize,
-    /// Their payload bytes.
+    /// The payload bytes of the waiting writes.
     pub write_bytes: usize,
     /// Linearizable reads, barriers and renewals of this node's clients.
     pub reads: usize,

@@ -22,8 +22,8 @@ use crate::replica::cluster::bootstrap::PeerInfo;
 use crate::replica::io::{Applied, Outcome};
 use crate::replica::replica::Replica;
 
-/// What greetings have said about levels. The configuration may lag: a leader of level 1 writes no supported
-/// levels.
+/// The format levels that peers have reported in their handshakes. The configuration may lag: a leader of
+/// level 1 writes no supported levels.
 #[derive(Debug)]
 pub(super) struct Levels {
     /// The level that this process supports.
@@ -77,8 +77,8 @@ impl Levels {
         if known.is_met() { known.level_max } else { LEVEL_FIRST }
     }
 
-    /// The outcome of a write that needs a higher level than the cluster has, if the level must not be raised
-    /// for it.
+    /// Refuses a write that needs a higher format level than the cluster has, if the level must not be raised
+    /// for it. Returns the outcome for the client, or `None` if the write may proceed.
     pub(super) fn refusal(
         &self,
         raft: &Raft<impl NodeStorage>,

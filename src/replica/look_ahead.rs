@@ -15,7 +15,8 @@ use crate::raft::types::Index;
 use crate::replica::applying::{APPLY_BYTES_PER_ENTRY_MIN, decode_committed};
 use crate::replica::replica::Replica;
 
-/// Above this many bytes of memory, prefixes stand for the names of the changed keys.
+/// Most bytes of memory for the names of the keys that unapplied entries change. Above this, names are
+/// shortened to prefixes.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 
 /// What is known of the entries after the applied one. It is dropped when the next entry is applied.
@@ -27,7 +28,7 @@ pub(super) struct LookAhead {
 }
 
 impl LookAhead {
-    /// Whether these keys are now what they are at [`LookAhead::index`].
+    /// Whether the unapplied entries up to [`LookAhead::index`] leave these keys unchanged.
     pub(super) fn is_unchanged(&self, keys: Keys<'_>) -> bool {
         !self.changed.has_any_of(keys)
     }

@@ -1,4 +1,4 @@
-//! One node without its sockets, files and clock: Raft, the state machine and the waiting requests.
+//! The sans-I/O core of a node, without sockets, files and clock: Raft, the state machine and the waiting requests.
 //!
 //! - **Writes** take the same path on every node. A write gets a sequence number, is proposed here or
 //!   forwarded to the leader, and is answered when this node applies its entry. So the client's next read on
@@ -14,8 +14,8 @@
 //! - **Expiry** is the leader's job. Every node follows the leader's clock, so the next leader continues
 //!   where the last one stopped.
 //! - **Renewals** are decided by the leader in memory, and reach the log only now and then: see `renewal/`.
-//! - **Waiting in line** is state of the cluster. A node follows its own clients' waiters, and the leader
-//!   drops those of a node that is gone: see `lines/`.
+//! - **Queues** for locks and slots are state of the cluster. A node follows its own clients' waiters, and
+//!   the leader drops those of a node that is gone: see `lines/`.
 //! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.

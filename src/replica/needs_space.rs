@@ -12,7 +12,8 @@ use crate::kv::store::Store;
 const NUMBER_BYTES: usize = 20;
 /// Most bytes of key, value and content type of a lock that may use the reserves.
 const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
-/// A lock without a wait looks like the marker of a finished job, except that it expires much sooner.
+/// The longest TTL with which a put-if-absent counts as a lock. Only the much shorter TTL tells such a lock
+/// from the marker of a finished job.
 const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
 
 /// Whether the command takes a lock or a slot that is small and expires. Such a write may use the reserves.
@@ -73,7 +74,7 @@ pub(super) fn command_grows(store: &Store, command: &Command) -> bool {
     }
 }
 
-/// Whether the write may have to wait in line. It does not if it takes its own slot again.
+/// Whether the write may have to wait in a queue. It does not if it takes its own slot again.
 fn may_join(store: &Store, acquisition: &Acquisition) -> bool {
     let has_slot = !acquisition.if_absent && store.get(&acquisition.key).is_some();
     acquisition.wait_ms.is_some() && !has_slot

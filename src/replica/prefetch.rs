@@ -1,4 +1,4 @@
-//! Tells the state machine which keys the next writes and reads have: see [`cache`](crate::util::cache).
+//! Loads the keys of the next writes and reads into the CPU cache: see [`cache`](crate::util::cache).
 
 use crate::kv::payload::Payload;
 use crate::raft::entry::EntryKind;
@@ -11,8 +11,8 @@ use crate::util::cache::{BATCH_LEN_MAX, BATCH_LEN_MIN, Batch};
 const BATCH_BYTES_MAX: u64 = 64 << 10;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Decodes the next committed entries into the empty `decoded`, the last one first, and prepares for their keys.
-    /// Does nothing if that would not pay.
+    /// Decodes the next committed entries into the empty `decoded`, the last one first, and loads their keys
+    /// into the CPU cache. Does nothing if that would not pay.
     pub(super) fn prefetch_writes(&mut self, decoded: &mut Batch<Payload>) {
         let storage = self.raft.storage();
         let applied = self.store.applied_index();
@@ -41,7 +41,7 @@ impl<S: NodeStorage> Replica<S> {
         self.history.prefetch_oldest(keys.len());
     }
 
-    /// Prepares for the reads that are answered next.
+    /// Loads the keys of the reads that are answered next into the CPU cache.
     pub(super) fn prefetch_reads(&mut self) {
         let keys = self.reads.ready_keys();
         if keys.len() >= BATCH_LEN_MIN {

@@ -17,7 +17,7 @@ pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
-/// Bytes that each version or line counts for that a page may have looked at.
+/// The cost of each version or lock queue that a page may have examined, in bytes of the turn's budget.
 const SCANNED_RECORD_BYTES: usize = 32;
 
 /// The outcome of a read of one key, and its size in bytes.
@@ -80,7 +80,7 @@ impl<S: NodeStorage> Replica<S> {
         self.store.begin_scan(id, range);
     }
 
-    /// See [`Store::advance_scan`](crate::kv::store::Store::advance_scan).
+    /// Passes the next keys of a scan to `visit`: see [`Store::advance_scan`](crate::kv::store::Store::advance_scan).
     pub fn advance_scan(
         &mut self,
         id: ScanId,

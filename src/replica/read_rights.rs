@@ -19,14 +19,14 @@ pub(super) struct ReadRights {
     /// For the stored tokens that this process has seen change: each prefix, with the entry from which on the
     /// token could read it without a break.
     stored: BTreeMap<String, Vec<(String, Index)>>,
-    /// The applied index when the first process with today's keva.toml had caught up.
+    /// The applied index when the first process with the current keva.toml had caught up.
     caught_up_at: Option<Index>,
-    /// See [`FileRights::digest`]. `None`: the file gives no rights.
+    /// The hash of the access rights in keva.toml: see [`FileRights::digest`]. `None`: the file gives no rights.
     digest: Option<[u8; 32]>,
 }
 
 impl ReadRights {
-    /// The state up to `index` has changed the tokens from `old` to `new`.
+    /// Records the read rights that begin at `index`, where the stored tokens have changed from `old` to `new`.
     pub(super) fn on_change(&mut self, index: Index, old: &Tokens, new: &Tokens) {
         for (_, token) in new.missing_from(old) {
             let mut prefixes = Vec::new();
@@ -39,7 +39,7 @@ impl ReadRights {
         self.stored.retain(|name, _| new.get(name).is_some());
     }
 
-    /// `None`: the token has no right of its own to this prefix.
+    /// The index since which the token may read this prefix. `None`: the token has no right of its own to this prefix.
     fn since(&self, token: &StoredToken, prefix: &str) -> Option<Index> {
         let Some(rights) = self.stored.get(&token.name) else {
             let has_right = token.read.iter().chain(&token.write).any(|right| prefix.starts_with(right));
@@ -50,7 +50,7 @@ impl ReadRights {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Names the rights from keva.toml. Call it before the first turn.
+    /// Sets the hash of the access rights in keva.toml. Call it before the first turn.
     pub(crate) fn set_file_rights(&mut self, digest: [u8; 32]) {
         self.read_rights.digest = Some(digest);
         if let Some(previous) = self.raft.storage().previous_rights()

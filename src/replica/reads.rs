@@ -47,9 +47,9 @@ pub(crate) struct Reads {
     waiting: BTreeMap<u64, Read>,
     /// The confirmed reads by read index, except those in `ready` and `counting`.
     by_index: BTreeSet<(Index, u64)>,
-    /// Exactly one element for each read in `waiting`.
+    /// All reads in `waiting`, ordered by deadline.
     by_deadline: BTreeSet<(Millis, u64)>,
-    /// Exactly one element for each read in `waiting`.
+    /// The number of each read in `waiting`, by its ticket.
     by_ticket: BTreeMap<Ticket, u64>,
     /// The reads whose index is applied.
     ready: FairQueue<u64>,
@@ -79,15 +79,15 @@ pub(crate) struct Read {
     pub(crate) request: Request,
     pub(crate) deadline: Millis,
     pub(super) caller: Caller,
-    /// It is in `ready` or `counting`.
+    /// Whether the read is in `ready` or `counting`.
     is_queued: bool,
     /// The read index: the read may be answered once this is applied. `None`: not confirmed yet.
     confirmed: Option<Index>,
 }
 
 impl Reads {
-    /// `retry_after` is in milliseconds. It only matters when a response is lost without a link breaking
-    /// visibly.
+    /// Creates an empty set of reads. A query is sent again after `retry_after` milliseconds. That only
+    /// matters when a response is lost without a link breaking visibly.
     pub(crate) fn new(before_first: ReadContext, retry_after: u64) -> Reads {
         Reads { last_context: before_first, retry_after, ..Reads::default() }
     }
@@ -191,8 +191,8 @@ impl Reads {
         }
     }
 
-    /// Takes a read that can be answered from the state at `applied`. Clients take turns. Count requests are not
-    /// returned but queued for [`Reads::counting`].
+    /// Takes a read that can be answered from the state at `applied`. Clients are served round robin. Count
+    /// requests are not returned but queued for [`Reads::counting`].
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<Read> {
         while let Some(&(index, number)) = self.by_index.first()
             && index <= applied
@@ -219,8 +219,8 @@ impl Reads {
         keys
     }
 
-    /// Takes a read that may be answered at `index`, which is not applied yet, if its request is wanted. Each call
-    /// continues the search of the last one. `None`: that has reached the end, and begins again.
+    /// Takes a read that passes `is_wanted` and may be answered at `index`, which is not applied yet. Each call
+    /// continues the previous search. Returns `None` at the end, and the next call starts from the beginning.
     pub(crate) fn take_ahead(&mut self, index: Index, is_wanted: impl Fn(&Request) -> bool) -> Option<Read> {
         let found = self.waiting.range(self.ahead_cursor + 1..).find(|(_, read)| {
             let is_covered = read.confirmed.is_some_and(|confirmed| confirmed <= index);
@@ -277,7 +277,7 @@ impl Reads {
             && deadline <= now
         {
             let read = self.remove(number);
-            // These wait for no leader, only for their share of a turn.
+            // These wait for no leader, only for their quota of a turn.
             let has_only_queued = read.request.is_stale() || read.confirmed == Some(Index(0));
             let reason = if has_only_queued { NotApplied::Overloaded } else { NotApplied::NoLeader };
             replies.push(Reply { ticket: read.ticket, revision, outcome: Outcome::NotApplied(reason) });

@@ -37,7 +37,7 @@ pub struct RemainingData {
 pub struct Recovered {
     /// New revisions begin after this one.
     pub revision: Index,
-    /// See [`token_names`].
+    /// The names of the stored tokens: see [`token_names`].
     pub tokens: Vec<String>,
 }
 

@@ -24,7 +24,7 @@ pub(super) enum Rejection {
     },
     /// A voter has no memory for the write.
     OutOfMemory,
-    /// The client has used up its part of the lines.
+    /// The client has used up its share of the memory for lock queues.
     LineFull,
     /// The disk of the leader, or those of a majority, have no space for the write.
     DiskFull,
@@ -47,7 +47,8 @@ impl Rejection {
         Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
     }
 
-    /// A client may send the same transaction, so the result has a meaning only for an overtaken write.
+    /// Decodes the reason from a placeholder command. A client may send an identical transaction, so the
+    /// result is meaningful only for a waiting write that this entry has overtaken.
     fn from_placeholder(command: &Command) -> Option<Rejection> {
         let Command::Transaction(transaction) = command else { return None };
         let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();

@@ -42,7 +42,7 @@ pub struct ReplicaConfig {
     pub raft: Config,
     /// This node and, in case it belongs to no cluster yet, the other nodes.
     pub bootstrap: BootstrapConfig,
-    /// See [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// A hash of the node names in keva.toml: see [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
     pub digest: u64,
     /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever
     /// is larger.
@@ -74,25 +74,25 @@ pub struct Replica<S: NodeStorage> {
     pub(super) history: History,
     /// The logical time by which keys expire.
     pub(super) clock: Clock,
-    /// See [`Replica::set_wall_clock`].
+    /// The wall-clock time for attributions, in seconds since 1970.
     pub(super) wall_clock_s: u64,
     /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
-    /// When forgotten values leave this node's files.
+    /// The schedule for erasing forgotten values from this node's files.
     pub(super) erasures: Erasures,
-    /// See [`ReplicaConfig::keys_per_turn`].
+    /// How many keys a long job handles in one turn: see [`ReplicaConfig::keys_per_turn`].
     pub(super) keys_per_turn: usize,
     /// This node's memory limit. `None` until it is set.
     pub(super) memory: Option<MemoryUse>,
-    /// How the limit is divided now.
+    /// How the memory limit is currently divided among its uses.
     pub(super) shares: Shares,
-    /// Set while the state machine is stalled.
+    /// The keys that unapplied entries may change. Set while the state machine is stalled.
     pub(super) look_ahead: Option<LookAhead>,
     pub(super) read_rights: ReadRights,
 
     /// Client writes that wait for their entry to be applied.
     pub(super) writes: Writes,
-    /// Writes that have left `writes`, and wait in line.
+    /// Writes that have left `writes`, and wait for a lock or a slot.
     pub(super) waits: Waits,
     /// Renewals that wait for the leader's decision. Those that need an entry move to `writes`.
     pub(super) renewals: RenewalOutbox,
@@ -104,7 +104,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) cluster_requests: ClusterRequests,
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
-    /// See [`TurnOutput::renewed`].
+    /// The keys that unchanged writes have renewed, for [`TurnOutput::renewed`].
     pub(super) renewed: Vec<String>,
 
     /// The term and leader that the waiting writes and `ReadIndex` requests were sent to. See
@@ -116,7 +116,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) leader_troubles: Vec<Trouble>,
     /// When the last message from a leader arrived.
     pub(super) leader_heard_at: Option<Millis>,
-    /// That leader. Cleared when this node starts leading.
+    /// The leader that was last heard from. Cleared when this node starts leading.
     pub(super) last_leader: Option<NodeId>,
 
     /// This node's own description, and its search for a cluster while it is new.
@@ -211,7 +211,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(replica)
     }
 
-    /// See [`Raft::enable_suspicion`].
+    /// Lets this node take part in early elections: see [`Raft::enable_suspicion`].
     #[doc(hidden)]
     pub fn enable_suspicion(&mut self) {
         self.raft.enable_suspicion();
@@ -287,7 +287,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// A new cluster was made from this peer's data (`keva recover`). See [`Raft::handle_separation`].
+    /// Records that a new cluster was made from this peer's data (`keva recover`). See [`Raft::handle_separation`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -301,7 +301,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.separated().next().is_some()
     }
 
-    /// A long message from the peer is still arriving. See [`Raft::handle_peer_sending`].
+    /// Reports that a long message from the peer is still arriving. See [`Raft::handle_peer_sending`].
     pub fn handle_peer_sending(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_sending(now, peer);
         if self.raft.leader() == Some(peer) {
@@ -309,13 +309,13 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// The peer's process is known to have ended: its link broke and a new connection was refused.
+    /// Reports that the peer's process has ended: its link broke and a new connection was refused.
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);
         self.check_leader_change();
     }
 
-    /// See [`Raft::set_peers_without_files`].
+    /// Sets the list of peers that have lost their files: see [`Raft::set_peers_without_files`].
     pub(crate) fn set_peers_without_files(&mut self, peers: impl Iterator<Item = NodeId>) {
         self.raft.set_peers_without_files(peers);
     }
@@ -474,8 +474,9 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.into_storage()
     }
 
-    /// Must be called after anything that may change the term or the leader. Writes and `ReadIndex` requests
-    /// sent to an earlier leader may be lost, and [`Leadership`] is valid for one leadership only.
+    /// Resends the waiting requests and resets the leader's state, if the term or the leader has changed.
+    /// Must be called after anything that may change either. Writes and `ReadIndex` requests sent to an
+    /// earlier leader may be lost, and [`Leadership`] is valid for one leadership only.
     pub(super) fn check_leader_change(&mut self) {
         let term_and_leader = (self.raft.term(), self.raft.leader());
         if term_and_leader == self.term_and_leader {
@@ -499,8 +500,8 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// While the disk has no space for the leader's entries, ends the requests that could only time out.
-    /// Reads fail if their read index is above the commit index. Writes that may be in some log or wait in
-    /// line end with an unknown outcome.
+    /// Reads fail if their read index is above the commit index. Writes that may be in some log or wait in a
+    /// queue end with an unknown outcome.
     fn give_up_when_behind(&mut self) {
         if self.raft.falls_behind() {
             let revision = self.store.applied_index();

@@ -76,7 +76,7 @@ impl Restoring {
         }
     }
 
-    /// See [`Restore::memory_bytes`].
+    /// The approximate memory of what is loaded so far, in bytes.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.state.memory_bytes()
     }

@@ -27,8 +27,8 @@ impl<S: NodeStorage> Replica<S> {
         self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
     }
 
-    /// Whether the last [`Replica::sync`] has ended this write because its outcome was dropped. [`Outcome`] is
-    /// released, and can only call that unknown.
+    /// Whether the last [`Replica::sync`] has rejected this retry because the stored outcome of its first attempt was
+    /// dropped. The public [`Outcome`] cannot get a new variant, and reports that only as unknown.
     pub(crate) fn is_rejected_retry(&self, ticket: Ticket) -> bool {
         self.writes.rejected_retries.contains(&ticket)
     }
@@ -63,7 +63,7 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Those of these idempotency keys that belong to a write which may still take effect.
+    /// The idempotency keys in `wanted` that belong to a write which may still take effect.
     fn unsettled_among(&self, wanted: &BTreeSet<&[u8]>) -> Result<BTreeSet<&[u8]>, StorageError> {
         let mut keys: BTreeSet<&[u8]> =
             self.writes.offered_keys().filter(|key| wanted.contains(key)).collect();

@@ -14,7 +14,7 @@ use crate::replica::replica::Replica;
 /// each.
 const UNPACKED_KEY_EXTRA_BYTES: u64 = 96;
 
-/// The size of a share on a full node, in bytes.
+/// The memory that is reserved for one use even when the keys have reached their limit, in bytes.
 fn reserved_for(share: Share, data_bytes_max: u64) -> u64 {
     Shares::new(data_bytes_max, data_bytes_max).bytes(share) as u64
 }
@@ -33,13 +33,14 @@ fn data_bytes(store: &Store) -> u64 {
     store.total_memory_bytes() - store.lease_bytes()
 }
 
-/// The shares of a node that has this much memory for data.
+/// How a node with this much memory for data divides its memory among other uses.
 pub(super) fn shares_of(store: &Store, data_bytes_max: u64) -> Shares {
     Shares::new(data_bytes_max, taken_before_scans(store, data_bytes_max) + store.scans_bytes())
 }
 
-/// Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because retries,
-/// writes and backups depend on them. The other shares divide the rest.
+/// The memory that is used by data, stored outcomes beyond their reserve, and the snapshot in progress, in
+/// bytes. Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because
+/// retries, writes and backups depend on them. The other shares divide the rest.
 fn taken_before_scans(store: &Store, data_bytes_max: u64) -> u64 {
     let borrowed = store.outcomes_bytes().saturating_sub(reserved_for(Share::Outcomes, data_bytes_max));
     data_bytes(store) + borrowed + store.snapshot_saved_bytes()
@@ -93,8 +94,9 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().limit_queue(for_writes);
     }
 
-    /// A backup cannot continue where it was cut off, so it also gets what the process really leaves free. That is
-    /// often much more than the computed sizes show: the backup and the versions share the same long values.
+    /// Lets a backup also use the memory that the process really leaves free, because a backup cannot resume
+    /// where it was cut off. That is often much more than the computed sizes show: the backup and the
+    /// versions share the same long values.
     fn lend_to_backup(&mut self, memory: MemoryUse) {
         // A node without /proc cannot measure its process.
         if memory.process_bytes == 0 {

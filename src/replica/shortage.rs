@@ -47,7 +47,7 @@ impl<S: NodeStorage> Replica<S> {
         intact.count() < quorum && alive().count() >= quorum
     }
 
-    /// Gives locks their whole budget, unless space is short.
+    /// Resets the budget that locks have on a full disk, unless disk space is still short.
     pub(super) fn maybe_end_shortage(&mut self, now: Millis) {
         if !self.is_space_short(now) {
             self.leadership.end_shortage();

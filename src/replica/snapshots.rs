@@ -41,11 +41,12 @@ pub(crate) struct Snapshots {
     damaged: u32,
 }
 
+/// Why a snapshot is due.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SnapshotReason {
     /// The files are too large for the data, or for the disk.
     Size,
-    /// Only an erasure wants it.
+    /// The snapshot is needed only to erase forgotten values.
     Erasure,
 }
 
@@ -61,6 +62,7 @@ struct SnapshotFailure {
     backoff: u64,
 }
 
+/// A local snapshot that is being written or verified.
 #[derive(Debug)]
 struct PendingSnapshot {
     reason: SnapshotReason,
@@ -77,8 +79,8 @@ struct PendingSnapshot {
 }
 
 impl SnapshotFailure {
-    /// `damaged` is the number of snapshots written in vain. The backoff doubles with it, because each one
-    /// wears the disk.
+    /// Starts the backoff after a failed snapshot. `damaged` is the number of snapshots written in vain. The
+    /// backoff doubles with it, because each one wears the disk.
     fn new(log_bytes: u64, damaged: u32) -> SnapshotFailure {
         let doublings = damaged.saturating_sub(1).min(SNAPSHOT_DAMAGE_DOUBLINGS_MAX);
         SnapshotFailure { log_bytes, rounds: 0, backoff: 1 << doublings }
@@ -118,17 +120,17 @@ impl PendingSnapshot {
 }
 
 impl Snapshots {
-    /// `log_bytes_min`: no snapshot is due before the log has this many bytes.
+    /// Creates a schedule in which no snapshot is due before the log has `log_bytes_min` bytes.
     pub(crate) fn new(log_bytes_min: u64) -> Snapshots {
         Snapshots { log_bytes_min, ..Snapshots::default() }
     }
 
-    /// An entry of this size was applied.
+    /// Counts an applied entry of this size towards the next snapshot.
     pub(crate) fn on_applied(&mut self, bytes: usize) {
         self.applied_bytes += bytes as u64;
     }
 
-    /// The state was read from the newest snapshot.
+    /// Resets the schedule after the state was loaded from the newest snapshot.
     pub(crate) fn on_restored(&mut self) {
         *self = Snapshots::new(self.log_bytes_min);
     }
@@ -313,8 +315,8 @@ impl<S: NodeStorage> Replica<S> {
         freed_bytes >= share.saturating_mul(2)
     }
 
-    /// On a full disk, deletes must free space before their own entries use up what is left, which may be
-    /// little.
+    /// Whether a full disk calls for an early snapshot. Deletes must free space before their own entries use
+    /// up what is left, which may be little.
     fn is_snapshot_due_for_space(&mut self) -> Result<bool, StorageError> {
         if !self.raft.storage().is_full() {
             return Ok(false);

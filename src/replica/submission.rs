@@ -11,17 +11,17 @@ use crate::util::time::Millis;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Caller {
     pub(crate) client: ClientId,
-    /// After the reply, the caller reads only the tokens of the state. So the reply may be ahead of the applied
-    /// keys: see `look_ahead.rs`.
+    /// Whether the caller reads nothing from the state after the reply, except for the tokens. So the reply
+    /// may be ahead of the applied keys: see `look_ahead.rs`.
     pub(crate) needs_only_reply: bool,
-    /// What it reads after the reply. That counts towards the budget of the turn.
+    /// The bytes that the caller reads from the state after the reply. They count towards the budget of the turn.
     pub(crate) later_bytes: usize,
 }
 
 impl<S: NodeStorage> Replica<S> {
     /// Accepts a client's request. Each ticket gets exactly one reply, unless it is cancelled. The reply
     /// comes from [`Replica::sync`]: possibly in this turn, and at the latest in the first turn at or after
-    /// `deadline`. For a write that waits in line, its wait is added to that.
+    /// `deadline`. For a write that waits in a queue, its wait is added to that.
     ///
     /// # Panics
     /// When a write breaks a rule of [`Command::check`], or the ticket is
@@ -115,7 +115,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Drops the request of a client that has gone; no reply follows. A write continues only if it may
-    /// already be in some log. A waiter leaves its line, and a grant of this turn is undone. Unknown tickets
+    /// already be in some log. A waiter leaves its queue, and a grant of this turn is undone. Unknown tickets
     /// are ignored, because their reply may just have been sent.
     pub fn cancel(&mut self, ticket: Ticket) {
         self.replies.retain(|reply| reply.ticket != ticket);

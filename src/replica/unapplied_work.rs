@@ -10,7 +10,7 @@ use crate::util::time::Millis;
 /// The large writes of one process. `server/large_writes.rs` bounds them.
 #[derive(Debug, Default)]
 pub(super) struct UnappliedWork {
-    /// By sequence number: the work in bytes, and when the write counts as lost.
+    /// For the sequence number of each write: its work in bytes, and when it counts as lost.
     writes: BTreeMap<u64, (usize, Millis)>,
     bytes: u64,
 }

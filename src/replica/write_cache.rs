@@ -5,14 +5,16 @@ use std::collections::VecDeque;
 
 use crate::kv::command::Command;
 
-/// Most commands, and most buffers. Together they stay below 512 KiB, as a part of the program's share.
+/// Most cached commands, and most cached buffers. Together they stay below 512 KiB, which counts as the
+/// program's own memory.
 const WRITES_MAX: usize = 128;
-/// Most bytes in the value of such a command, and in such a buffer.
+/// Most bytes in the value of a cached command, and in a cached buffer.
 const BYTES_MAX: usize = 1 << 10;
 
+/// The decoded commands and the reusable buffers of this node's small writes.
 #[derive(Default, Debug)]
 pub(super) struct WriteCache {
-    /// With their sequence numbers, in rising order.
+    /// The cached commands with their sequence numbers, in rising order.
     commands: VecDeque<(u64, Command)>,
     buffers: Vec<Vec<u8>>,
 }

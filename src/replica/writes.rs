@@ -47,9 +47,9 @@ pub(crate) struct Writes {
     pub(super) is_next_delayed: bool,
     /// The writes by sequence number. At most [`WRITES_IN_FLIGHT_MAX`].
     waiting: BTreeMap<u64, PendingWrite>,
-    /// Exactly one element for each write in `waiting`.
+    /// All writes in `waiting`, ordered by deadline.
     by_deadline: BTreeSet<(Millis, u64)>,
-    /// One element for each write in `waiting` whose client is still connected.
+    /// The sequence number of each waiting write whose client is still connected, by its ticket.
     by_ticket: BTreeMap<Ticket, u64>,
     /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
@@ -64,9 +64,10 @@ pub(crate) struct Writes {
     pub(super) rejected_retries: BTreeSet<Ticket>,
 }
 
+/// A write of this node that waits for its entry to be applied.
 #[derive(Debug)]
 struct PendingWrite {
-    /// `None`: the client has disconnected, or the write is this node's own.
+    /// The ticket of the client's request. `None`: the client has disconnected, or the write is this node's own.
     ticket: Option<Ticket>,
     /// When the write ends without a result.
     deadline: Millis,
@@ -75,7 +76,7 @@ struct PendingWrite {
     may_be_in_log: bool,
 }
 
-/// The client of a write that goes on as a wait in line.
+/// The client of an applied write that now waits in the queue for a lock or a slot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteClient {
     pub(crate) ticket: Ticket,
@@ -84,7 +85,7 @@ pub(crate) struct WriteClient {
 }
 
 impl Writes {
-    /// The first write gets the sequence number `first_seq + 1`.
+    /// Creates an empty set of writes. The first write gets the sequence number `first_seq + 1`.
     pub(crate) fn new(origin: NodeId, incarnation: Incarnation, first_seq: u64) -> Writes {
         Writes {
             origin,
@@ -194,7 +195,8 @@ impl Writes {
         }
     }
 
-    /// When the oldest write to offer has arrived. A renewal may be older than the writes before it.
+    /// The arrival time of the oldest write that the leader has yet to get. A renewal may be older than the
+    /// writes before it.
     pub(crate) fn oldest_arrival(&self, now: Millis) -> Option<Millis> {
         let next = self.next_to_offer(now)?;
         self.waiting.range(next..).map(|(_, write)| write.encoded.arrived_at).min()
@@ -232,7 +234,8 @@ impl Writes {
         write.ticket
     }
 
-    /// `key` is the write's idempotency key, or empty.
+    /// Remembers the idempotency key of a refused write, so that `retries.rs` can look for an earlier
+    /// attempt. `key` is empty if the write has none.
     fn note_refusal(&mut self, ticket: Option<Ticket>, key: &[u8]) {
         if let Some(ticket) = ticket
             && !key.is_empty()
@@ -282,8 +285,8 @@ impl Writes {
         payloads
     }
 
-    /// The entry with this payload is about to be applied. If it is a large write of this process, frees the
-    /// value before the state machine makes its own copy.
+    /// Frees the value of a large write of this process whose entry is about to be applied, before the state
+    /// machine makes its own copy.
     pub(crate) fn on_committed(&mut self, payload: &[u8]) {
         if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
             && let Some(seq) = self.seq_of_entry(payload)
@@ -299,7 +302,7 @@ impl Writes {
         Payload::decode_with(payload, store.writers(), command)
     }
 
-    /// The waiting write that has this whole payload, which need not be valid.
+    /// The sequence number of the waiting write that matches this payload. The payload need not be valid.
     fn seq_of_entry(&self, payload: &[u8]) -> Option<u64> {
         let seq = self.own_seq(id_of(payload.get(..HEADER_BYTES)?))?;
         if is_same_write(self.payload(seq)?, payload) { Some(seq) } else { None }
@@ -360,8 +363,8 @@ impl Writes {
         }
     }
 
-    /// A snapshot replaced the state, and `newest` is this node's newest write in it. The outcomes of the
-    /// waiting writes up to that one are unknown: each has taken effect or never will.
+    /// Ends the waiting writes that an installed snapshot covers. `newest` is this node's newest write in the
+    /// snapshot. Their outcomes are unknown: each has taken effect or never will.
     pub(crate) fn on_restored(
         &mut self,
         newest: (Incarnation, u64),

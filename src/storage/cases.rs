@@ -2,7 +2,7 @@
 //! has a name and a decision. Exactly one row matches each combination of facts (a test tries them all), so
 //! no state is overlooked.
 
-/// A row: which facts must hold, must not hold, or do not matter.
+/// A row of a decision table: which facts must hold, must not hold, or do not matter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Case<const N: usize, T> {
     pub(crate) name: &'static str,
@@ -26,7 +26,7 @@ pub(crate) enum DirectoryDecision {
 /// What to do with a snapshot, with the log after it, or with the tail of a log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
-    /// It is intact.
+    /// Keep the data, which is intact.
     Keep,
     /// Discard it: nothing that was promised depends on it.
     GiveUp,
@@ -58,8 +58,8 @@ const HARD_STATE_LOST: DirectoryDecision = DirectoryDecision::Refuse(
 const LOG_LOST: DirectoryDecision =
     DirectoryDecision::Damaged("holds no segment of the log, although the node has written one");
 
-/// Facts: `keva.id` exists; the hard state exists; a segment exists; there is a snapshot, or more than an
-/// empty first segment.
+/// The decision table for the files of a working directory. Facts: `keva.id` exists; the hard state exists; a
+/// segment exists; there is a snapshot, or more than an empty first segment.
 ///
 /// Files are created in the order `keva.id`, first segment, hard state, and each is durable before the next.
 /// So an interrupted first start leaves no hard state and no content.
@@ -74,8 +74,8 @@ pub(crate) const DIRECTORY_CASES: [Case<4, DirectoryDecision>; 8] = [
     row("in use", [YES, YES, YES, ANY], DirectoryDecision::Recover),
 ];
 
-/// Facts: the first slot is intact; the second slot is intact; the second is newer. The decision is the slot
-/// to use.
+/// The decision table for the two copies (slots) of the hard state. Facts: the first slot is intact; the
+/// second slot is intact; the second is newer. The decision is the slot to use.
 pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row(BOTH_SLOTS, [YES, YES, NO], Some(0)),
     row("first is stale", [YES, YES, YES], Some(1)),
@@ -84,8 +84,9 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("no slot", [NO, NO, ANY], None),
 ];
 
-/// Facts: a newer segment continues this one; the records reach that segment; the next index is known to be
-/// durable; nothing after the records is known to be from the current use of the file.
+/// The decision table for the end of a segment's records. Facts: a newer segment continues this one; the
+/// records reach that segment; the next index is known to be durable; nothing after the records is known to
+/// be from the current use of the file.
 ///
 /// The next index is compared with the highest durable index that anything on disk names: the hard state, and
 /// every intact record in the segment, even after the damage. A crash can only tear what was not durable. So
@@ -106,8 +107,8 @@ pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("lost tail", [NO, ANY, YES, ANY], Decision::Damaged),
 ];
 
-/// Facts: the newest snapshot is intact; the log reaches back to the previous intact snapshot, or to the
-/// first entry.
+/// The decision table for the newest snapshot. Facts: the newest snapshot is intact; the log reaches back to
+/// the previous intact snapshot, or to the first entry.
 ///
 /// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when
 /// the new one is durable. So if the log does not reach back, the newest snapshot was intact once.
@@ -117,8 +118,8 @@ pub(crate) const SNAPSHOT_CASES: [Case<2, Decision>; 3] = [
     row("snapshot lost", [NO, NO], Decision::Damaged),
 ];
 
-/// Facts: there is a snapshot; the log reaches back to it, or to the first entry; the log has the snapshot's
-/// last index; that entry has the snapshot's term.
+/// The decision table for a log and the snapshot before it. Facts: there is a snapshot; the log reaches back
+/// to it, or to the first entry; the log has the snapshot's last index; that entry has the snapshot's term.
 ///
 /// A node's own snapshot covers only durable entries of its log. So a log without the snapshot's last entry
 /// was about to be replaced after a snapshot from the leader. It is useless: none of its entries after the

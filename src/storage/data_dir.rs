@@ -28,19 +28,20 @@ pub(super) const LOCK_NAME: &str = "LOCK";
 #[derive(Clone, Debug)]
 pub struct DataDir {
     path: PathBuf,
-    /// Where the next start looks. A relative path would follow a renamed parent directory.
+    /// The path that the next start will open. A relative path would follow a renamed parent directory.
     absolute_path: PathBuf,
     /// The directory itself. All files are reached through it, so it may be renamed while the node runs.
     handle: Arc<File>,
     /// Whether the files may be changed.
     is_writable: bool,
     opened: Instant,
-    /// Only kept open. `None` when there is no lock file and none may be created.
+    /// The directory's lock, which is held as long as this value exists. `None` when there is no lock file
+    /// and none may be created.
     _lock: Option<Arc<Lock>>,
 }
 
-/// Unlocks explicitly when dropped. Closing the file is not enough, because a child process shares it between
-/// fork and exec.
+/// A locked file, which is unlocked explicitly when it is dropped. Closing the file is not enough, because a
+/// child process shares it between fork and exec.
 #[derive(Debug)]
 struct Lock(File);
 
@@ -350,7 +351,7 @@ impl Directory for DataDir {
         self.assert_writable();
 
         // The thread that unmaps a removed file must free its cached pages, which takes 20 ms for a large
-        // snapshot. That would be the event loop, so the disk thread frees them here. It is only a hint.
+        // snapshot. That would be the poll loop, so the disk thread frees them here. It is only a hint.
         if let Ok(file) = self.open_file(name, OFlags::NONBLOCK | OFlags::NOFOLLOW) {
             let _ = os::files::drop_cached_pages(file, 0, None);
         }

@@ -37,9 +37,10 @@ use crate::util::bytes::u64_at;
 /// The file's name until it is complete.
 pub(crate) const HARD_STATE_TEMPORARY: &str = "hard-state.tmp";
 const MAGIC: [u8; 8] = *b"KEVAHARD";
-/// The slots are a block apart, so that a torn write cannot reach both.
+/// The offsets of the two copies (slots) of the hard state. They are a block apart, so that a torn write
+/// cannot reach both.
 const SLOT_OFFSETS: [usize; 2] = [0, 4096];
-/// A slot fills one sector, which most disks write atomically.
+/// The size of one copy of the hard state: one sector, which most disks write atomically.
 const SLOT_BYTES: usize = 512;
 const FILE_BYTES: usize = 8192;
 /// How many processes are remembered.
@@ -59,7 +60,7 @@ pub(crate) struct DurableMark {
 pub(crate) enum Exclusion {
     /// The cluster has removed this node, or continued without this data.
     Removed = 1,
-    /// It has committed entries that a leader lacked.
+    /// The directory has committed entries that a leader lacked.
     Conflict = 2,
 }
 
@@ -76,7 +77,7 @@ pub(crate) struct Slot {
     pub(crate) state: HardState,
     /// How far the log was durable when the slot was written.
     pub(crate) durable: DurableMark,
-    /// Written by a clean stop, with nothing written after it.
+    /// Whether a clean stop wrote this record, with nothing written after it.
     pub(crate) clean: bool,
     /// No other node votes.
     pub(crate) is_sole_voter: bool,
@@ -91,7 +92,7 @@ pub(crate) struct Slot {
 pub(crate) struct FoundSlots {
     /// The copy to use.
     pub(crate) slot: Slot,
-    /// Its position: 0 or 1.
+    /// The position of the chosen copy: 0 or 1.
     chosen: usize,
     /// Which of the two is damaged, if one is.
     pub(crate) damaged: Option<usize>,

@@ -1,13 +1,13 @@
-//! `keva.hints`: what the next start would like to know, but what is not worth a sync.
+//! `keva.hints`: facts that help the next start, but are not worth a sync.
 //!
 //! ```text
 //!  0                  48             56            64        72        80      88       120
 //!  | stamp (KEVAHINT) | commit index | commit term | process | cluster | since | digest |
 //! ```
 //!
-//! Without the commit, a node that is alone after a power cut would serve the keys of its last election. The other
-//! fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and never synced, so it
-//! may be old, torn or missing. An old hint is still true, and the other two mean nothing.
+//! Without the commit index, a node that is alone after a power cut would serve the keys as they were at its last
+//! election. The other fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and
+//! never synced, so it may be old, torn or missing. An old hint is still true, and a torn or missing file is ignored.
 
 use crate::raft::storage::{FileRights, StorageError};
 use crate::raft::types::{ClusterId, EntryId, Index, Term};
@@ -18,17 +18,18 @@ use crate::storage::hard_state::Slot;
 use crate::storage::log::Log;
 use crate::util::bytes::u64_at;
 
-/// Older releases tolerate every name that begins with `keva`.
+/// The name of the hints file. Older releases tolerate every name that begins with `keva`.
 pub(crate) const HINTS_NAME: &str = "keva.hints";
 
 const MAGIC: [u8; 8] = *b"KEVAHINT";
 const FILE_BYTES: usize = 120;
-/// Rounds of maintenance from one write to the next, at least. They are a second apart.
+/// The fewest maintenance rounds between two writes of the hints file. Rounds are a second apart.
 const PAUSE_ROUNDS: u32 = 5;
-/// Rounds until a write is sent to the disk. Hosts that spare their SD cards would keep it in memory for minutes.
+/// Maintenance rounds until written hints are flushed to the disk. Hosts that are tuned to spare their SD
+/// cards would otherwise keep them in memory for minutes.
 const WRITE_BACK_ROUNDS: u32 = 25;
 
-/// The file, and what it is to say.
+/// The file `keva.hints`, and the values that are to be written to it.
 #[derive(Debug)]
 pub(crate) struct Hints<D: Directory> {
     file: Option<OpenFile<D>>,
@@ -36,7 +37,7 @@ pub(crate) struct Hints<D: Directory> {
     pub(crate) commit: EntryId,
     /// The last committed entry that has changed keys.
     pub(crate) changed_at: Index,
-    /// What the directly preceding process has stored.
+    /// The access rights that the directly preceding process has stored.
     pub(crate) previous_rights: Option<FileRights>,
     pub(crate) rights: Option<FileRights>,
     written_rights: Option<FileRights>,
@@ -79,7 +80,8 @@ impl<D: Directory> Hints<D> {
         }
     }
 
-    /// Queues a write if there is news, and the pause is over. Call it in each round of maintenance.
+    /// Queues a write of the file if the hints have changed and the pause is over. Call it in each round of
+    /// maintenance.
     pub(crate) fn maintain(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         self.maybe_write_back()?;
         self.pause = self.pause.saturating_sub(1);
@@ -103,7 +105,8 @@ impl<D: Directory> Hints<D> {
         self.write(self.commit, log, slot)
     }
 
-    /// A check drops the cached page, so the kernel begins to write it. Nothing waits for that.
+    /// Makes the kernel flush the hints once they have been cached for long enough. Reading them back drops
+    /// the cached page, so the kernel begins to write it. Nothing waits for that.
     fn maybe_write_back(&mut self) -> Result<(), StorageError> {
         let (Some(rounds), Some(file)) = (&mut self.cached_rounds, &mut self.file) else { return Ok(()) };
         *rounds += 1;

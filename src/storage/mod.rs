@@ -1,4 +1,4 @@
-//! The log, the snapshots and the hard state on disk.
+//! The write-ahead log, the snapshots and the hard state on disk.
 //!
 //! ```text
 //!  log_storage/  LogStorage        owns the parts below; `open` builds it from the files
@@ -9,7 +9,7 @@
 //!                │  └─ SpareFiles  preallocated files for future segments
 //!  snapshot/     ├─ Snapshots      the newest snapshot, the draft of the next, and the file reserved for it
 //!  scrub         ├─ Scrub          verifies all files periodically
-//!  disk/         └─ WriteBehind    queues changes for a DiskThread, so that the event loop does not wait
+//!  disk/         └─ WriteBehind    queues changes for a DiskThread, so that the poll loop does not wait
 //!                   └─ Directory   a real one (DataDir, MappedFile), a simulated disk, or a DryRun
 //!
 //!  recovery, cases   the decisions after a crash, as tables
@@ -42,8 +42,8 @@
 //!   relies on it.
 //! - The log is append-only. To truncate it, a new segment is started that invalidates the removed entries.
 //! - A segment is fully durable before the next one is created, so only the last one can have a torn tail.
-//! - All entries appended during one sync cost one write and one `fdatasync`. The hard state is written only
-//!   when it changes, and when a segment is started, so that the loss of a segment is noticed.
+//! - Group commit: all entries appended during one sync cost one write and one `fdatasync`. The hard state is
+//!   written only when it changes, and when a segment is started, so that the loss of a segment is noticed.
 //! - Changes to the log and the hard state reach the disk in the order of the calls, on whichever thread.
 //!   What the storage shows may not be durable yet: see
 //!   [`begin_sync`](crate::raft::storage::Storage::begin_sync).

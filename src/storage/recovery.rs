@@ -25,13 +25,13 @@ pub struct RecoveryReport {
     pub clean: bool,
     /// Entries in the log.
     pub entries: u64,
-    /// Segment files that hold them.
+    /// The number of segment files in the log.
     pub segments: usize,
     /// The damaged files that were set aside.
     pub set_aside: Option<SetAside>,
     /// The last entry that the newest snapshot covers.
     pub snapshot: Option<EntryId>,
-    /// Why that snapshot is used, if it is not the newest.
+    /// Why an older snapshot is used instead of the newest, if it is.
     pub snapshot_case: Option<&'static str>,
     /// Why the log was discarded and restarts after the snapshot, if it was.
     pub started_over: Option<&'static str>,

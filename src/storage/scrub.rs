@@ -22,7 +22,7 @@ use crate::storage::snapshot::snapshots::Snapshots;
 /// [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS) apart, so this is ten minutes.
 pub const SCRUB_PAUSE_CALLS: u32 = 600;
 
-/// The position of the pass.
+/// The position of the periodic pass that verifies all files.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Scrub {
     /// At this entry of the log, or at the first one if this one was compacted.
@@ -39,7 +39,7 @@ impl Scrub {
         Scrub::Log { next: Index(0) }
     }
 
-    /// Reads about `budget` bytes.
+    /// Verifies about `budget` more bytes of the stored data.
     ///
     /// # Errors
     /// [`StorageError::Damaged`] when something is not what was written.

@@ -1,4 +1,4 @@
-//! Decides when the writer of a stream is told that the stream's buffer has space again.
+//! Backpressure for streams: decides when the writer of a stream is told that the stream's buffer has space again.
 
 use crate::limits::WATCH_BUFFER_BYTES_MAX;
 
@@ -16,7 +16,7 @@ impl Default for DrainNotice {
 }
 
 impl DrainNotice {
-    /// Call this whenever data is queued.
+    /// Records that the stream's writer waits for space again. Call this whenever data is queued.
     pub fn on_queued(&mut self) {
         self.is_awaited = true;
     }

@@ -54,8 +54,8 @@ pub struct Hub {
     barrier: Option<IdleBarrier>,
     /// The number of the first change that is not dispatched yet. Lagging watchers have their own position.
     pub(super) next: u64,
-    /// If that change is partly dispatched: the remaining watchers, in reverse order. They are served before
-    /// any other work.
+    /// The watchers that have yet to get the change `next`, if it is partly dispatched, in reverse order.
+    /// They are served before any other work.
     pub(super) recipients: Vec<Ticket>,
     /// All changes up to this revision are dispatched.
     pub revision: Index,
@@ -73,7 +73,8 @@ pub(super) struct Turn<'a> {
     pub(super) outlets: &'a mut dyn Outlets,
     /// The remaining budget of this turn, in bytes of events.
     pub(super) budget: usize,
-    /// A new change is sent at once only to a stream that then has at most this many unsent bytes.
+    /// A stream's quota of this turn: a new change is sent at once only if the stream then has at most this
+    /// many unsent bytes.
     pub(super) stream_share: usize,
 }
 
@@ -312,8 +313,9 @@ impl Hub {
         self.recipients.clear();
     }
 
-    /// Detects changes that the history lacks although they were not dispatched, and restarts the watchers that may
-    /// miss one. Those are all, if a snapshot was installed or more was applied at once than the history holds.
+    /// Detects changes that the history lacks although they were not dispatched, and restarts the watchers
+    /// that may miss one. All watchers are restarted if a snapshot was installed or more was applied at once
+    /// than the history holds.
     fn notice_gap(&mut self, history: &History, store: &Store) {
         let misses_all = history.floor() > self.revision;
         if misses_all {

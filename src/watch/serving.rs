@@ -107,8 +107,8 @@ impl Hub {
                     watcher.behind = Some(number);
                     return Slice::Stuck;
                 };
-                // A stream that has had its share of the turn takes turns with the others that lag. So many
-                // watchers of busy keys do not delay the changes of other keys.
+                // A stream that has had its quota of the turn is served round robin with the others that lag.
+                // So many watchers of busy keys do not delay the changes of other keys.
                 if watcher.behind.is_none() && unsent + change.value_len() > turn.stream_share {
                     turn.spend(0);
                     watcher.behind = Some(number);

@@ -110,10 +110,10 @@ impl Subscription {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Subscriber {
     pub(crate) client: ClientId,
-    /// It may not have had its right before this revision. Instead of an earlier change that is outdated, it gets a
-    /// dump.
+    /// The revision since which the client is known to have had the right to read. Instead of an earlier
+    /// change that is outdated, it gets a dump of the current keys.
     pub(crate) readable_since: Index,
-    /// It needs frequent bookmarks, to notice soon that this node has failed.
+    /// Whether the client needs frequent bookmarks (progress events), to notice soon that this node has failed.
     pub(crate) wants_heartbeats: bool,
     /// Whether the client is an `EventSource`, which resumes from the last `id` even after events without one.
     pub(crate) is_event_source: bool,
@@ -198,12 +198,13 @@ impl Watcher {
         is_awaited && is_dumped && self.follows(change)
     }
 
-    /// A change that a later gap has erased has an empty key. That gap resets the watchers that it concerns.
+    /// Whether the change is in the watched range. A change that a later gap in the history has erased has an
+    /// empty key, and never matches: that gap restarts the watchers that it concerns.
     fn follows(&self, change: &Change) -> bool {
         !change.key.is_empty() && self.subscription.range.contains(&change.key)
     }
 
-    /// Whether the change shows a value or a key that may have been gone before the client could read it.
+    /// Whether the change shows a value or a key that may have been gone before the client got the right to read it.
     pub(super) fn predates_right(&self, change: &Change, store: &Store) -> bool {
         change.revision <= self.subscriber.readable_since
             && store.get(&change.key).is_none_or(|item| item.revision != change.revision)

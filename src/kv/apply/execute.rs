@@ -110,7 +110,8 @@ impl Store {
         self.idempotency.evict(time);
     }
 
-    /// `is_stored` means that the outcome will be stored under an idempotency key.
+    /// Checks a command's condition, and executes the command if it holds. `is_stored` means that the outcome
+    /// will be stored under an idempotency key.
     fn run_command(
         &mut self,
         index: Index,
@@ -176,7 +177,7 @@ impl Store {
         Ok(Applied::Written)
     }
 
-    /// Builds the items of the entry at `index`.
+    /// A builder for the items that the entry at `index` writes.
     pub(in crate::kv) fn item_builder(&self, index: Index) -> ItemBuilder {
         ItemBuilder { revision: index, now: self.logical_time, attribution: self.attribution.clone() }
     }

@@ -8,7 +8,7 @@ use crate::kv::store::Store;
 use crate::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_PREFIX_KEYS_MAX};
 
 impl Store {
-    /// Names the keys that the present waiters may be granted.
+    /// Calls `name` with each key that may be granted to a write that is now queued for a lock or a slot.
     ///
     /// If neither this nor [`Store::name_changes`] of any later command names a key, then the key is the same
     /// after these commands as it is now.
@@ -18,14 +18,15 @@ impl Store {
         }
     }
 
-    /// A lock that is held passes on only after a command that names its key.
+    /// Calls `name` with the key of an acquisition, unless it is a lock that is held. Such a lock is granted
+    /// only after a command that names its key anyway.
     fn name_grant(&self, acquisition: &Acquisition, mut name: impl FnMut(Keys<'_>)) {
         if !acquisition.if_absent || !self.items.contains(&acquisition.key) {
             name(Keys::One(&acquisition.key));
         }
     }
 
-    /// Names the keys that a later command may write, renew or delete: see [`Store::name_grants`].
+    /// Calls `name` with the keys that a later command may write, renew or delete: see [`Store::name_grants`].
     pub(crate) fn name_changes(&self, id: WriteId, command: &Command, mut name: impl FnMut(Keys<'_>)) {
         match command {
             Command::Put { key, condition, .. }
@@ -67,8 +68,8 @@ impl Store {
         }
     }
 
-    /// The work of applying a command to the present state, beyond that for any entry. It is an estimate, in
-    /// the bytes of [`APPLY_BYTES_PER_TURN_MAX`].
+    /// Estimates the work of applying a command to the present state, beyond the fixed cost of any entry. The
+    /// unit is bytes, as in [`APPLY_BYTES_PER_TURN_MAX`].
     pub(crate) fn work_of(&self, command: &Command) -> usize {
         let value_len = |key: &str| self.items.get(key).map_or(0, |item| item.value.len());
         let work = match command {
@@ -91,7 +92,7 @@ impl Store {
                 });
                 works.fold(0, usize::saturating_add)
             }
-            // The usual renewal needs no entry, and the leader lets clients take turns with the others.
+            // The usual renewal needs no entry, and the leader serves the renewals of clients round robin.
             Command::Renew(_) => return 0,
             _ => 0,
         };

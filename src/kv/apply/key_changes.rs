@@ -1,5 +1,5 @@
-//! Every write and deletion of a key goes through this file. It tells all that follows the keys: watches,
-//! lines, the leader's deadlines, the readers in progress, and the versions.
+//! Every write and deletion of a key goes through this file. It notifies everything that depends on the keys:
+//! watches, queues, the leader's deadlines, the readers in progress, and the versions.
 //!
 //! The versions are trimmed after each single key. So they never exceed their budget, and the result does not
 //! depend on the size of the steps in which a node applies an entry.
@@ -51,7 +51,7 @@ impl Store {
         self.progress = None;
     }
 
-    /// Deleting a missing key is no change.
+    /// Deletes a key, and records the change. Deleting a missing key is no change.
     fn remove_key(&mut self, revision: Index, key: Arc<str>, kind: ChangeKind, old_value: OldValue) {
         let Some(old) = self.items.remove(&key) else { return };
         let change = Change { revision, key, kind, attribution: self.attribution.clone(), is_last: false };

@@ -42,7 +42,7 @@ impl Store {
         usize::try_from(self.idempotency.bytes).expect("the stored outcomes are in memory")
     }
 
-    /// The keys whose values the stored outcomes lose if this command is executed now.
+    /// The keys whose values this command would remove from the stored outcomes, if it were executed now.
     fn forgotten_by<'a>(&self, command: &'a Command) -> Option<Keys<'a>> {
         if self.level < OUTCOMES_FORGET_LEVEL {
             return None;
@@ -58,7 +58,7 @@ impl Store {
     }
 }
 
-/// Returns whether one of the results had a value of these keys.
+/// Removes the values of `keys` from the results of a transaction. Returns whether there were any.
 fn forget_values(results: &mut [OperationResult], keys: Keys<'_>) -> bool {
     let mut has_changed = false;
     for result in results {

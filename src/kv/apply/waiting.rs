@@ -1,8 +1,8 @@
-//! The rules of waiting in line: joining, leaving and granting.
+//! The rules of the queues for locks and semaphore slots: joining, leaving and granting.
 //!
 //! The entry that frees a key or a slot also grants it, so no other write gets in between. After each entry,
 //! no waiter can take a free key or slot. So a write whose condition holds when it arrives overtakes no
-//! waiter, and need not look at the line. A key that has a slot already takes no further one, so the writes
+//! waiter, and need not look at the queue. A key that has a slot already takes no further one, so the writes
 //! of such a key have no order among themselves.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use crate::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::raft::types::{Incarnation, Index, NodeId};
 
 impl Store {
-    /// All lines.
+    /// All queues for locks and slots.
     #[must_use]
     pub fn lines(&self) -> &Lines {
         &self.lines
@@ -33,7 +33,7 @@ impl Store {
         self.lines.list(key)
     }
 
-    /// One page of the lines whose names are in a range. Each line is whole.
+    /// One page of the lock and slot queues whose names are in a range. No queue is split between pages.
     #[must_use]
     pub fn lines_page(&self, range: &KeyRange, limit: usize) -> LinesPage {
         self.lines.page(range, limit, PAGE_BYTES_MAX)
@@ -45,7 +45,7 @@ impl Store {
         &self.ended_waits
     }
 
-    /// Whether any further command may grant a key.
+    /// Whether some queue may have a waiter that can get its key, so that the next command of any kind may grant it.
     #[must_use]
     pub fn has_due_lines(&self) -> bool {
         !self.due_lines.is_empty()
@@ -77,9 +77,9 @@ impl Store {
         }
     }
 
-    /// Handles a write that has the idempotency key of a waiter: it takes over that place. Returns `None` if
-    /// the write is to be executed, because it has no such key, or because it gives the place up by not
-    /// waiting.
+    /// Lets a retry take over the place of the queued write that has the same idempotency key. Returns `None`
+    /// if the retry is to be executed instead: either no waiter has that key, or the retry does not wait and
+    /// so gives the place up.
     pub(in crate::kv) fn take_over(
         &mut self,
         owner: WriteId,
@@ -100,7 +100,8 @@ impl Store {
         Some(Applied::Waiting)
     }
 
-    /// A retry has received the stored outcome. If that is a grant, it must not be undone any more.
+    /// Makes the grant of a lock or slot with this idempotency key final. A retry has received its stored
+    /// outcome, so it must no longer be undone.
     pub(in crate::kv) fn confirm_grant(&mut self, idempotency_key: &str) {
         self.lines.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
     }
@@ -144,17 +145,17 @@ impl Store {
         }
     }
 
-    /// Grants what the command of the entry at `index` has freed.
+    /// Grants the locks and slots that the entry at `index` has freed to their next waiters.
     pub(in crate::kv) fn advance_lines(&mut self, index: Index) {
         if self.due_lines.is_empty() {
             return;
         }
 
         let mut postponed = BTreeSet::new();
-        // A grant is a change, too, and makes its lines due again.
+        // A grant is a change, too, and makes its queues due again.
         while self.has_due_lines() {
             let mut names = Vec::from_iter(std::mem::take(&mut self.due_lines));
-            // Several lines may wait for the same key.
+            // Several queues may wait for the same key.
             names.sort_by_cached_key(|name| self.lines.first_in(name).map(|waiter| waiter.joined));
             for name in names {
                 let is_done = self.advance_line(index, &name);
@@ -166,8 +167,8 @@ impl Store {
         self.due_lines = postponed;
     }
 
-    /// Grants to the waiters of one line, in order. Returns `false` if a waiter must wait for the next entry,
-    /// because an entry writes a key only once.
+    /// Grants to the waiters of one queue, in order. Returns `false` if a waiter must wait for the next
+    /// entry, because an entry writes a key only once.
     fn advance_line(&mut self, index: Index, name: &LineName) -> bool {
         let Some(first) = self.lines.first_in(name) else { return true };
         let mut vacancies = self.vacancies(&first.acquisition);
@@ -193,7 +194,7 @@ impl Store {
         is_done
     }
 
-    /// How many more keys may be created in the line of this acquisition.
+    /// How many more keys may be created now for the lock or the slots of this acquisition.
     fn vacancies(&self, acquisition: &Acquisition) -> usize {
         let LineName::Slots(prefix) = LineName::of(acquisition) else {
             return if self.items.contains(&acquisition.key) { 0 } else { 1 };

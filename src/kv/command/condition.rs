@@ -23,8 +23,8 @@ pub enum Matcher {
     Revisions(#[serde(deserialize_with = "named_revisions")] Vec<Index>),
 }
 
-/// Accepts any number, unlike [`Index`]. A client may name a revision that no log can reach; it simply never
-/// matches.
+/// Deserializes the revisions of a condition, and accepts any number, unlike [`Index`]. A client may name a
+/// revision that no log can reach; it simply never matches.
 fn named_revisions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Index>, D::Error> {
     Vec::<u64>::deserialize(deserializer).map(|list| list.into_iter().map(Index).collect())
 }
@@ -47,7 +47,7 @@ pub enum Requirement {
 }
 
 impl Condition {
-    /// The key must not exist.
+    /// The condition that the key does not exist.
     #[must_use]
     pub fn if_absent() -> Condition {
         Condition { if_match: None, if_none_match: Some(Matcher::Any) }

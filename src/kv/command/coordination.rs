@@ -1,4 +1,4 @@
-//! The arguments of the commands that renew keys and wait in line.
+//! The arguments of the commands that renew keys and wait in a queue.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +33,7 @@ pub enum RenewalTarget {
     Value {
         /// The key.
         key: String,
-        /// Any bytes.
+        /// The value, which may be any bytes.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
         /// Renew or write only if all of these hold for the key.
@@ -41,12 +41,12 @@ pub enum RenewalTarget {
     },
 }
 
-/// A put that takes a lock or one of several slots, and may wait in line for it.
+/// A put that takes a lock or one of the slots of a semaphore, and may wait in a queue for it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Acquisition {
     /// The key.
     pub key: String,
-    /// Any bytes.
+    /// The value, which may be any bytes.
     #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
     /// The value's content type, if the client gave one.
@@ -55,11 +55,11 @@ pub struct Acquisition {
     pub ttl_ms: Option<u64>,
     /// The key must not exist. Always set for a lock.
     pub if_absent: bool,
-    /// The key must exist already, or fewer than this many keys must have its [`slot_prefix`]. `None`: the
-    /// key is a lock.
+    /// The size of the semaphore: the put succeeds if the key exists already, or if fewer than this many keys
+    /// have its [`slot_prefix`]. `None`: the key is a lock.
     pub slots: Option<u32>,
     /// How long the client waits. Always set for a lock. The state machine does not count this time: the
-    /// client's node leaves the line when it is up.
+    /// client's node leaves the queue when it is up.
     pub wait_ms: Option<u64>,
 }
 
@@ -73,7 +73,7 @@ impl Renewal {
         }
     }
 
-    /// The keys that it may renew or write.
+    /// The keys that the renewal may renew or write.
     pub(crate) fn keys(&self) -> Keys<'_> {
         match &self.target {
             RenewalTarget::Key { key, .. } | RenewalTarget::Value { key, .. } => Keys::One(key),
@@ -81,7 +81,8 @@ impl Renewal {
         }
     }
 
-    /// Whether its client sees it as a write. Clients that wait for such writes are told of it.
+    /// Whether the client sent this renewal as a write of a value. Long polls that wait for any write of the
+    /// key are told of it.
     #[must_use]
     pub fn is_rewrite(&self) -> bool {
         matches!(self.target, RenewalTarget::Value { .. })

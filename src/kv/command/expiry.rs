@@ -1,17 +1,18 @@
-//! What a [`Command::Expire`] names. It has one list for keys and for stored outcomes, and only this file knows
-//! how they differ there.
+//! Encodes the targets of a [`Command::Expire`]. The command has one list for both keys and stored outcomes,
+//! and only this file knows how to tell them apart.
 
 use crate::kv::command::Command;
 use crate::raft::types::Index;
 
-/// Added to the revision of a stored outcome. No key has such a revision.
+/// Marks an element of an `Expire` command as a stored outcome, when it is added to the revision. No key has
+/// so high a revision.
 const OUTCOME_OFFSET: u64 = 1 << 62;
 
-/// What one element of the list stands for, with its revision.
+/// What one element of an `Expire` command removes, with its revision.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kv) enum Expiry {
     Key(Index),
-    /// The name is an idempotency key.
+    /// A stored outcome. The element's name is its idempotency key.
     Outcome(Index),
 }
 

@@ -53,9 +53,9 @@ impl From<Command> for Write {
 pub enum Command {
     /// Set the value of a key.
     Put {
-        /// 1 to `KEY_BYTES_MAX` bytes of UTF-8.
+        /// The key: 1 to `KEY_BYTES_MAX` bytes of UTF-8.
         key: String,
-        /// Any bytes. The item keeps this allocation.
+        /// The value, which may be any bytes. The item keeps this allocation.
         #[serde(with = "shared_bytes")]
         value: Arc<[u8]>,
         /// The value's content type, if the client gave one.
@@ -101,7 +101,7 @@ pub enum Command {
     },
     /// Delete all keys that start with a prefix. The empty prefix matches all keys.
     DeletePrefix {
-        /// At most `KEY_BYTES_MAX` bytes.
+        /// The prefix, of at most `KEY_BYTES_MAX` bytes.
         prefix: String,
     },
     /// Run several writes and reads atomically, depending on conditions.
@@ -126,13 +126,14 @@ pub enum Command {
         /// that the leader saw expire. A key that was written or renewed by an entry since then is kept.
         keys: Vec<(String, Index)>,
     },
-    /// Take a lock or a slot, or wait in line for it.
+    /// Take a lock or a slot, or wait in a queue for it.
     Acquire(Box<Acquisition>),
-    /// Leave a line. The waiter's node sends this.
+    /// Leave the queue for a lock or a slot. The waiter's node sends this.
     Leave {
         /// The sequence number of the [`Command::Acquire`], which came from the same process.
         seq: u64,
-        /// No client will learn of a grant, so a grant is undone. Otherwise the time is up.
+        /// Whether the waiter leaves because its client is gone, and not because its time is up. A grant is
+        /// then undone, since no client would learn of it.
         is_client_gone: bool,
     },
     /// Remove all waiters of one process. Only the leader proposes this.
@@ -151,12 +152,12 @@ pub enum Command {
     },
     /// Like [`Command::DeletePrefix`], but no version keeps a value of such a key afterwards.
     ForgetPrefix {
-        /// At most `KEY_BYTES_MAX` bytes.
+        /// The prefix, of at most `KEY_BYTES_MAX` bytes.
         prefix: String,
     },
-    /// Set the budget of the versions.
+    /// Set how many bytes the old versions of keys may take.
     KeepVersions {
-        /// At most `VERSIONS_BYTES_MAX`. 0 keeps none.
+        /// The budget in bytes, at most `VERSIONS_BYTES_MAX`. 0 keeps no versions.
         bytes: u64,
     },
     /// Fit the versions to the memory and the disks of the nodes. Only the leader proposes this.
@@ -167,23 +168,23 @@ pub enum Command {
 /// none takes effect.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Transaction {
-    /// At most `TRANSACTION_OPERATIONS_MAX`.
+    /// The conditions, each with its key. At most `TRANSACTION_OPERATIONS_MAX`.
     pub conditions: Vec<(String, Requirement)>,
-    /// At most `TRANSACTION_OPERATIONS_MAX`, together with `otherwise`. Each operation sees the effects of
-    /// earlier ones.
+    /// The operations to run if all conditions hold. At most `TRANSACTION_OPERATIONS_MAX`, together with
+    /// `otherwise`. Each operation sees the effects of earlier ones.
     pub then: Vec<Operation>,
-    /// With `None`, the transaction fails if a condition does not hold.
+    /// The operations to run if a condition does not hold. With `None`, the transaction fails instead.
     pub otherwise: Option<Vec<Operation>>,
 }
 
 /// One step of a transaction.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Operation {
-    /// See [`Command::Put`].
+    /// Set the value of a key: see [`Command::Put`].
     Put {
         /// The key.
         key: String,
-        /// Any bytes.
+        /// The value, which may be any bytes.
         #[serde(with = "serde_bytes")]
         value: Vec<u8>,
         /// The value's content type.
@@ -191,7 +192,7 @@ pub enum Operation {
         /// The key's time to live.
         ttl_ms: Option<u64>,
     },
-    /// See [`Command::Add`].
+    /// Add to a key's number: see [`Command::Add`].
     Add {
         /// The key.
         key: String,
@@ -200,7 +201,7 @@ pub enum Operation {
         /// The key's time to live.
         ttl_ms: Option<u64>,
     },
-    /// See [`Command::Delete`].
+    /// Delete a key: see [`Command::Delete`].
     Delete {
         /// The key.
         key: String,
@@ -305,7 +306,7 @@ impl Command {
         }
     }
 
-    /// How long the command's client waits in line, if it does.
+    /// How long the command's client waits for a lock or a slot, if it does.
     #[must_use]
     pub fn wait_ms(&self) -> Option<u64> {
         let Command::Acquire(acquisition) = self else { return None };

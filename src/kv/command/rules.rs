@@ -49,8 +49,8 @@ pub enum CommandError {
          total; root takes no prefixes, because it has all rights"
     )]
     Token,
-    /// The number of slots is out of range, or the key has no slash. Or a lock does not wait for a missing
-    /// key.
+    /// An acquisition is invalid. For slots, their number is out of range or the key has no slash. For a
+    /// lock, `if_absent` or `wait_ms` is not set.
     #[error("slots must be from 1 to {SLOTS_MAX}, and need a key with a slash, like reboot/host1")]
     Slots,
     /// The size for versions exceeds [`VERSIONS_BYTES_MAX`].

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub(super) struct Interner<T> {
     numbers: BTreeMap<T, usize>,
-    /// By number: the text, and how many keys use it.
+    /// Each text with the count of keys that use it, indexed by the text's number.
     texts: Vec<Option<(T, u64)>>,
     unused: Vec<usize>,
     /// The number that was acquired last, which is usually wanted again.

@@ -24,6 +24,7 @@ pub(super) struct Items {
     derived: Derived,
 }
 
+/// The totals and indexes that are computed from the items.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Derived {
     bytes: u64,
@@ -99,12 +100,13 @@ impl Items {
         self.map.has_hints()
     }
 
-    /// See [`PackedMap::add_hints`].
+    /// Remembers where these keys are, to speed up lookups: see [`PackedMap::add_hints`].
     pub(super) fn add_hints(&mut self, keys: &[&[u8]]) {
         self.map.add_hints(keys);
     }
 
-    /// See [`PackedMap::prefetch`]. Returns how many of the keys had a hint.
+    /// Loads the items of these keys into the CPU cache: see [`PackedMap::prefetch`]. Returns for how many
+    /// keys the location was remembered.
     pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> usize {
         let records = self.map.prefetch(keys);
         let values: Batch<&Arc<[u8]>> = records.iter().filter_map(|record| record.attachment).collect();
@@ -149,7 +151,7 @@ impl Items {
         records.map(|record| (text(record.key), self.unpack(record)))
     }
 
-    /// Like [`Items::iter_from`], without the cost of the items.
+    /// Iterates over the keys from `first` on. Unlike [`Items::iter_from`], it does not unpack the items.
     pub(super) fn keys_from<'a>(&'a self, first: Bound<&str>) -> impl Iterator<Item = &'a str> + use<'a> {
         self.map.iter_from(first.map(str::as_bytes)).map(|record| text(record.key))
     }
@@ -185,7 +187,7 @@ impl Items {
         self.derived.leased.len() as u64
     }
 
-    /// The keys whose lease is of the entry `first` or a later one, each after that entry, in order.
+    /// The keys whose lease was set by the entry `first` or a later one, each with that entry's index, in order.
     pub(super) fn leased_from(&self, first: Index) -> impl Iterator<Item = (Index, &str)> {
         let records = self.derived.leased.iter_from(Bound::Included(&first.0.to_be_bytes()));
         records.map(split_index_key).map(|(entry, key)| (Index(entry), key))

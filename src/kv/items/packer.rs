@@ -20,7 +20,7 @@ use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 use crate::util::varint::{VARINT_BYTES_MAX, push_varint, take_varint};
 
-/// A value up to this length stands in the record. Copying it costs about as much as sharing it.
+/// A value up to this length is stored inline in the record. Copying it costs about as much as sharing it.
 const INLINE_BYTES_MAX: usize = 176;
 const NUMBERS_MAX: usize = 7;
 const BODY_BYTES_MAX: usize = 1 + NUMBERS_MAX * VARINT_BYTES_MAX + INLINE_BYTES_MAX;
@@ -43,7 +43,8 @@ pub(super) struct ItemPacker {
 }
 
 impl ItemPacker {
-    /// `body` must be empty. The record can be unpacked until the item is passed to [`ItemPacker::release`].
+    /// Encodes an item as a record in `body`, which must be empty. The record can be unpacked until the item
+    /// is passed to [`ItemPacker::release`].
     pub(super) fn pack<'a>(&mut self, key: &'a str, item: &'a Item, body: &'a mut Body) -> Record<'a> {
         let mut flags = 0;
         body.push(flags);
@@ -109,7 +110,7 @@ impl ItemPacker {
         Item { value, content_type, revision, expires_at, lease, attribution }
     }
 
-    /// Call this when the record of an item has left the map.
+    /// Releases the item's interned content type and writer. Call this when the record of an item has left the map.
     #[inline(always)]
     pub(super) fn release(&mut self, item: &Item) {
         if let Some(content_type) = &item.content_type {

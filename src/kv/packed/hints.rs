@@ -6,23 +6,23 @@
 
 use crate::kv::packed::page::PAGE_RECORDS_MAX;
 
-/// A smaller map is searched quickly enough.
+/// The fewest keys for which a map has hints. A smaller map is searched quickly enough.
 const KEYS_MIN: usize = 64;
-/// A hint cannot name most places of a larger map.
+/// The most keys for which a map has hints. The 16 bits of a hint cannot address most records of a larger map.
 const KEYS_MAX: usize = 32 << 10;
-/// 2^64 divided by the golden ratio.
+/// The multiplier of the hash function: 2^64 divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// The numbers of a group, a page and a record.
+/// The probable location of a key: the numbers of its group, page and record.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hint(u16);
 
-/// About one pair of hints for each key.
+/// A hash table of probable key locations, with about one pair of hints for each key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hints(Vec<[Hint; 2]>);
 
 impl Hint {
-    /// `None` if the group's number is too high.
+    /// Packs a location into a hint. Returns `None` if the group's number is too high.
     pub(super) fn new(group: usize, page: usize, record: usize) -> Option<Hint> {
         u16::try_from((group * PAGE_RECORDS_MAX + page) * PAGE_RECORDS_MAX + record).ok().map(Hint)
     }

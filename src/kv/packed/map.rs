@@ -14,17 +14,19 @@ use crate::util::cache::Batch;
 /// A page with fewer records is joined with a neighbour, if both fit in one.
 const PAGE_RECORDS_MIN: usize = PAGE_RECORDS_MAX / 4;
 
-/// The map. Equal content can be divided into pages in different ways, and equality ignores that.
+/// A sorted map from byte strings to short records, packed into pages. Equal content can be divided into
+/// pages in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kv) struct PackedMap {
-    /// No group and no page is empty.
+    /// The groups of pages, in key order. No group and no page is empty.
     groups: Vec<Group>,
     len: usize,
     hints: Hints,
-    /// The location of the last slot, if its key was removed.
+    /// The location of the key that was changed last, if that change removed it.
     last_removal: Option<Location>,
 }
 
+/// A run of consecutive pages.
 #[derive(Clone, Debug, Default)]
 struct Group {
     /// The first key of each page. Searching the pages themselves would miss the cache at every step.
@@ -69,8 +71,8 @@ impl PackedMap {
         !self.hints.is_empty()
     }
 
-    /// Remembers where those of these keys are that exist, if the map has a size for hints. Writes do that
-    /// by themselves.
+    /// Remembers the locations of those `keys` that exist, unless the map is too small or too large for
+    /// hints. Writes do that by themselves.
     pub(in crate::kv) fn add_hints(&mut self, keys: &[&[u8]]) {
         self.hints.grow_for(self.len);
         for key in keys {
@@ -83,7 +85,7 @@ impl PackedMap {
         }
     }
 
-    /// Prepares for lookups of the keys that have a hint, and returns their records: see
+    /// Loads the records of the keys that have a hint into the CPU cache, and returns them: see
     /// [`cache`](crate::util::cache).
     pub(in crate::kv) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Record<'_>> {
         let rows: Batch<usize> = keys.iter().filter_map(|key| self.hints.row_of(key)).collect();
@@ -321,7 +323,7 @@ impl Slot<'_> {
         self.map.record_at(self.location)
     }
 
-    /// See [`Page::take_attachment`].
+    /// Takes the long value out of the record in this slot, if there is one: see [`Page::take_attachment`].
     #[inline(always)]
     pub(in crate::kv) fn take_attachment(&mut self) -> Option<Arc<[u8]>> {
         if !self.location.is_occupied {
@@ -330,7 +332,7 @@ impl Slot<'_> {
         self.map.page_mut(self.location).take_attachment(self.location.record)
     }
 
-    /// The record must have the key of this slot.
+    /// Inserts or replaces the record, which must have the key of this slot.
     #[inline(always)]
     pub(in crate::kv) fn set(self, record: Record<'_>) {
         let Slot { map, location } = self;
@@ -365,7 +367,7 @@ mod tests {
 
     use super::*;
 
-    /// Enough for several groups.
+    /// The number of keys in the tests: enough for several groups.
     const KEYS: u16 = 2_048;
 
     /// For each key: the body and the attachment.
@@ -396,7 +398,7 @@ mod tests {
         prop::collection::vec(run, 1..12)
     }
 
-    /// The empty key, and keys that are prefixes of others, are among them.
+    /// The test key for a number. The results include the empty key, and keys that are prefixes of others.
     fn key(number: u16) -> Vec<u8> {
         format!("{number:04}").trim_end_matches('0').into()
     }

@@ -36,7 +36,7 @@ pub(in crate::kv) struct Page {
     bytes: Vec<u8>,
     /// Where each record begins in `bytes`.
     starts: ArrayVec<u16, PAGE_RECORDS_MAX>,
-    /// In the order of their records.
+    /// The long values that are stored outside the page, in the order of their records.
     attachments: Vec<Arc<[u8]>>,
     /// One bit for each record, set if it has an attachment.
     attached: u64,
@@ -121,7 +121,7 @@ impl Page {
         Record { key, body, attachment }
     }
 
-    /// Loads both ends of a record, which need not exist: see [`cache`](crate::util::cache).
+    /// Loads both ends of a record into the CPU cache, if it exists: see [`cache`](crate::util::cache).
     #[inline(always)]
     pub(in crate::kv) fn prefetch(&self, position: usize) {
         let span = self.span(position);
@@ -150,7 +150,7 @@ impl Page {
         rest[..record.key.len()].copy_from_slice(record.key);
     }
 
-    /// Like [`Page::replace`], if the key stays the same.
+    /// Replaces the body and the attachment of a record. Unlike with [`Page::replace`], the key must stay the same.
     #[inline(always)]
     pub(in crate::kv) fn replace_content(&mut self, position: usize, record: Record<'_>) {
         let Record { key, body, attachment } = record;

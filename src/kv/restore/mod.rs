@@ -76,7 +76,7 @@ pub struct Restore {
     read: u64,
     /// The last read failed because its bytes have not all arrived yet.
     needs_more: bool,
-    /// Once it is parsed: the header, and the hash of everything parsed so far.
+    /// The header, and the hash of everything parsed so far. `None` until the header is parsed.
     header: Option<(Header, StateHash)>,
     pub(super) store: Store,
     /// The key of the last item. No key is empty.

@@ -90,7 +90,7 @@ impl Restore {
         Ok(sessions)
     }
 
-    /// Returns the record, and whether its outcome has values of keys.
+    /// Parses an idempotency record. Also returns whether its outcome contains values of keys.
     pub(super) fn read_record(
         &mut self,
         header: &Header,

@@ -7,7 +7,7 @@
 //!  | length | sections |                                                      not in version 3
 //!  | versions |                                                               only in version 5
 //!  | revision | time | fingerprint | key len | outcome len | key | outcome |  one per record, by revision
-//!  | see version_format.rs |                                                  one per version, oldest first
+//!  | see versions/format.rs |                                                 one per version, oldest first
 //!  | see item_format.rs |                                                     one per item, by key
 //!  | state hash |                                                             trailer
 //! ```

@@ -12,7 +12,7 @@ use crate::kv::versions::Versions;
 use crate::raft::types::Index;
 use crate::util::bytes::u64_at;
 
-/// A section's number and length have 64 bits each.
+/// The size of a section's header: its number and its length, with 64 bits each.
 const SECTION_HEADER_BYTES: usize = 16;
 
 /// The kinds of sections, with the numbers that they have in snapshots.

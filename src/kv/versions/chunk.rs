@@ -1,7 +1,7 @@
 //! A chunk of a [`VersionList`](crate::kv::versions::list::VersionList): neighbouring versions in one allocation.
 //!
-//! A version that goes leaves a hole, which nothing reads. Each version costs more of the budget than it needs
-//! here, and the holes may take that difference. Then the chunk is copied without them.
+//! A removed version leaves a hole, which nothing reads. Each version costs more of the budget than it needs
+//! here, and the holes may take that difference. When they take more, the chunk is copied without them.
 
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
@@ -17,18 +17,20 @@ use crate::util::cache::{Batch, touch, touch_slice};
 pub(super) const CHUNK_BYTES_MAX: usize = 32 << 10;
 /// Most versions in a chunk. Removing one moves the spans of the later ones.
 const CHUNK_VERSIONS_MAX: usize = 512;
-/// A longer value keeps its own allocation. A shorter one would pin a page of memory that it does not fill.
+/// Most bytes in a value that is copied into a chunk. A longer value keeps its own allocation. For a shorter
+/// one, that would pin a page of memory that it does not fill.
 const PACKED_VALUE_BYTES_MAX: usize = 4 << 10;
-/// Most bytes in both writers of a packed version. Copies of longer ones would exceed the version's cost.
+/// Most bytes in the two writer names of a version that is copied into a chunk. Copies of longer ones would
+/// exceed the version's cost.
 const PACKED_WRITERS_BYTES_MAX: usize = 112;
 /// What a version needs in the indexes besides its key, in bytes.
 const INDEX_BYTES: usize = 72;
-/// The holes that a long version allows, in bytes.
+/// The bytes of unused space that a chunk may have for each version that is stored outside its bytes.
 const LONG_HOLE_BYTES: usize = 8;
 /// About this many bytes of a version come before its value.
 const HEAD_BYTES: usize = 128;
 
-/// Versions, oldest first. A clone shares the bytes.
+/// A run of consecutive versions in one allocation, oldest first. A clone shares the bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chunk {
     bytes: Arc<Vec<u8>>,
@@ -42,7 +44,7 @@ pub(super) struct Chunk {
     hole_bytes_max: usize,
     /// How many versions of each kind there are.
     counts: [u16; VersionKind::COUNT],
-    /// See [`Chunk::unpacked`].
+    /// Decoded copies of the versions, for tests: see [`Chunk::unpacked`].
     unpacked: OnceLock<Vec<Version>>,
 }
 
@@ -163,7 +165,7 @@ impl Chunk {
         StoredVersion::Packed(PackedVersion { bytes: &self.bytes[span.range()] })
     }
 
-    /// Prepares for the removal of versions, each from its chunk: see [`cache`](crate::util::cache).
+    /// Loads versions into the CPU cache before each is removed from its chunk: see [`cache`](crate::util::cache).
     pub(super) fn prefetch(chunks: &Batch<&Chunk>, positions: &Batch<Position>) {
         for chunk in chunks {
             touch((chunk.bytes.len(), chunk.spans.len(), chunk.counts[0]));
@@ -211,14 +213,14 @@ impl Chunk {
         self.unpacked.take();
     }
 
-    /// Frees the room for further versions.
+    /// Frees the spare capacity that was reserved for further versions.
     pub(super) fn close(&mut self) {
         Arc::make_mut(&mut self.bytes).shrink_to_fit();
         self.spans.shrink_to_fit();
         self.long.shrink_to_fit();
     }
 
-    /// Returns the size that the version had in a snapshot, in bytes.
+    /// Removes a version, and returns the size that it had in a snapshot, in bytes.
     pub(super) fn remove(&mut self, row: usize) -> u64 {
         let version = self.get(row);
         let snapshot_bytes = version.snapshot_bytes();
@@ -237,7 +239,7 @@ impl Chunk {
         snapshot_bytes
     }
 
-    /// Overwrites a version that keeps an item with the same version without it.
+    /// Removes the old value from a version, by overwriting the version with `without_value`.
     pub(super) fn forget(&mut self, row: usize, without_value: &Version) {
         self.unpacked.take();
         let old = self.spans[row].range();

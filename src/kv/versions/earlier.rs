@@ -1,4 +1,5 @@
-//! The earlier versions of all keys: those that have a newer version with a replaced item.
+//! Ranks keys by the cost of their *earlier* versions, to choose which version is dropped. A version is
+//! earlier if its key has a newer version with a replaced item.
 
 use crate::kv::version::{Position, RANK_BITS, VersionKind};
 use crate::kv::versions::index::Summary;
@@ -7,13 +8,13 @@ use crate::limits::{KEY_VERSIONS_MAX, VALUE_BYTES_MAX};
 
 const _: () = assert!(KEY_VERSIONS_MAX * 2 * VALUE_BYTES_MAX <= u32::MAX as usize, "their cost has 32 bits");
 
-/// The earlier versions of one key: their cost, and below it the rank of the oldest. The greatest goes first:
-/// the most costly, and of those the newest. That is usually the key that was just written, whose memory is
-/// still in the processor's cache.
+/// The eviction priority of one key's earlier versions: their cost in the high bits, and the rank of the
+/// oldest in the low bits. The greatest is dropped first: the most costly, and of those the newest. That is
+/// usually the key that was just written, whose memory is still in the CPU cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Earlier(u128);
 
-/// One element for each key that has earlier versions.
+/// The eviction priorities of all keys that have earlier versions.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct EarlierSet {
     keys: MaxSet<Earlier>,
@@ -45,7 +46,7 @@ impl EarlierSet {
         self.keys.greatest().map(|earlier| Position::of_rank(earlier.0))
     }
 
-    /// Call this when the versions of a key have changed.
+    /// Replaces the eviction priority of one key. Call this when the versions of a key have changed.
     #[inline(always)]
     pub(super) fn replace(&mut self, old: Option<Earlier>, new: Option<Earlier>) {
         if let Some(old) = old {

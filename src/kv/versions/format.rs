@@ -119,7 +119,7 @@ impl<'a> PackedVersion<'a> {
         }
     }
 
-    /// The size of all numbers and writers, in bytes.
+    /// The offset of the key in the encoded version. All numbers and writer names come before it.
     pub(super) fn key_start(self) -> usize {
         let item_start = self.attribution_end(VERSION_HEADER_BYTES);
         if !self.has_item() {

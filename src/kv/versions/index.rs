@@ -13,7 +13,8 @@ use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
 use crate::util::cache::Batch;
 
-/// A key may also have a repeat, and for a moment one version too many.
+/// Most summaries of one key. Beyond its limit, a key may have one version of an unchanged write (a repeat),
+/// and for a moment one version too many.
 const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 2;
 const SUMMARY_BYTES: usize = 17;
 
@@ -22,7 +23,7 @@ const _: () = assert!(KEY_BYTES_MAX + SUMMARIES_MAX * SUMMARY_BYTES <= RECORD_BY
 /// The summaries of one key, oldest first.
 pub(super) type Summaries = ArrayVec<Summary, SUMMARIES_MAX>;
 
-/// What is needed of a version to choose which one goes.
+/// The facts about a version that decide which version is dropped next.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Summary {
     pub(super) position: Position,
@@ -61,7 +62,7 @@ impl Summary {
     }
 }
 
-/// The position of a key's repeat, if it has one.
+/// The position of a key's repeat, the version of a write that changed nothing, if it has one.
 pub(super) fn repeat_in(summaries: &[Summary]) -> Option<Position> {
     let newest = summaries.last()?;
     if newest.kind == VersionKind::Repeat { Some(newest.position) } else { None }
@@ -97,7 +98,8 @@ impl VersionIndex {
         self.0.count_with_prefix(prefix.as_bytes())
     }
 
-    /// Prepares for updates of these keys. Returns the position of each one's oldest version, apart from creations.
+    /// Loads the summaries of these keys into the CPU cache. Returns the position of each one's oldest
+    /// version, apart from creations.
     pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Position> {
         let mut positions = Batch::new();
         for record in self.0.prefetch(keys) {

@@ -11,7 +11,8 @@ use crate::kv::versions::index::{Summaries, Summary};
 use crate::kv::versions::list::{Place, VersionList};
 use crate::raft::types::Index;
 
-/// Creations and earlier versions each have the budget divided by this.
+/// The divisor that gives creations and earlier versions their shares of the budget. A kind that exceeds its
+/// share is dropped first.
 const SHARES: u64 = 8;
 
 /// What the versions may cost, in bytes.
@@ -43,7 +44,7 @@ impl Ledger {
         self.bytes <= budget.without_repeats && self.bytes + self.repeat_bytes <= budget.with_repeats
     }
 
-    /// `None` if the versions fit in the budget.
+    /// The position of the version to drop next. `None` if the versions fit in the budget.
     #[inline(always)]
     pub(super) fn next_to_drop(&mut self, budget: Budget) -> Option<Position> {
         if self.fits(budget) {
@@ -115,8 +116,9 @@ impl Ledger {
         self.drop_at(repeat, version.position.revision, summaries);
     }
 
-    /// Call this before a version is dropped. The entry that is being applied keeps its count even without a
-    /// version, because more may follow. A repeat is no loss: there is nothing to undo.
+    /// Counts a version as lost for its entry. Call this before the version is dropped. The entry that is
+    /// being applied keeps its count even without a version, because more may follow. The version of an
+    /// unchanged write is no loss: there is nothing to undo.
     pub(super) fn count_loss(&mut self, place: Place, revision: Index, applying: Index) {
         let keeps_count = revision == applying || self.list.has_neighbour_of(place, revision);
         if !keeps_count {
@@ -126,7 +128,7 @@ impl Ledger {
         }
     }
 
-    /// Replaces a version that keeps an item by the same version without it.
+    /// Removes the old value from a version, by replacing the version with `without_value`.
     pub(super) fn forget(&mut self, place: Place, without_value: &Version, summaries: &mut Summaries) {
         let row = row_of(without_value.position, summaries);
         self.bytes -= u64::from(summaries[row].cost) - without_value.cost();

@@ -12,16 +12,17 @@ use crate::kv::versions::stored::StoredVersion;
 use crate::raft::types::Index;
 use crate::util::cache::Batch;
 
-/// The list. Equal versions can be divided into chunks in different ways, and equality ignores that.
+/// All versions, oldest first. Equal versions can be divided into chunks in different ways, and equality ignores that.
 #[derive(Clone, Debug, Default)]
 pub(super) struct VersionList {
-    /// None is empty.
+    /// The chunks, oldest first. No chunk is empty.
     chunks: VecDeque<Chunk>,
     /// The rank of each chunk's newest version. Searching the chunks would miss the cache at every step.
     last_ranks: Vec<u128>,
     len: usize,
     snapshot_bytes: u64,
-    /// For each kind: no such version is older. `None`: there has been none.
+    /// For each kind of version, a lower bound on the position of the oldest one. `None`: there has been no
+    /// such version.
     kinds_from: [Option<Position>; VersionKind::COUNT],
 }
 
@@ -83,12 +84,12 @@ impl VersionList {
         std::iter::successors(first, |place| self.previous(*place)).map(|place| self.get(place))
     }
 
-    /// See [`Chunk::unpacked`].
+    /// Decoded copies of all versions, for tests: see [`Chunk::unpacked`].
     pub(super) fn unpacked(&self) -> impl DoubleEndedIterator<Item = &Version> {
         self.chunks.iter().flat_map(Chunk::unpacked)
     }
 
-    /// See [`Chunk::unpacked`].
+    /// A decoded copy of one version, for tests: see [`Chunk::unpacked`].
     pub(super) fn unpacked_at(&self, place: Place) -> &Version {
         &self.chunks[place.chunk].unpacked()[place.row]
     }
@@ -115,7 +116,8 @@ impl VersionList {
         self.last_ranks.last().copied().map(Position::of_rank)
     }
 
-    /// The search goes on where the last one has ended, and skips the chunks without this kind.
+    /// The position of the oldest version of this kind. The search goes on where the last one has ended, and
+    /// skips the chunks without this kind.
     pub(super) fn oldest_of(&mut self, kind: VersionKind) -> Option<Position> {
         let mut start = self.find(self.kinds_from[kind as usize]?);
         for chunk in self.chunks.range(start.chunk..) {
@@ -143,7 +145,7 @@ impl VersionList {
         self.position(place).is_some_and(|position| position.revision == revision)
     }
 
-    /// Prepares for the removal of versions that exist: see [`cache`](crate::util::cache).
+    /// Loads existing versions into the CPU cache before they are removed: see [`cache`](crate::util::cache).
     pub(super) fn prefetch(&self, positions: &Batch<Position>) {
         let chunks: Batch<&Chunk> =
             positions.iter().map(|position| &self.chunks[self.chunk_of(*position)]).collect();
@@ -227,7 +229,7 @@ impl VersionList {
         self.limit_holes(place.chunk);
     }
 
-    /// See [`Chunk::forget`].
+    /// Removes the old value from a version: see [`Chunk::forget`].
     pub(super) fn forget(&mut self, place: Place, without_value: &Version) {
         let chunk = &mut self.chunks[place.chunk];
         self.snapshot_bytes -= chunk.get(place.row).snapshot_bytes() - version_bytes(without_value);
@@ -235,8 +237,8 @@ impl VersionList {
         self.limit_holes(place.chunk);
     }
 
-    /// The chunks at both ends may have more holes. The oldest is usually about to be emptied, and the newest has
-    /// its full size anyway.
+    /// Compacts a chunk if removed versions have left too many holes in it. The chunks at both ends may have
+    /// more holes. The oldest is usually about to be emptied, and the newest has its full size anyway.
     fn limit_holes(&mut self, number: usize) {
         let chunk = &self.chunks[number];
         let is_at_end = number == 0 || number + 1 == self.chunks.len();

@@ -8,13 +8,15 @@ const BLOCK_LEN_MAX: usize = 64;
 /// A block with fewer elements is joined with a neighbour.
 const BLOCK_LEN_MIN: usize = BLOCK_LEN_MAX / 4;
 
-/// The set. Equality ignores which element was added last.
+/// A set with quick access to its greatest element. Equality ignores which element was added last.
 #[derive(Clone, Debug)]
 pub(super) struct MaxSet<T> {
     latest: Option<T>,
-    /// The other elements, in order. There is always a block, and only a single one can be empty.
+    /// All elements but the one that was added last, in sorted blocks. There is always a block, and only a
+    /// single one can be empty.
     blocks: Vec<Vec<T>>,
-    /// One between each two blocks: above all elements of the first, and above none of the second.
+    /// The separators between neighbouring blocks. Each is greater than all elements before it, and not
+    /// greater than any after it.
     borders: Vec<T>,
 }
 
@@ -29,7 +31,7 @@ impl<T: Ord + Copy> MaxSet<T> {
         self.blocks.last()?.last().max(self.latest.as_ref())
     }
 
-    /// The element must not be in the set.
+    /// Adds an element, which must not be in the set.
     pub(super) fn insert(&mut self, element: T) {
         let Some(previous) = self.latest.replace(element) else { return };
         let (block, row) = self.locate(previous);
@@ -39,7 +41,7 @@ impl<T: Ord + Copy> MaxSet<T> {
         }
     }
 
-    /// The element must be in the set.
+    /// Removes an element, which must be in the set.
     pub(super) fn remove(&mut self, element: &T) {
         if self.latest.as_ref() == Some(element) {
             self.latest = None;
@@ -108,7 +110,7 @@ mod tests {
         let mut model = BTreeSet::new();
         let mut rng = Rng::new(1);
         for step in 0..6_000 {
-            // The set fills and empties in turn, so that blocks are split and joined.
+            // The set fills and empties alternately, so that blocks are split and joined.
             let is_filling = step % 2_000 < 700;
             let element = rng.range(0, 300);
             if is_filling && model.insert(element) {

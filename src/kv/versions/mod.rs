@@ -1,4 +1,5 @@
-//! The versions of all keys, and which of them goes first when they exceed their budget.
+//! The versions of all keys, and which of them is dropped first when they exceed their budget. A *version*
+//! records one change of a key, with the value that the change has replaced.
 //!
 //! The version that matters is usually the last one of a quiet key. Two kinds of versions must not push it
 //! out: the *creations* of an import, and the *earlier* versions of busy keys, which are those that have a
@@ -6,18 +7,16 @@
 //! the budget. Otherwise the oldest of all goes. The eighth keeps room for them, so that a new key has a
 //! history even after a mass deletion has filled the budget.
 //!
-//! So the last replaced values of all keys have at least three quarters of the budget. With keys of 30 bytes
-//! and values of 100, a version costs 320 + 2 * 30 + 100 = 480 bytes: 8 MiB hold 17,400, and three quarters
-//! 13,100. That many other keys must be overwritten or deleted to push one out. A queue with one job per
-//! second does so in four to five hours. A value with a TTL is never kept, but a permanent one is, even if a
-//! write with a TTL replaces it.
+//! So the last replaced values of all keys have at least three quarters of the budget. With keys of 30 bytes and
+//! values of 100, a version costs 320 + 2 * 30 + 100 = 480 bytes: 8 MiB hold 17,400, and three quarters 13,100. That
+//! many other keys must be overwritten or deleted to push one out. A job queue with one job per second does so in four
+//! to five hours. A value with a TTL is never kept, but a permanent one is, even if a write with a TTL replaces it.
 //!
-//! From format level 4, a write that changes nothing leaves a *repeat*. It has no value, and only says since when
-//! the key has had its present one. The key's next version takes that over and removes the repeat, so the other
-//! versions are as if no write had been repeated. Repeats do not count towards the budget. They have what it
-//! leaves free and half as much again, as far as memory and disks allow. The oldest goes first.
-//! A repeat costs 320 bytes and twice its key. When one is dropped, the key's earlier values stay, but its
-//! history has a gap, which an undo does not cross.
+//! From format level 4, a write that changes nothing leaves a *repeat*. It has no value, and only says since when the
+//! key has had its present one. The key's next version takes that over and removes the repeat, so the other versions
+//! are as if no write had been repeated. Repeats do not count towards the budget. They may use its free part plus half
+//! of its size, as far as memory and disks allow. The oldest goes first. A repeat costs 320 bytes and twice its key.
+//! When one is dropped, the key's earlier values stay, but its history has a gap, which an undo does not cross.
 //!
 //! | module | subject |
 //! |---|---|
@@ -50,7 +49,7 @@ use crate::util::cache::Batch;
 
 /// How many numbers the settings have in the section of a snapshot.
 const SETTINGS_NUMBERS: usize = 3;
-/// Stands there for a limit that is not set. As a limit, it would have no effect.
+/// Encodes a limit that is not set in a snapshot. As a real limit, this value would have no effect.
 const NO_LIMIT: u64 = u64::MAX;
 
 /// All versions, with their settings.
@@ -120,7 +119,7 @@ impl Versions {
         self.ledger.bytes
     }
 
-    /// The cost of the repeats, in bytes.
+    /// The cost of the repeats, the versions of writes that changed nothing, in bytes.
     pub(super) fn repeat_bytes(&self) -> u64 {
         self.ledger.repeat_bytes
     }
@@ -131,7 +130,7 @@ impl Versions {
         self.keep_bytes
     }
 
-    /// What else bounds the budget.
+    /// The limits of memory and disk space that may lower the budget.
     #[must_use]
     pub fn limits(&self) -> VersionLimits {
         self.limits
@@ -197,8 +196,8 @@ impl Versions {
         self.by_key.count_with_prefix(prefix)
     }
 
-    /// Prepares for new versions of these keys: see [`cache`](crate::util::cache). Such a key usually loses its
-    /// oldest version.
+    /// Loads the versions of these keys into the CPU cache before new ones are added: see
+    /// [`cache`](crate::util::cache). Such a key usually loses its oldest version.
     pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) {
         let positions = self.by_key.prefetch(keys);
         self.ledger.list.prefetch(&positions);
@@ -220,8 +219,8 @@ impl Versions {
         }
     }
 
-    /// Adds the newest version. The key loses its oldest one if it has too many. This also begins the
-    /// work of [`Versions::trim`], as long as that concerns the same key, and returns how many that has dropped.
+    /// Adds the newest version. The key loses its oldest one if it has too many. This also drops versions as
+    /// [`Versions::trim`] would, while they belong to the same key, and returns their number.
     pub(super) fn push(&mut self, key: &str, mut version: Version, budget: Budget) -> usize {
         let applying = version.position.revision;
         if !self.admits(&version, budget) {
@@ -251,8 +250,8 @@ impl Versions {
         count
     }
 
-    /// An entry that has filled the budget alone keeps its first versions. So the rest of a mass deletion is
-    /// quick.
+    /// Whether a new version is to be stored. An entry that has filled the budget alone keeps its first
+    /// versions and adds no more, so the rest of a mass deletion is quick.
     fn admits(&self, version: &Version, budget: Budget) -> bool {
         let bytes = self.ledger.bytes + version.cost();
         if version.is_repeat() {
@@ -263,7 +262,8 @@ impl Versions {
         has_older || bytes <= budget.without_repeats
     }
 
-    /// Call this when a key is written or deleted without a version.
+    /// Drops the key's repeat, the version of a write that changed nothing. Call this when a key is written
+    /// or deleted without a version.
     pub(super) fn drop_repeat(&mut self, key: &str, applying: Index) {
         if self.ledger.repeat_bytes == 0 {
             return;
@@ -316,7 +316,8 @@ impl Versions {
         count
     }
 
-    /// Call this when an entry is applied completely.
+    /// Forgets the entry's count of dropped versions if none of its versions is left. Call this when an entry
+    /// is applied completely.
     pub(super) fn end_entry(&mut self, revision: Index) {
         if self.ledger.dropped.contains_key(&revision) && !self.ledger.list.has_any_of(revision) {
             self.ledger.dropped.remove(&revision);
@@ -360,8 +361,8 @@ impl Versions {
         size_of::<u64>() * (SETTINGS_NUMBERS + 2 * self.ledger.dropped.len())
     }
 
-    /// All but the versions themselves, as numbers: the size to keep, the two limits, and then each entry that
-    /// has lost versions with their number.
+    /// Encodes the snapshot section that has everything but the versions themselves: the size to keep, the
+    /// two limits, and then each entry that has lost versions, with their count.
     pub(super) fn encode_section(&self) -> Vec<u8> {
         let VersionLimits { memory_bytes, disk_bytes } = self.limits;
         let settings = [self.keep_bytes, memory_bytes.unwrap_or(NO_LIMIT), disk_bytes.unwrap_or(NO_LIMIT)];
@@ -369,7 +370,7 @@ impl Versions {
         settings.into_iter().chain(dropped).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Takes the section of a snapshot. Returns whether it is valid.
+    /// Loads the settings and counts from their snapshot section. Returns whether it is valid.
     pub(super) fn load_section(&mut self, bytes: &[u8]) -> bool {
         let (words, _) = bytes.as_chunks();
         let numbers: Vec<u64> = words.iter().copied().map(u64::from_le_bytes).collect();

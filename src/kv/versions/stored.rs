@@ -9,7 +9,7 @@ use crate::kv::versions::format::{PackedVersion, encode_version, hash_version, v
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kv) enum StoredVersion<'a> {
     Packed(PackedVersion<'a>),
-    /// Its value or its writers are so long that they are shared, and not copied.
+    /// A version whose value or writer names are so long that they are shared, and not copied into the chunk.
     Long(&'a Version),
 }
 

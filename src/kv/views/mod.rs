@@ -37,11 +37,11 @@ pub(super) struct Views {
     /// The items of ended scans and replaced states. They are freed in steps, because freeing millions of
     /// keys at once would take too long.
     pub(super) discarded: Vec<Items>,
-    /// Likewise, the versions of replaced states.
+    /// The versions of replaced states, which are freed in steps too.
     pub(super) discarded_versions: Vec<Versions>,
     /// The memory for the saved items of scans, if the node has a limit.
     scans_bytes_max: Option<u64>,
-    /// The memory for the saved items of a backup, if that is more, and no other scan has any.
+    /// A higher memory limit for the saved items of a backup. It applies only while no other scan has saved items.
     backup_bytes_max: u64,
 }
 
@@ -63,8 +63,8 @@ impl Views {
         self.limit_saved_bytes();
     }
 
-    /// Slow clients must not make the node keep copies of all data. Listings give way to the backup, because
-    /// their clients can continue with pages.
+    /// Cancels scans until the old items that are saved for them fit in their limit. Slow clients must not make the
+    /// node keep copies of all data. Listings give way to the backup, because their clients can continue with pages.
     fn limit_saved_bytes(&mut self) {
         while self.saves_too_much() {
             // The memory is needed now, so it is freed at once. The limit bounds that work.

@@ -68,7 +68,7 @@ pub struct PeerInfo {
     pub digest: u64,
     /// Its `--join` list, while it has no cluster.
     pub claim: Option<ListClaim>,
-    /// See [`BootstrapConfig::has_lost_data`].
+    /// Whether the node's working directory held data before: see [`BootstrapConfig::has_lost_data`].
     pub has_lost_data: bool,
 }
 
@@ -95,9 +95,9 @@ impl PeerInfo {
 pub(crate) struct Bootstrap {
     /// The settings. `own` gets the address at which the peers see this node, if it has none of its own.
     pub(super) config: BootstrapConfig,
-    /// This node's own [`PeerInfo::digest`].
+    /// The hash of the node names in this node's keva.toml: see [`PeerInfo::digest`].
     digest: u64,
-    /// This node's own [`PeerInfo::claim`].
+    /// This node's `--join` list, and its place in it: see [`PeerInfo::claim`].
     claim: Option<ListClaim>,
     /// Why the hosts of the `--join` list have not founded a cluster yet.
     obstacle: Option<String>,

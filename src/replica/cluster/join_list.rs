@@ -176,7 +176,7 @@ fn assign_votes(members: &mut [Member]) -> Result<(), String> {
     Ok(())
 }
 
-/// What a complete list waits for during the pause.
+/// The status message for the pause between finding all hosts of the `--join` list and founding the cluster.
 pub(super) fn pause_text(pause_ms: u64) -> String {
     let seconds = pause_ms.div_ceil(1_000);
     format!(
@@ -184,7 +184,7 @@ pub(super) fn pause_text(pause_ms: u64) -> String {
     )
 }
 
-/// What a complete list waits for after the pause.
+/// The status message while the hosts of the `--join` list elect their first leader.
 pub(super) fn election_text(founders: &[Member]) -> String {
     let names: Vec<&str> = founders.iter().map(|member| member.name.as_str()).collect();
     format!(

@@ -21,7 +21,7 @@ pub(crate) struct MembershipState {
     recorded: Option<Membership>,
     /// The index of the committed configuration that `recorded` was taken from. 0: none yet.
     settled: Index,
-    /// The members of that configuration, each with whether it votes.
+    /// The members of the configuration at `settled`, each with whether it votes.
     votes: Vec<(NodeId, bool)>,
     /// What each peer has said about its membership. Cleared when handshakes have filled it to twice
     /// [`MEMBERS_MAX`].
@@ -220,7 +220,8 @@ impl<S: NodeStorage> Replica<S> {
         if ours.cluster == theirs.cluster { Some(theirs) } else { None }
     }
 
-    /// A peer has accepted this process as a successor of the one that it knew.
+    /// Records that a peer has accepted this process as a successor of the one that it knew. Then tells the
+    /// peer if it was removed.
     pub(crate) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
         self.membership.claims.entry(by).or_default().trusts = true;
         self.notify_if_removed(by)

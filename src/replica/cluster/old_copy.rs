@@ -1,8 +1,9 @@
 //! Proofs that this node runs on an older copy of its working directory.
 //!
-//! Any node is exposed by a process of its own that its disk does not know. But growth starts no new process,
-//! and a copy from before it needs no other node to serve. So there is a second rule: the only voter takes part
-//! in every commit and every election, and one that it does not know proves it outdated.
+//! Usually a copy is detected because peers have met a process of this node that its disk does not record.
+//! But a single node grows into a cluster without a restart, and a copy from before that needs no other node
+//! to serve. So there is a second rule: the only voter takes part in every commit and every election, so a
+//! commit or an election that it does not know proves that its disk is outdated.
 //!
 //! Each proof ends in [`Storage::start_over`](crate::raft::storage::Storage::start_over). There, the only
 //! voter keeps its files, and records that it must not serve again.
@@ -36,8 +37,8 @@ impl<S: NodeStorage> Replica<S> {
         Err(self.raft.handle_rolled_back())
     }
 
-    /// Checks another process with this node's ID, which a peer with the membership `theirs` has found alive: see
-    /// `peer/succession.rs`.
+    /// Checks whether this node must stop because of a clone: another process with this node's ID. A peer
+    /// with the membership `theirs` has found the clone alive: see `peer/succession.rs`.
     ///
     /// # Errors
     /// When these files are a copy of those of that process. They stay as they are.
@@ -104,7 +105,8 @@ impl<S: NodeStorage> Replica<S> {
         Err(self.raft.handle_rolled_back())
     }
 
-    /// A learner can lead after a crash during growth, but only with this node's vote.
+    /// Whether the message is from a leader that this node, the only voter, cannot have elected. A learner
+    /// can lead after a crash while the cluster grows, but only with this node's vote.
     fn is_from_unknown_leader(&self, envelope: &Envelope) -> bool {
         let term = self.raft.term();
         if !envelope.message.is_from_leader() || envelope.to != self.raft.id() || envelope.term < term {

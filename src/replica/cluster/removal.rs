@@ -59,7 +59,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// This node itself was removed. Clients that wait for a removal still get an answer.
+    /// Handles the removal of this node itself. Clients that wait for a removal still get an answer.
     pub(crate) fn on_removed(&mut self) {
         self.is_removed = true;
 

@@ -13,8 +13,8 @@ use crate::util::time::Millis;
 /// The waiting requests of this node's clients. Usually empty.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterRequests {
-    /// Requests of the same kind are in the order of their arrival. The limit on client connections bounds
-    /// the list.
+    /// The waiting transfers and removals. Requests of the same kind are in the order of their arrival. The
+    /// limit on client connections bounds the list.
     pub(super) waiting: Vec<ClusterRequest>,
 }
 

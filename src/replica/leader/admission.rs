@@ -1,5 +1,5 @@
-//! When the leader rejects a write, and why. Each write of a client passes [`Leader::admit`] before it enters the
-//! log. The first rule that objects decides:
+//! Admission control: when the leader rejects a write, and why. Each write of a client passes
+//! [`Leader::admit`] before it enters the log. The first rule that objects decides:
 //!
 //! | rule | it objects if | because | the client gets |
 //! |---|---|---|---|
@@ -8,7 +8,7 @@
 //! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
 //! | level | the write needs a higher format level, and may not raise it: see `level.rs` | an older node would stop at the entry | 409 if members are too old, else 503 |
 //! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed; small locks get an overdraft | the kernel would kill that node | 507 |
-//! | line | the client would take the last room in the lines | other clients must be able to wait | 409 |
+//! | queue | the client would take the last room in the queues | other clients must be able to wait | 409 |
 //!
 //! The rules read the applied state. If entries that are not applied yet could change the verdict, the write
 //! waits for them. So do all writes after it, and therefore a rule waits only if those entries, at their worst,
@@ -17,8 +17,8 @@
 //! A full disk is no verdict, because only the append shows it. A write that [grows](Leadership::grows) the data
 //! is then rejected with 507, unless a voter with space can take over. `reserve.rs` has the details.
 //!
-//! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends them
-//! (`submission.rs`). Conditions are the business of the state machine.
+//! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends
+//! them (`submission.rs`). Conditions are checked only by the state machine.
 
 use crate::kv::attribution::client_of;
 use crate::kv::command::{Command, Write};
@@ -34,16 +34,17 @@ use crate::replica::leader::{Leader, Leadership};
 use crate::replica::needs_space::{command_grows, is_small_lock, memory_growth, net_memory_growth};
 use crate::replica::rejection::Rejection;
 
-/// When the lines have less room than this, a client must leave as many bytes free as its own waiters take.
+/// The memory reserve of the lock queues, in bytes. When less than this is free, a client must leave as many
+/// bytes free as its own waiters take.
 const LINES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
 
 /// What the leader does with a write.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Verdict {
     Append,
-    /// Raise the cluster's format level, and then append. Such a write needs neither memory nor a line.
+    /// Raise the cluster's format level, and then append. Such a write needs neither memory nor a queue.
     RaiseLevel(u16),
-    /// Append a placeholder instead.
+    /// Reject the write, and append a placeholder entry that tells its node why.
     Reject(Rejection),
     /// Ask again in a later turn.
     Wait,
@@ -69,7 +70,8 @@ impl Leadership {
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// The verdict on a write. The rule for memory remembers its verdicts, so the order matters.
+    /// Runs the admission rules on a write, and returns the verdict. Their order matters, because the rule
+    /// for memory remembers its verdicts.
     pub(super) fn admit(&mut self, write: &EncodedWrite) -> Verdict {
         let rules = [
             Self::judge_deadline,
@@ -88,14 +90,16 @@ impl<S: NodeStorage> Leader<'_, S> {
         Verdict::Append
     }
 
-    /// The verdict on a write that passes now, but might not after the entries before it.
+    /// Returns `Append` if the whole log is applied, and otherwise `Wait`. It is for a write that passes a
+    /// rule now, but might not after the entries before it.
     fn append_if_all_applied(&self) -> Verdict {
         if self.raft.last_index() > self.store.applied_index() { Verdict::Wait } else { Verdict::Append }
     }
 
     // ---- deadline -------------------------------------------------------------------------------
 
-    /// Only a forwarded write carries a deadline. Its origin's clock lags, so a short delay is allowed.
+    /// Discards a write that arrives long after its client's deadline. Only a forwarded write carries a
+    /// deadline. Its origin's clock lags, so a short delay is allowed.
     fn judge_deadline(&mut self, write: &EncodedWrite) -> Verdict {
         match deadline_of(&write.payload) {
             Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
@@ -111,8 +115,9 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- retry ----------------------------------------------------------------------------------
 
-    /// The state machine answers a retry with its stored outcome, and executes it if there is none. So a retry may
-    /// enter the log only if that outcome will still be there.
+    /// Rejects a retry whose stored outcome was dropped, and delays one whose outcome may be dropped soon.
+    /// The state machine answers a retry with its stored outcome, and executes it if there is none. So a
+    /// retry may enter the log only if that outcome will still be there.
     fn judge_retry(&mut self, write: &EncodedWrite) -> Verdict {
         let Some(key) = write.idempotency_key() else { return Verdict::Append };
         // A standby sends the same request through any outage, and needs the lock again if its key has expired.
@@ -133,7 +138,8 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- level ----------------------------------------------------------------------------------
 
-    /// No node can be downgraded after the level has risen. So it rises only for a write that will take effect.
+    /// Decides whether the cluster's format level is raised for a write that needs a higher one. No node can
+    /// be downgraded after the level has risen. So it rises only for a write that will take effect.
     fn judge_level(&mut self, encoded: &EncodedWrite) -> Verdict {
         let level = self.level_for(encoded);
         if level <= self.level() {
@@ -173,7 +179,8 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- memory ---------------------------------------------------------------------------------
 
-    /// A write is judged by what the keys need, never by what a process happens to use.
+    /// Checks that the voters have memory for a write. A write is judged by what the keys need, never by what
+    /// a process happens to use.
     fn judge_memory(&mut self, encoded: &EncodedWrite) -> Verdict {
         let room = self.room();
         self.leadership.rejected_at_room.take_if(|earlier_room| room > *earlier_room);
@@ -194,7 +201,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Only the result counts, not the order of the writes, so the backup of a full cluster fits into a new one.
+    /// Checks that a command which grows the data fits into `room` bytes. Only the resulting size counts, not
+    /// the order of the writes, so the backup of a full cluster fits into a new one.
     fn judge_growth(&mut self, command: &Command, room: u64) -> Verdict {
         let growth = memory_growth(self.store, command);
         if self.leadership.rejected_at_room.is_some() || growth > room {
@@ -207,7 +215,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         if growth + self.pending_growth_max() > room { Verdict::Wait } else { Verdict::Append }
     }
 
-    /// A service must be able to move while the memory is full.
+    /// Checks that a small lock fits into the overdraft, the allowance above the memory limit. A service must
+    /// be able to move to another host while the memory is full.
     fn judge_lock(&self, command: &Command) -> Verdict {
         let growth = memory_growth(self.store, command);
         let left = self.overdraft_left().unwrap_or(0);
@@ -220,9 +229,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// A command that makes no value longer may need memory all the same: for a time to live, for more keys of
-    /// the same total size, or because an entry before it deletes what it seems to replace. The overdraft covers
-    /// that for a while.
+    /// Checks the memory for a command that makes no value longer. It may still need some: for a time to
+    /// live, for more keys of the same total size, or because an entry before it deletes what it seems to
+    /// replace. The overdraft, an allowance above the limit, covers that for a while.
     fn judge_replacement(&mut self, command: &Command) -> Verdict {
         if self.overdraft_left().is_some() {
             return Verdict::Append;
@@ -247,7 +256,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         verdict
     }
 
-    // ---- line -----------------------------------------------------------------------------------
+    // ---- queue ----------------------------------------------------------------------------------
 
     fn judge_line(&mut self, encoded: &EncodedWrite) -> Verdict {
         let WriteKind::Acquisition { waiter_bytes: Some(bytes) } = encoded.kind else {

@@ -1,4 +1,4 @@
-//! The work in the leader's log that it has yet to apply.
+//! Backpressure on writes, by the work in the leader's log that it has yet to apply.
 //!
 //! Each node starts further writes when it has applied its earlier ones. So without a bound here, idle followers could
 //! fill the log faster than a busy leader applies it, and all writes of the leader's own clients would time out.
@@ -12,14 +12,16 @@ use crate::replica::applying::APPLY_BYTES_PER_ENTRY_MIN;
 const TURN_WEIGHT: usize = APPLY_BYTES_PER_TURN_MAX / APPLY_BYTES_PER_ENTRY_MIN;
 /// Above this weight, a leader that is behind appends no write.
 const WEIGHT_MAX: usize = 8 * TURN_WEIGHT;
-/// One long entry alone must not keep other writes out of the log.
+/// The highest weight that one entry counts for. One long entry alone must not keep other writes out of the log.
 const ENTRY_WEIGHT_MAX: usize = WEIGHT_MAX / 4;
 
+/// The work of the entries that the leader has appended but not yet applied.
 #[derive(Default, Debug)]
 pub(super) struct Backlog {
     /// The entries that are not applied yet, with their weights as their sizes.
     entries: InFlight,
-    /// The last turn has left committed entries unapplied. Otherwise the entries wait only for disks and links.
+    /// Whether the last turn has left committed entries unapplied. Otherwise the entries wait only for disks
+    /// and links.
     is_behind: bool,
 }
 

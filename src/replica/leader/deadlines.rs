@@ -16,7 +16,7 @@ use crate::util::time::LogicalTime;
 pub(crate) struct Deadlines {
     /// When this node started leading.
     leading_since: Option<LogicalTime>,
-    /// While the leases of earlier leaders are loaded: the last one that is done.
+    /// The last lease of an earlier leader that has got its deadline. `None` unless such leases are being loaded.
     loaded_to: Option<Index>,
     by_lease: BTreeMap<Index, LogicalTime>,
     /// The leases of `by_lease` whose expiry is not proposed.
@@ -24,7 +24,7 @@ pub(crate) struct Deadlines {
 }
 
 impl Deadlines {
-    /// This node starts leading at `time`.
+    /// Records that this node starts leading at `time`, and begins to load the existing leases.
     pub(crate) fn start(&mut self, time: LogicalTime) {
         self.leading_since = Some(time);
         self.loaded_to = Some(Index(0));
@@ -35,7 +35,8 @@ impl Deadlines {
         self.leading_since.is_some() && self.loaded_to.is_none()
     }
 
-    /// Gives at most `leases_max` further leases the deadline that no renewal by an earlier leader exceeds.
+    /// Loads at most `leases_max` further leases. Each gets a deadline that is late enough for any renewal
+    /// that an earlier leader may have made.
     pub(crate) fn load(&mut self, store: &Store, leases_max: usize) {
         let Some(since) = self.leading_since else { return };
         for _ in 0..leases_max {
@@ -49,7 +50,7 @@ impl Deadlines {
         }
     }
 
-    /// Follows the leases that the last entry has set or ended.
+    /// Updates the deadlines for the leases that the last entry has set or ended.
     pub(crate) fn on_applied(&mut self, store: &Store) {
         if self.leading_since.is_none() {
             return;
@@ -111,8 +112,8 @@ impl Deadlines {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// The keys for one entry that have expired at `time`, each with the entry of its lease. The keys of a lease
-    /// are not split up.
+    /// The keys that have expired at `time`, as many as fit in one log entry, each with the index of its
+    /// lease. The keys of a lease are not split up.
     pub(crate) fn expired(&self, store: &Store, time: LogicalTime) -> Vec<(String, Index)> {
         let mut keys = Vec::new();
         if !self.is_loaded() {

@@ -18,39 +18,43 @@ use crate::util::time::{LogicalTime, Millis};
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
 /// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// The same for stored outcomes. These must go as fast as all nodes together can write.
+/// Most unapplied entries that expire stored outcomes. Outcomes must be removed as fast as all nodes together
+/// can write.
 const OUTCOME_EXPIRIES_IN_FLIGHT_MAX: usize = 64;
 /// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
 /// all nodes were stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
-/// The same while all such keys have a lease. The renewals of a live holder reach the log before that.
+/// The interval at which the leader logs the time while all keys with a TTL have a lease, in milliseconds.
+/// The renewals of a live holder reach the log before that.
 const LEASE_CHECKPOINT_MS: u64 = LEASE_HORIZON_MS + TIME_CHECKPOINT_MS;
 
-/// Times are rounded down to milliseconds, so a TTL may really start and end almost one millisecond later.
+/// The margin that is added to an expiry time. Times are rounded down to milliseconds, so a TTL may really
+/// start and end almost one millisecond later.
 const ROUNDING_MS: u64 = 1;
 
 /// A time in which the leader applied no entry, although some were committed. The other nodes probably stall too,
 /// and renewals may wait there. So no key expires meanwhile, nor for as long again, up to an election timeout.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stall {
-    /// The last entry that was applied before.
+    /// The last entry that was applied before the stall.
     applied: Index,
     began_at: Millis,
-    /// The logical time at the beginning.
+    /// The logical time at which the stall began.
     time: LogicalTime,
-    /// When keys expire again.
+    /// When keys may expire again.
     until: Millis,
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Makes later expiries come after the writes that still wait. `own_arrival` is that of this node's oldest write.
+    /// Records when the oldest waiting write arrived, so that keys which expire after that time are removed
+    /// only after the write. `own_arrival` is the arrival of the oldest write of this node's clients.
     pub(in crate::replica) fn note_waiting_writes(&mut self, own_arrival: Option<Millis>) {
         let arrivals = [own_arrival, self.leadership.forwarded.oldest_arrival()];
         let waited_ms = arrivals.into_iter().flatten().min().map(|arrived_at| self.now - arrived_at);
         self.leadership.writes_wait_since = waited_ms.map(|ms| LogicalTime(self.time().0.saturating_sub(ms)));
     }
 
-    /// Proposes the expiries that are due, or else the time.
+    /// Proposes the expiries that are due, or else an entry that only records the time, if that is due.
     pub(in crate::replica) fn propose_expiries(&mut self) -> Result<(), StorageError> {
         if self.is_paused() {
             return Ok(());
@@ -65,7 +69,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Proposes several entries at once: even on a slow disk, keys must be removed as fast as they expire.
+    /// Proposes the removal of expired keys, in several entries at once: even on a slow disk, keys must be
+    /// removed as fast as they expire.
     fn propose_key_expiries(&mut self) -> Result<(), StorageError> {
         let mut decided_to = self.time().min(self.leadership.undecided_since());
         if let Some(stall) = self.current_stall() {
@@ -125,8 +130,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Records that this turn has completed no entry. A series of stalls must not keep all keys forever, so each
-    /// entry begins a new one.
+    /// Suspends expiry because this turn has finished applying no entry. A stall lasts only until the next
+    /// entry is applied, so that a series of stalls cannot keep all keys forever.
     pub(in crate::replica) fn delay_expiries(&mut self) {
         let applied = self.store.applied_index();
         let mut stall = match self.leadership.stall {
@@ -152,7 +157,7 @@ impl Leadership {
         due_at.max(self.own_entries.paused_until())
     }
 
-    /// When the oldest renewal or write has arrived that still waits. Without one, the end of time.
+    /// The arrival time of the oldest renewal or write that still waits. The maximum time if there is none.
     fn undecided_since(&self) -> LogicalTime {
         let renewals_since = self.renewals.undecided_since();
         self.writes_wait_since.map_or(renewals_since, |since| since.min(renewals_since))
@@ -179,8 +184,8 @@ impl Leadership {
         }
     }
 
-    /// When an entry without any other effect is due. A waiter may need one to pass. And the time must be in
-    /// the log, so that a cluster knows the age of its keys after a full stop.
+    /// When the next `Tick` entry is due. A queued waiter may need an entry to get its key. And the time must
+    /// be in the log, so that a cluster knows the age of its keys after a full stop.
     fn tick_deadline(&self, store: &Store, clock: &Clock) -> Millis {
         if store.has_due_lines() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
             return Millis(0);

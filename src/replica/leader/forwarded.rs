@@ -13,11 +13,12 @@ use crate::replica::leader::appending::Proposal;
 use crate::replica::leader::{Leader, Leadership};
 use crate::util::time::Millis;
 
+/// The leader's queue of writes from other nodes that wait for admission.
 #[derive(Default, Debug)]
 pub(super) struct ForwardedWrites {
     /// The newest accepted write of each other node.
     accepted: Sessions,
-    /// In the order of arrival.
+    /// The waiting writes, in the order of arrival.
     queue: VecDeque<EncodedWrite>,
     /// The payload bytes of `queue`. At most [`FORWARDS_HELD_BYTES_MAX`].
     bytes: usize,

@@ -36,7 +36,7 @@ impl Leadership {
         self.peer_limits.insert(peer, limit.unwrap_or(u64::MAX));
     }
 
-    /// For each live voter that has said so, how much memory the keys may have.
+    /// The memory limit for keys of each live voter that has reported one.
     fn data_limits(
         &self,
         raft: &Raft<impl NodeStorage>,
@@ -80,7 +80,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         growth_max(entries, self.leadership.uncommitted.bytes() as u64)
     }
 
-    /// The bytes that are left of [`Share::Overdraft`]. `None`: the keys exceed a limit by more than that.
+    /// By how many more bytes the keys may exceed their memory limit: the rest of [`Share::Overdraft`].
+    /// `None`: the keys exceed a limit by more than the overdraft.
     pub(super) fn overdraft_left(&self) -> Option<u64> {
         let Some(lowest) = self.lowest_limit() else { return Some(u64::MAX) };
         let overdraft = shares_of(self.store, lowest).bytes(Share::Overdraft) as u64;

@@ -59,7 +59,7 @@ use crate::util::time::{LogicalTime, Millis};
 #[derive(Default, Debug)]
 pub(super) struct Leadership {
     forwarded: ForwardedWrites,
-    /// When the oldest write has arrived that waits for its place in the log.
+    /// The arrival time of the oldest write that waits to be appended to the log.
     writes_wait_since: Option<LogicalTime>,
     /// The newest write of each node that found no disk space, until it is rejected.
     without_space: BTreeMap<NodeId, WriteId>,
@@ -79,20 +79,22 @@ pub(super) struct Leadership {
     /// The bytes of memory that were left when a write was rejected close to the limit. Smaller writes are
     /// rejected too, until there is more room than that.
     rejected_at_room: Option<u64>,
-    /// Above the overdraft: the last entry that gives one key the memory of another.
+    /// The last entry that frees the memory of one key and uses it for another. It is tracked only while the
+    /// keys exceed both their limit and the overdraft.
     last_reallocation: Index,
 
     /// The newest time in the log.
     logged_time: LogicalTime,
-    /// An entry with a time of this term is applied. Only then may the leader renew keys in memory: later
-    /// leaders continue from that time, or lag behind it.
+    /// Whether an entry with a time of this term is applied. Only then may the leader renew keys in memory:
+    /// later leaders continue from that time, or lag behind it.
     has_applied_time: bool,
     stall: Option<Stall>,
     /// When the keys with a lease expire.
     deadlines: Deadlines,
     renewals: RenewalInbox,
 
-    /// Since when each peer has not kept up, as far as that was observed for its waiters.
+    /// Since when each peer has been silent or lagging, as far as this leader has observed. It decides when
+    /// the peer's waiters are dropped.
     behind_since: BTreeMap<NodeId, Millis>,
     /// The former leader, if it was replaced for its silence and has not kept up since.
     silent_predecessor: Option<NodeId>,
@@ -179,7 +181,7 @@ impl Leadership {
         self.pending_outcomes.free_to(applied);
     }
 
-    /// See [`Abridger::abridge`].
+    /// Cuts large values out of the entries for the followers that forwarded them: see [`Abridger::abridge`].
     pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
         self.abridger.abridge(level, messages);
     }

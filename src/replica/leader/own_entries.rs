@@ -18,7 +18,7 @@ pub const UPKEEP_PAUSE_MS: u64 = 100;
 /// The kinds of the leader's own entries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum OwnEntry {
-    /// With or without leases.
+    /// The removal of expired keys, with or without leases.
     ExpireKeys,
     ExpireOutcomes,
     DropWaiters,
@@ -26,11 +26,12 @@ pub(super) enum OwnEntry {
     Tick,
 }
 
+/// Tracks the entries that the leader has proposed without a client.
 #[derive(Default, Debug)]
 pub(super) struct OwnEntries {
     /// The last entry of each kind.
     last: BTreeMap<OwnEntry, Index>,
-    /// Set when the disk is full, or too much is uncommitted.
+    /// The end of the pause that begins when the disk is full, or too much is uncommitted.
     paused_until: Millis,
 }
 
@@ -54,14 +55,15 @@ impl<S: NodeStorage> Leader<'_, S> {
         self.leadership.own_entries.paused_until > self.now
     }
 
-    /// Returns whether the entry was appended.
+    /// Appends one of the leader's own entries, and returns whether that was possible.
     pub(super) fn append_own(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
         let Proposal::Appended(index) = self.append_command(self.own_id, command)? else { return Ok(false) };
         self.leadership.own_entries.last.insert(kind, index);
         Ok(true)
     }
 
-    /// Like [`Leader::append_own`], for an entry that would otherwise be tried again in every turn.
+    /// Like [`Leader::append_own`], but starts a pause if the entry cannot be appended. Otherwise it would be
+    /// tried again in every turn.
     pub(super) fn append_or_pause(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
         let is_appended = self.append_own(kind, command)?;
         if !is_appended {

@@ -1,4 +1,4 @@
-//! What the leader's entries may do to the stored outcomes, until they are applied.
+//! Predicts whether the leader's unapplied entries may evict the stored outcome that a retry needs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -6,11 +6,13 @@ use std::sync::Arc;
 use crate::kv::store::Store;
 use crate::raft::types::Index;
 
+/// The stored outcomes that the leader's unapplied entries will add or remove.
 #[derive(Default, Debug)]
 pub(super) struct PendingOutcomes {
     /// The entries that have an idempotency key, oldest first.
     entries: VecDeque<(Index, Arc<str>)>,
-    /// All attempts of a write leave one outcome, so a client that keeps retrying counts once.
+    /// The unapplied attempts for each idempotency key. All attempts of a write leave one outcome, so a
+    /// client that keeps retrying counts once.
     by_key: BTreeMap<Arc<str>, Attempts>,
     /// The sum of all [`Attempts::bytes_max`].
     bytes_max: u64,
@@ -19,10 +21,11 @@ pub(super) struct PendingOutcomes {
     last_expiry: Index,
 }
 
+/// The unapplied entries that have one idempotency key.
 #[derive(Default, Debug)]
 struct Attempts {
     last: Index,
-    /// The largest record that they can leave.
+    /// An upper bound on the size of the outcome that these attempts store, in bytes.
     bytes_max: u64,
 }
 
@@ -60,7 +63,8 @@ impl PendingOutcomes {
         self.by_key.contains_key(key)
     }
 
-    /// Whether these entries may drop the outcome that `key` has, or gets from one of them.
+    /// Whether the unapplied entries may evict the outcome for this idempotency key, which is stored already
+    /// or will be stored by one of them.
     pub(super) fn may_drop(&self, store: &Store, key: &str) -> bool {
         let is_expiring =
             store.outcome_revision(key).is_some_and(|revision| self.expiring.contains(&revision));

@@ -11,45 +11,46 @@ use crate::util::time::LogicalTime;
 
 /// Bytes of memory for each renewal in addition to its payload.
 const RENEWAL_OVERHEAD_BYTES: usize = 256;
-/// Most keys that the waiting renewals of one client look at. They delay expiries by some dozen turns.
+/// Most keys that the waiting renewals of one client may cover. That many delay expiries by a few dozen turns.
 const CLIENT_KEYS_MAX: usize = 128 << 10;
 
 /// A renewal that a node has sent to the leader.
 #[derive(Debug)]
 pub(crate) struct AskedRenewal {
     pub(crate) from: NodeId,
-    /// Identifies it on that node.
+    /// The renewal's sequence number on the node that sent it.
     pub(crate) seq: u64,
     pub(crate) client: ClientId,
-    /// When it has reached the leader.
+    /// When the renewal reached the leader.
     pub(crate) arrived_at: LogicalTime,
     pub(crate) renewal: Box<Renewal>,
     /// The size of its payload.
     pub(crate) bytes: usize,
-    /// How many keys its decision looks at.
+    /// How many keys the leader must examine to decide the renewal.
     pub(crate) keys: usize,
 }
 
-/// The waiting renewals of one client.
+/// The totals of one client's waiting renewals.
 #[derive(Clone, Copy, Debug, Default)]
 struct Backlog {
     bytes: usize,
     keys: usize,
 }
 
-/// Each renewal moves from `unasked` through `asked` and `confirmed` to `ready`.
+/// The renewals that wait on the leader for a read barrier. Each renewal moves from `unasked` through `asked`
+/// and `confirmed` to `ready`.
 #[derive(Debug, Default)]
 pub(crate) struct RenewalInbox {
     unasked: Vec<AskedRenewal>,
-    /// At most [`READ_CONTEXTS_ASKED_MAX`] barriers.
+    /// The renewals whose read barrier is in progress, by its context. At most [`READ_CONTEXTS_ASKED_MAX`] barriers.
     asked: BTreeMap<ReadContext, Vec<AskedRenewal>>,
-    /// Each with the index that must be applied first.
+    /// The renewals whose read barrier has passed, each with the index that must be applied first.
     confirmed: VecDeque<(Index, AskedRenewal)>,
     ready: FairQueue<AskedRenewal>,
     backlogs: BTreeMap<ClientId, Backlog>,
-    /// How many of them have arrived at each time.
+    /// How many of the waiting renewals have arrived at each time.
     arrivals: BTreeMap<LogicalTime, usize>,
-    /// The memory of all of them. At most [`FORWARDS_HELD_BYTES_MAX`].
+    /// The memory of all waiting renewals. At most [`FORWARDS_HELD_BYTES_MAX`].
     bytes: usize,
 }
 
@@ -78,12 +79,13 @@ impl RenewalInbox {
         !self.unasked.is_empty() && self.asked.len() < READ_CONTEXTS_ASKED_MAX
     }
 
-    /// A barrier was started for all renewals that had none.
+    /// Records that a read barrier was started for all renewals that had none.
     pub(crate) fn on_asked(&mut self, context: ReadContext) {
         self.asked.insert(context, std::mem::take(&mut self.unasked));
     }
 
-    /// A barrier has passed. It may be one of the reads.
+    /// Confirms the renewals whose read barrier has passed. The context may belong to client reads instead,
+    /// and is then ignored.
     pub(crate) fn confirm(&mut self, context: ReadContext, index: Index) {
         for renewal in self.asked.remove(&context).unwrap_or_default() {
             self.confirmed.push_back((index, renewal));
@@ -95,7 +97,7 @@ impl RenewalInbox {
         !self.ready.is_empty() || self.confirmed.front().is_some_and(|(index, _)| *index <= applied)
     }
 
-    /// The next renewal that can be decided from the state at `applied`. Clients take turns.
+    /// The next renewal that can be decided from the state at `applied`. Clients are served round robin.
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<AskedRenewal> {
         while let Some((_, renewal)) = self.confirmed.pop_front_if(|(index, _)| *index <= applied) {
             self.ready.push(renewal.client, renewal);
@@ -105,7 +107,8 @@ impl RenewalInbox {
         Some(renewal)
     }
 
-    /// Takes the confirmed renewals with a read index up to `index` that are wanted, from each client in turn.
+    /// Takes the confirmed renewals that pass the caller's filter and have a read index up to `index`.
+    /// Clients are served round robin.
     pub(crate) fn take_ahead(
         &mut self,
         index: Index,
@@ -148,12 +151,12 @@ impl RenewalInbox {
         }
     }
 
-    /// When the oldest renewal has arrived. Without one, the end of time.
+    /// The arrival time of the oldest waiting renewal. The maximum time if there is none.
     pub(crate) fn undecided_since(&self) -> LogicalTime {
         self.arrivals.first_key_value().map_or(LogicalTime(u64::MAX), |(time, _)| *time)
     }
 
-    /// Whether a client may add a renewal. Of `bytes_max`, it may have no more than it leaves free.
+    /// Whether a client may add a renewal. A client may use no more of `bytes_max` than remains free.
     pub(crate) fn has_room_for(&self, client: ClientId, bytes_max: usize) -> bool {
         let backlog = self.backlogs.get(&client).copied().unwrap_or_default();
         let free_bytes = bytes_max.min(FORWARDS_HELD_BYTES_MAX).saturating_sub(self.bytes);

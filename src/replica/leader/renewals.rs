@@ -37,7 +37,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         self.leadership.renewals.add(asked, read_index);
     }
 
-    /// The outcome of a renewal. `None` if it needs an entry.
+    /// Decides a renewal without the log, and returns its outcome. Returns `None` if it needs a log entry.
     pub(in crate::replica) fn renew_in_memory(&mut self, renewal: &Renewal) -> Option<Applied> {
         let (keys, outcome) = match self.store.plan_renewal(renewal) {
             RenewalPlan::Renew(keys, outcome) => (keys, outcome),
@@ -75,7 +75,7 @@ impl Leadership {
         self.renewals.confirm(context, index);
     }
 
-    /// Follows the leases that the last step of the state machine has set or ended.
+    /// Updates the deadlines for the leases that the last step of the state machine has set or ended.
     pub(in crate::replica) fn follow_leases(&mut self, store: &Store) {
         self.deadlines.on_applied(store);
     }

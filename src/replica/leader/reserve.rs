@@ -11,9 +11,11 @@ use crate::raft::storage::NodeStorage;
 use crate::replica::leader::Leadership;
 use crate::util::time::Millis;
 
-/// Locks pass until the log has grown by this many bytes during a shortage, under one leader.
+/// The budget for locks while disks are full: they are admitted until the log has grown by this many bytes
+/// under one leader.
 const LOCKS_LOG_BYTES_MAX: usize = 1 << 20;
-/// More than the entry of a small lock has. One large write that was on its way must not use up the budget.
+/// Most bytes of one entry that count towards the budget for locks on a full disk. The entry of a small lock
+/// is shorter. The cap keeps one large write that was in flight from using up the budget.
 pub(in crate::replica) const COUNTED_ENTRY_BYTES_MAX: usize = 2 << 10;
 
 impl Leadership {
@@ -28,21 +30,23 @@ impl Leadership {
         self.shortage_bytes = 0;
     }
 
-    /// Whether some of the budget is left, after `pending` writes that are on their way into the log.
+    /// Whether some of the budget for locks on a full disk is left, after `pending` writes that are on their
+    /// way into the log.
     pub(in crate::replica) fn has_budget(&self, pending: usize, storage: &impl NodeStorage) -> bool {
         let budget = LOCKS_LOG_BYTES_MAX.min(storage.reserve_for_locks());
         self.shortage_bytes.saturating_add(pending * COUNTED_ENTRY_BYTES_MAX) < budget
     }
 }
 
-/// On the leader: see [`leaves_no_majority`].
+/// Whether the leader cannot form a majority without voters whose disks are full: see [`leaves_no_majority`].
 pub(in crate::replica) fn is_majority_full(raft: &Raft<impl NodeStorage>, now: Millis) -> bool {
     // This runs for every write, and nearly always ends here.
     let has_full_peer = raft.peers().any(|(_, progress)| progress.is_full() == Some(true));
     has_full_peer && leaves_no_majority(raft, &raft.troubles(now))
 }
 
-/// Whether a majority of the voters is alive, but not without the full ones. An unknown disk counts as having space.
+/// Whether a majority of the voters is alive, but too few of them have disk space to form one. An unknown
+/// disk counts as having space.
 pub(in crate::replica) fn leaves_no_majority(raft: &Raft<impl NodeStorage>, troubles: &[Trouble]) -> bool {
     if troubles.is_empty() {
         return false;

@@ -1,5 +1,5 @@
-//! The leader fits the versions to the memory and the disks of the cluster, so that they never take the place
-//! of keys. All nodes must drop the same versions, so they drop them only by the log.
+//! The leader fits the versions to the memory and the disks of the cluster, so that old versions never use
+//! space that keys need. All nodes must drop the same versions, so they drop them only by the log.
 //!
 //! The leader logs the limit of memory well before it matters. From then on, the state machine shrinks the
 //! versions as the keys grow. It also logs a limit far below that of other nodes, which then delay their large
@@ -72,14 +72,14 @@ impl<S: NodeStorage> Leader<'_, S> {
         lowest < highest && 2 * window(lowest) <= window(highest)
     }
 
-    /// The lowest and the highest limit of all nodes that this leader has heard of.
+    /// The lowest and the highest memory limit of all nodes that this leader has heard of.
     fn range_of_limits(&self) -> (u64, u64) {
         let own = self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max);
         let peers = self.leadership.peer_limits.values().copied();
         (peers.clone().fold(own, u64::min), peers.fold(own, u64::max))
     }
 
-    /// Whether each live voter has reported its limit to this leader.
+    /// Whether each live voter has reported its memory limit to this leader.
     fn knows_all_limits(&self) -> bool {
         let mut peers = self.raft.configuration().voters().filter(|id| *id != self.raft.id());
         peers.all(|id| self.leadership.peer_limits.contains_key(&id) || self.raft.is_silent(self.now, id))
@@ -109,8 +109,9 @@ impl<S: NodeStorage> Leader<'_, S> {
     }
 }
 
-/// The limit for the versions after a disk was full, if the leader's disk has this much space beyond that for a
-/// snapshot. They must not fill it again, and they are in two snapshots: the newest, and the next.
+/// The new limit for the versions once a full disk has space again, or `None` for no limit. `spare_bytes` is
+/// the leader's free space beyond that for a snapshot. The versions must not fill the disk again, and they
+/// are stored in two snapshots: the newest, and the next.
 fn raised(limit: u64, keep_bytes: u64, spare_bytes: u64) -> Option<u64> {
     if spare_bytes / 2 >= keep_bytes {
         return None;

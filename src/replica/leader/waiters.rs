@@ -1,4 +1,4 @@
-//! The leader drops the waiters of a node that cannot take them out of their lines itself.
+//! The leader drops the waiters of a node that cannot take them out of their queues itself.
 
 use crate::kv::command::Command;
 use crate::kv::session::WriteId;
@@ -10,8 +10,8 @@ use crate::replica::leader::own_entries::OwnEntry;
 use crate::util::time::Millis;
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// A new leader knows for how long the former one has been silent. That node's waiters could not move without a
-    /// leader, so they get at least a third of an election timeout for that.
+    /// Starts the timer for dropping the former leader's waiters, from when that node was last heard. Its waiters
+    /// could not move to another node without a leader, so they get at least a third of an election timeout for that.
     pub(super) fn suspect_former_leader(&mut self, former: NodeId, heard_at: Millis) {
         let earliest = Millis(self.now.0.saturating_sub(self.raft.election_timeout_ms() / 3 * 2));
         self.leadership.behind_since.insert(former, heard_at.max(earliest));

@@ -1,7 +1,8 @@
-//! Waiting in line, as far as nodes take part in it. The lines themselves are state: see `kv/apply/waiting.rs`.
+//! A node's part in the queues for locks and slots. The queues themselves are replicated state: see
+//! `kv/apply/waiting.rs`.
 //!
 //! Joining is a write. Once that is applied, its client moves from `Writes` to `Waits`, and is answered by
-//! the entry that grants the key or ends the wait. A waiter must not stay in a line without a client:
+//! the entry that grants the key or ends the wait. A waiter must not stay in a queue without a client:
 //!
 //! - Its node logs `Leave` when the time is up or the client is gone, and retries that until it is applied.
 //! - The leader logs `DropWaiters` for a node that cannot do so: see `leader/waiters.rs`.
@@ -20,7 +21,7 @@ use crate::util::time::Millis;
 const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Whether this client's write has joined a line, and waits there.
+    /// Whether this client's write has joined a queue, and waits there.
     #[must_use]
     pub fn is_in_line(&self, ticket: Ticket) -> bool {
         self.waits.has_ticket(ticket)
@@ -43,7 +44,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Leaves the lines for the waits that are over, and answers the clients that cannot wait any longer.
+    /// Leaves the queues for the waits that are over, and answers the clients that cannot wait any longer.
     pub(super) fn advance_waits(&mut self, now: Millis) {
         let revision = self.store.applied_index();
         if let Some(contact) = self.last_contact(now) {
@@ -75,8 +76,8 @@ impl<S: NodeStorage> Replica<S> {
         self.waits.next_deadline().min(self.leaderless_deadline())
     }
 
-    /// A snapshot has replaced the state, so this node has not seen the entries that ended waits, or began
-    /// them.
+    /// Reconciles this node's waits with the queues after a snapshot has replaced the state. The node has not
+    /// seen the entries that began or ended waits.
     pub(super) fn find_waits_again(&mut self, now: Millis) {
         let lines = self.store.lines();
         let applied = self.store.applied_index();

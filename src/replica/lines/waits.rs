@@ -10,15 +10,15 @@ use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts
 use crate::replica::writes::{WriteClient, Writes};
 use crate::util::time::Millis;
 
-/// This process's waiters, by the sequence number of their write. The limits of the lines bound them.
+/// This process's waiters, by the sequence number of their write. The limits of the queues bound them.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     waiting: BTreeMap<u64, Wait>,
-    /// Exactly one element for each wait.
+    /// All waits, ordered by when they must leave their queue.
     by_leave_at: BTreeSet<(Millis, u64)>,
-    /// One element for each wait that has a client.
+    /// The waits that have a client, ordered by the client's deadline.
     by_deadline: BTreeSet<(Millis, u64)>,
-    /// One element for each wait that has a client.
+    /// The waits that have a client, by the client's ticket.
     by_ticket: BTreeMap<Ticket, u64>,
     /// The grants of this turn. The server may yet find that their client is gone.
     just_granted: BTreeMap<Ticket, u64>,
@@ -27,9 +27,10 @@ pub(crate) struct Waits {
     pub(crate) counts: WaitCounts,
 }
 
+/// One write of this process that waits for a lock or a slot.
 #[derive(Clone, Copy, Debug)]
 struct Wait {
-    /// `None`: the client is gone or was answered. The wait ends when the log says so.
+    /// The waiting client, or `None` if it is gone or was answered. The wait itself ends only with a log entry.
     client: Option<WaitingClient>,
     /// When a `Leave` is next due.
     leave_at: Millis,
@@ -38,8 +39,9 @@ struct Wait {
 }
 
 impl Wait {
-    /// A `Leave` must keep its place among the writes that wait for a busy leader. So it lasts beyond its retry,
-    /// which replaces it only after it was offered.
+    /// Submits a `Leave` command for this wait. An earlier `Leave` is replaced only after it was offered to
+    /// the leader, and its deadline lasts beyond the retry. So it keeps its place among the writes that wait
+    /// for a busy leader.
     fn queue_leave(&mut self, now: Millis, seq: u64, writes: &mut Writes, store: &Store) {
         if let Some(earlier) = self.leave_seq {
             if writes.awaits_offer(earlier) {
@@ -57,23 +59,24 @@ impl Wait {
     }
 }
 
+/// The client of a wait for a lock or a slot.
 #[derive(Clone, Copy, Debug)]
 struct WaitingClient {
     ticket: Ticket,
-    /// When it is answered even without an outcome: its timeout after the end of its wait.
+    /// When the client is answered even without an outcome: the end of its wait plus its request timeout.
     deadline: Millis,
-    /// It has an idempotency key, with which it can take over its place at another node.
+    /// Whether the client has an idempotency key, with which it can take over its place at another node.
     can_return: bool,
-    /// It leaves before its time is up, because this node stops.
+    /// Whether the client leaves the queue before its time is up, because this node stops.
     is_sent_away: bool,
 }
 
 /// What a write of this process means for its waiters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LineStep {
-    /// It waits in line. `can_return`: it has an idempotency key.
+    /// The write waits in a queue. `can_return`: it has an idempotency key.
     Join { wait_ms: u64, can_return: bool },
-    /// It is the `Leave` of this waiter, whose client is gone.
+    /// The write is the `Leave` of this waiter, whose client is gone.
     Abandon { seq: u64 },
 }
 
@@ -88,7 +91,7 @@ impl LineStep {
 }
 
 impl Waits {
-    /// Handles the write `seq`, which was just applied. If it has joined a line or got its key, its client
+    /// Handles the write `seq`, which was just applied. If it has joined a queue or got its key, its client
     /// moves here.
     pub(crate) fn on_applied(
         &mut self,
@@ -162,7 +165,7 @@ impl Waits {
         replies.push(Reply { ticket: client.ticket, revision, outcome });
     }
 
-    /// The responses of the last turn have left.
+    /// Forgets the grants of the last turn, whose responses have been sent.
     pub(crate) fn begin_turn(&mut self) {
         self.just_granted.clear();
     }

@@ -1,4 +1,4 @@
-//! Renewals without the disk.
+//! Lease renewals that need no disk write.
 //!
 //! For a renewed key, the log holds its time to live `T` and a horizon `H`. Only the leader knows the exact
 //! deadline `d`, in memory.
@@ -65,7 +65,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Without an outcome, the renewal needs an entry.
+    /// Answers a renewal with the leader's decision. Without an outcome, the renewal needs a log entry and is
+    /// submitted as a write.
     fn on_decision(&mut self, seq: u64, revision: Index, outcome: Option<Applied>) {
         let Some(renewal) = self.renewals.remove(seq) else { return };
         let ticket = renewal.ticket;
@@ -83,7 +84,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Handles the leader's notice of a renewal that stands for a write.
+    /// Handles the leader's notice that a write with an unchanged value has renewed this key.
     pub(super) fn on_renewed(&mut self, from: NodeId, key: String) {
         if self.raft.leader() == Some(from) && check_key(&key).is_ok() {
             self.renewed.push(key);
@@ -92,8 +93,8 @@ impl<S: NodeStorage> Replica<S> {
 
     // ---- on the leader --------------------------------------------------------------------------
 
-    /// Accepts a renewal that `from` has sent in `term`. Any other node drops it: its origin asks the next
-    /// leader that it learns of.
+    /// Accepts a renewal that `from` has sent in `term`. A node that is not the leader drops it: its origin
+    /// asks the next leader that it learns of.
     pub(super) fn on_renew(&mut self, now: Millis, from: NodeId, term: Term, payload: &[u8]) {
         let is_member = from == self.raft.id() || self.raft.has_peer(from);
         if !self.raft.is_leader() || !is_member || self.is_cluster_given_up() {

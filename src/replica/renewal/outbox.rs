@@ -31,6 +31,7 @@ pub(crate) struct RenewalOutbox {
     pub(crate) counts: RenewalCounts,
 }
 
+/// A client's renewal that waits for the leader's decision.
 #[derive(Debug)]
 pub(crate) struct PendingRenewal {
     pub(crate) ticket: Ticket,
@@ -118,7 +119,7 @@ impl RenewalOutbox {
         }
     }
 
-    /// `None`: the renewal has ended already.
+    /// Removes and returns a waiting renewal. Returns `None` if it has ended already.
     pub(crate) fn remove(&mut self, seq: u64) -> Option<PendingRenewal> {
         let renewal = self.waiting.remove(&seq)?;
         self.by_deadline.remove(&(renewal.deadline, seq));

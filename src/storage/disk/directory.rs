@@ -10,7 +10,7 @@ use crate::raft::storage::{DiskSpace, StorageError, Wake, is_full};
 use crate::storage::disk::inspection::{DirectoryState, Findings, Inspection, NeededFile};
 use crate::storage::disk::region::{Region, Writer};
 
-/// The file that every started node has, and that never changes its name.
+/// The name of the hard state file. Every started node has this file, and it is never renamed.
 pub(crate) const HARD_STATE_NAME: &str = "hard-state";
 
 /// A flat directory. Creating, renaming and removing are durable only after [`Directory::sync`]; before it, a
@@ -61,7 +61,7 @@ pub trait Directory: Clone + 'static {
         false
     }
 
-    /// Whether no file has this name. An error of the disk proves nothing.
+    /// Whether the file is known to be missing. A disk error does not count as that.
     #[doc(hidden)]
     fn lacks(&self, name: &str) -> bool {
         self.list().is_ok_and(|names| !names.iter().any(|other| other == name))
@@ -73,7 +73,8 @@ pub trait Directory: Clone + 'static {
         false
     }
 
-    /// Whether the path under which this directory was opened now leads to another one. An error proves nothing.
+    /// Whether the path under which this directory was opened now leads to another one. Returns `false` after
+    /// an error.
     #[doc(hidden)]
     fn is_path_replaced(&self) -> bool {
         false
@@ -247,7 +248,8 @@ impl<D: Directory> DiskChange<D> {
     }
 }
 
-/// Whether the file `name` is missing, and a restart would not repair that. It replaces a temporary file.
+/// Whether the file `name` is missing, and a restart would not repair that. A restart does replace a missing
+/// temporary file.
 fn is_lost_file(directory: &impl Directory, name: &str) -> bool {
     directory.lacks(name) && (!name.ends_with(".tmp") || directory.lacks(HARD_STATE_NAME))
 }

@@ -15,12 +15,12 @@ enum Task<D: Directory> {
     Inspection(Inspection<D::Writer>),
 }
 
-/// The event loop's handle to the thread.
+/// The poll loop's handle to the thread.
 pub(crate) struct DiskThread<D: Directory> {
-    /// `None` only during `drop`.
+    /// Sends work to the thread. `None` only during `drop`.
     tasks: Option<Sender<Task<D>>>,
-    /// For each batch: `false` if bytes that were read back had a wrong checksum, or if there was no space to
-    /// fill a file.
+    /// The result of each batch: `false` if bytes that were read back had a wrong checksum, or if there was
+    /// no space to fill a file.
     results: Receiver<io::Result<bool>>,
     thread: Option<JoinHandle<()>>,
 }
@@ -113,7 +113,8 @@ mod tests {
     use super::*;
     use crate::storage::data_dir::DataDir;
 
-    /// Otherwise the event loop would poll too early and then sleep, although the batch has finished.
+    /// The result is sent before the wake-up. Otherwise the poll loop would poll too early and then sleep,
+    /// although the batch has finished.
     #[test]
     fn the_result_is_there_when_the_event_loop_is_woken() {
         let scratch = tempfile::tempdir().expect("there is space");

@@ -12,6 +12,7 @@ use crate::storage::disk::region::{Region, Writer};
 /// A directory whose changes exist only in memory.
 pub struct DryRun<D>(Rc<RefCell<Overlay<D>>>);
 
+/// The real directory, and the files that the dry run shows in its place.
 #[derive(Clone)]
 struct Overlay<D> {
     directory: D,
@@ -141,7 +142,7 @@ impl<D: Directory> Directory for DryRun<D> {
         }
     }
 
-    /// A start never resizes a file.
+    /// Always fails: a dry run only starts the storage, and a start never resizes a file.
     fn resize(&mut self, _name: &str, _size: usize) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -163,7 +164,7 @@ impl<D: Directory> Directory for DryRun<D> {
         }
     }
 
-    /// A start needs no helper.
+    /// Always fails: a dry run only starts the storage, and a start needs no helper thread.
     fn helper(&self, _wake: Wake) -> io::Result<Box<dyn Helper<Self>>> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 
 use crate::raft::storage::DiskSpace;
 
-/// What a helper is asked to look at. `W` is the writing side of a file.
+/// A request to a helper thread to check that the node's files still exist. `W` is the writing side of a file.
 pub struct Inspection<W> {
     pub(crate) needed: Vec<NeededFile<W>>,
     /// The names of spare files. The node replaces those that are missing.

@@ -9,9 +9,10 @@ use std::cell::Cell;
 /// Whether files were lost. Both queues of a directory share it.
 #[derive(Default, Debug)]
 pub(super) struct Loss {
-    /// The start has created all files.
+    /// Whether startup has created all files, so that a missing file counts as lost.
     pub(super) is_possible: Cell<bool>,
-    /// It stays set: a file that comes back may be a copy, while the node writes to the deleted one.
+    /// Whether a needed file was found missing. It stays set: a file that comes back may be a copy, while the
+    /// node writes to the deleted one.
     pub(super) has_happened: Cell<bool>,
 }
 

@@ -8,6 +8,7 @@ use crate::storage::disk::directory::{Directory, DiskChange, Helper, inspect};
 use crate::storage::disk::inspection::{Findings, Inspection, NeededFile};
 use crate::storage::disk::loss::Loss;
 
+/// The disk changes that wait for one helper thread, and the state of its running batch.
 pub(super) struct Queue<D: Directory> {
     pub(super) directory: D,
     pub(super) helper: Option<Box<dyn Helper<D>>>,
@@ -21,10 +22,10 @@ pub(super) struct Queue<D: Directory> {
     /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
     /// is running.
     pub(super) in_flight: Option<Vec<String>>,
-    /// A batch that has failed stays in flight, and fails each later wait. So a caller that tolerates an error of its own
-    /// action, such as a full disk, cannot make the batch count as durable.
+    /// The error of a failed batch. Such a batch stays in flight, and fails each later wait. So a caller that
+    /// tolerates an error of its own action, such as a full disk, cannot make the batch count as durable.
     pub(super) failure: Option<(io::ErrorKind, String)>,
-    /// The next result of `WriteBehind::take_mismatch`.
+    /// Whether a checksum check or a fill has failed since the last `WriteBehind::take_mismatch`.
     pub(super) has_mismatch: bool,
     pub(super) loss: Rc<Loss>,
     /// Where the findings of the running inspection arrive.

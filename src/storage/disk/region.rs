@@ -28,7 +28,7 @@ use signal_hook::low_level;
 
 use crate::os::files::{DAMAGE_ERRORS, drop_cached_pages};
 
-/// A page of the page cache.
+/// The size of a page of the page cache, in bytes.
 const PAGE_BYTES: usize = 4096;
 /// Bytes per read or write when a whole file is processed.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
@@ -101,10 +101,11 @@ pub trait Writer {
 /// A real file: positioned writes, reads through a read-only map.
 #[derive(Debug)]
 pub struct MappedFile {
-    /// Open from before the first write until the last sync, because the kernel reports a failed write-back
-    /// once per open file. `None` once sealed: a long log must not hold a descriptor per segment.
+    /// The descriptor for writing. It is open from before the first write until the last sync, because the
+    /// kernel reports a failed write-back once per open file. `None` once sealed: a long log must not hold a
+    /// descriptor per segment.
     file: Option<Arc<File>>,
-    /// `None` for an empty file, which cannot be mapped.
+    /// The read-only memory map. `None` for an empty file, which cannot be mapped.
     map: Option<MmapRaw>,
     size: usize,
 }
@@ -282,7 +283,7 @@ impl Region for MappedFile {
         }
     }
 
-    /// The pages stay in the system's cache, and no longer count as memory of this process.
+    /// Releases the mapped pages. They stay in the system's cache, and no longer count as memory of this process.
     #[allow(unsafe_code, reason = "the same advice would change a private map; see the SAFETY comment")]
     fn release(&self) {
         if let Some(map) = &self.map {

@@ -1,4 +1,4 @@
-//! A directory whose changes a helper thread executes, so that the event loop does not wait for the disk.
+//! A directory whose changes a helper thread executes, so that the poll loop does not wait for the disk.
 //!
 //! Changes to files and names are queued, and passed to the helper in batches (`WriteBehind::begin`). The
 //! helper executes them one by one, in exactly the order of the calls. So a crash leaves the disk as if there
@@ -28,7 +28,7 @@ use crate::storage::disk::region::{Region, Unreadable, chunks};
 /// hanging disk cannot fill the memory.
 pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 
-/// The files of a working directory: see the module documentation. Errors name the action and the file.
+/// A working directory whose changes are queued for a helper thread. Errors name the action and the file.
 pub(crate) struct WriteBehind<D: Directory>(Rc<RefCell<Queue<D>>>);
 
 /// An open file of a [`WriteBehind`].
@@ -39,7 +39,7 @@ pub(crate) struct OpenFile<D: Directory> {
     queue: Rc<RefCell<Queue<D>>>,
     /// Writes that may not be executed yet, oldest first.
     written: Vec<QueuedWrite>,
-    /// No write follows.
+    /// Whether the file is complete, so that no write follows.
     is_sealed: bool,
 }
 
@@ -84,7 +84,7 @@ impl<D: Directory> WriteBehind<D> {
         other
     }
 
-    /// Lowers [`DISK_QUEUE_BYTES_MAX`].
+    /// Sets a lower limit than [`DISK_QUEUE_BYTES_MAX`] on the bytes of queued writes.
     pub(crate) fn limit_queue(&self, bytes_max: usize) {
         self.0.borrow_mut().bytes_max = bytes_max.min(DISK_QUEUE_BYTES_MAX);
     }
@@ -173,7 +173,7 @@ impl<D: Directory> WriteBehind<D> {
         })
     }
 
-    /// See [`Directory::open`].
+    /// Opens a file, and returns the system's error unchanged: see [`Directory::open`].
     pub(crate) fn try_open(&self, name: &str) -> io::Result<OpenFile<D>> {
         self.open_now(name, |directory| directory.open(name))
     }
@@ -232,7 +232,7 @@ impl<D: Directory> WriteBehind<D> {
         changed.map_err(io_error(action, self.path(name)))
     }
 
-    /// See [`Directory::resize`].
+    /// Waits for all queued changes, and then resizes a closed file: see [`Directory::resize`].
     pub(crate) fn resize(&self, name: &str, size: usize) -> Result<(), StorageError> {
         let mut queue = self.0.borrow_mut();
         // A queued write must not extend the file again afterwards.
@@ -255,12 +255,12 @@ impl<D: Directory> WriteBehind<D> {
         self.sync_names()
     }
 
-    /// See [`Directory::elapsed`].
+    /// The time since the directory was opened: see [`Directory::elapsed`].
     pub(crate) fn elapsed(&self) -> Duration {
         self.0.borrow().directory.elapsed()
     }
 
-    /// See [`Directory::space`].
+    /// The size and free space of the disk: see [`Directory::space`].
     pub(crate) fn space(&self) -> Option<DiskSpace> {
         self.0.borrow().directory.space()
     }
@@ -352,23 +352,23 @@ impl<D: Directory> OpenFile<D> {
         self.region.read(offset, len)
     }
 
-    /// See [`Directory::is_salvage`].
+    /// Whether the file is only read to salvage its data: see [`Directory::is_salvage`].
     pub(crate) fn is_salvage(&self) -> bool {
         self.queue.borrow().directory.is_salvage()
     }
 
-    /// See [`Region::will_read`].
+    /// Hints that these bytes will be read soon: see [`Region::will_read`].
     pub(crate) fn will_read(&self, offset: usize, len: usize) {
         self.region.will_read(offset, len);
     }
 
-    /// This file, as one that must keep its name.
+    /// Describes this file for an inspection, which checks that it still exists under its name.
     pub(crate) fn as_needed(&self) -> NeededFile<D::Writer> {
         let writer = if self.is_sealed { None } else { Some(D::writer(&self.region)) };
         NeededFile { name: self.name.clone(), writer }
     }
 
-    /// See [`Region::release`].
+    /// Hints that the bytes read so far are not needed soon: see [`Region::release`].
     pub(crate) fn release(&self) {
         self.region.release();
     }

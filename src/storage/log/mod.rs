@@ -1,4 +1,4 @@
-//! The log: its segments in order, and how a new segment is started.
+//! The write-ahead log: its segments in order, and how a new segment is started.
 //!
 //! In memory there is one `u32` per entry and one pair per run of equal terms; the entries themselves are
 //! read from the segments' memory maps.
@@ -29,7 +29,7 @@ pub(crate) struct SegmentMaker {
     pub(crate) segment_bytes: usize,
     /// Bytes of entries that stay in the log although the newest snapshot covers them.
     pub(crate) log_margin_bytes: u64,
-    /// For the salts.
+    /// The source of the random salts for the segments' checksums.
     pub(crate) rng: Rng,
 }
 
@@ -44,14 +44,14 @@ struct SegmentStart {
     valid_from: Index,
 }
 
-/// The entries on disk.
+/// The write-ahead log: the entries on disk.
 ///
 /// Invariants: `segments` is never empty, and the last one takes the appends. Only the last may be without
 /// records. Base indexes increase. Every segment but the last is durable to its last record.
 #[derive(Debug)]
 pub(crate) struct Log<D: Directory> {
     pub(crate) maker: SegmentMaker,
-    /// Oldest first. The last one takes the appends.
+    /// The segments, oldest first. The last one takes the appends.
     pub(crate) segments: Vec<Segment<D>>,
     /// The terms and configuration entries of `segments`.
     term_index: TermIndex,
@@ -360,8 +360,8 @@ impl<D: Directory> Log<D> {
         self.remove_first(first_kept)
     }
 
-    /// The position from which the segments have no entry up to `last`, and no bytes from a previous use of their
-    /// file. `None` if that does not hold for the last one.
+    /// The position of the first segment from which on all are clean: they have no entry up to `last`, and no
+    /// bytes from a previous use of their file. `None` if the last segment is not clean.
     pub(crate) fn first_clean(&self, last: Index) -> Option<usize> {
         let is_clean =
             |segment: &&Segment<D>| segment.header.base_index > last && segment.header.stale_end == 0;
@@ -382,7 +382,7 @@ impl<D: Directory> Log<D> {
         self.segments.drain(..first_kept).collect()
     }
 
-    /// See [`SpareFiles::reserve`].
+    /// Reserves disk space for `bytes` of entries, and returns whether they fit: see [`SpareFiles::reserve`].
     pub(crate) fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
         let free_bytes = self.active().free_bytes();
         self.spare.reserve(free_bytes, bytes, purpose)

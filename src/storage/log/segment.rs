@@ -1,4 +1,4 @@
-//! A segment: one file of the log. It is fully allocated before its first use, and append-only.
+//! A segment: one file of the write-ahead log. It is fully allocated before its first use, and append-only.
 //!
 //! ```text
 //!  0                 48    56            64           72          80           88     96          100
@@ -56,7 +56,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) incarnation: Incarnation,
     /// The first record's index.
     pub(crate) base_index: Index,
-    /// The term of the entry before it, 0 at the start of the log.
+    /// The term of the entry before the first record, 0 at the start of the log.
     pub(crate) base_term: Term,
     /// Entries at or above this index in older segments are invalid.
     pub(crate) valid_from: Index,
@@ -343,10 +343,10 @@ impl<D: Directory> Segment<D> {
 
     /// Writes the buffered records to the file.
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
-        /// Growing a buffer copies it, so the next one has capacity for a batch this many times as large as
-        /// the last.
+        /// The capacity of the next buffer, as a multiple of the last batch. Growing a buffer would copy it.
         const HEADROOM: usize = 2;
-        /// The limit is checked after a record is added, so the buffer can exceed it by its last record.
+        /// The largest capacity that a new buffer gets. The limit is checked after a record is added, so the
+        /// buffer can exceed it by its last record.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
 
         let capacity = CAPACITY_MAX.min(HEADROOM * self.unwritten.len());

@@ -27,7 +27,8 @@ use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, 
 /// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as
 /// the log needs until the next snapshot.
 pub const REUSED_SEGMENTS_MIN: usize = 3;
-/// Versions of keys make the log up to three times as long as the default `snapshot_log_size`: this many files.
+/// Most segment files that are counted for the longer log that old versions of keys cause, when files are
+/// kept for reuse. That log is up to three times as long as the default `snapshot_log_size`.
 pub const REUSED_FOR_VERSIONS_MAX: usize = 6;
 /// While the disk is full, only one in this many calls that need space tries to allocate it again.
 pub const RESERVE_TRIES_APART: u32 = 100;
@@ -65,14 +66,17 @@ pub(crate) struct SpareFiles<D: Directory> {
     next: u64,
     /// The larger file, if there is one.
     large: Option<LargeFile>,
-    /// Set during an erasure, which needs another snapshot if a used file becomes a segment.
+    /// Whether new segments avoid files with old content. Set during an erasure, which would otherwise need
+    /// another snapshot.
     pub(crate) avoids_used: bool,
-    /// A follower cannot refuse growth, so it keeps a second file, and is full while its reserve is still whole.
+    /// Whether the disk counts as full without a second spare file. A follower cannot refuse the leader's
+    /// entries, so it must report a full disk while its reserve is still unused.
     pub(crate) keeps_second: bool,
     /// Set while the disk is believed to be full.
     no_space: Option<NoSpace>,
 }
 
+/// A preallocated file for a future segment.
 #[derive(Debug)]
 struct SpareFile {
     name: String,
@@ -86,6 +90,7 @@ struct LargeFile {
     size: usize,
 }
 
+/// What a spare file contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum SpareStage {
     /// The file reads as zeros, but its blocks were never written.
@@ -94,7 +99,7 @@ enum SpareStage {
     Filling { was_used: bool },
     /// Zeros were written to all of it, or over all bytes from a previous use.
     Filled,
-    /// Up to this offset, it holds bytes from a previous use.
+    /// Up to this offset, the file holds bytes from a previous use.
     Used { end: usize },
 }
 
@@ -423,7 +428,7 @@ impl<D: Directory> SpareFiles<D> {
         Ok(())
     }
 
-    /// Whether there is one besides the reserve.
+    /// Whether there is a spare file besides the last one, which is reserved for a full disk.
     pub(crate) fn exceeds_reserve(&self) -> bool {
         self.files.len() >= FILES_WHEN_NOT_FULL
     }

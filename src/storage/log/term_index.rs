@@ -4,7 +4,7 @@
 use crate::raft::entry::EntryKind;
 use crate::raft::types::{EntryId, Index, Term};
 
-/// The index for the entries from some first one on.
+/// The terms of the log's entries, and the positions of its configuration entries.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct TermIndex {
     /// The first entry of each run of entries with one term; indexes and terms increase.

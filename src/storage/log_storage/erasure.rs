@@ -1,4 +1,4 @@
-//! Removes all that the files have of earlier states, so that a forgotten value leaves the disk.
+//! Erasure: removes all traces of earlier states from the files, so that a forgotten value leaves the disk.
 //!
 //! Such a value may be in the log, in the newest snapshot, and in every file that is reused as it is. So an
 //! erasure starts a new segment in an empty file, and waits for a snapshot of all entries before that segment.
@@ -27,7 +27,7 @@ pub(super) struct Erasure {
 }
 
 impl Erasure {
-    /// `names` are the files of the working directory.
+    /// Finds out from `names`, the files of the working directory, whether an erasure is due.
     pub(super) fn new(names: &[String]) -> Erasure {
         let has_mark = names.iter().any(|name| name == ERASURE_MARK);
         Erasure { is_due: has_mark, has_mark, last: None }
@@ -63,7 +63,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Creates the files that an erasure needs, and that the disk has not given so far.
+    /// Creates the files that an erasure needs, and for which the disk had no space so far.
     pub(super) fn maintain_erasure(&mut self) -> Result<(), StorageError> {
         let needs_segment = self.erasure.last.is_some_and(|last| self.log.first_clean(last).is_none());
         if needs_segment && !self.log.spare.exceeds_reserve() {
@@ -88,8 +88,9 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// The last entry of the erasure in progress, unless it has to wait. A file is overwritten only when its new
-    /// name is durable. While a draft gets its name, the reserve is still the newest snapshot.
+    /// The last entry of the erasure in progress, unless it has to wait. A file is overwritten only when its
+    /// new name is durable. And while a draft is being renamed, the file reserved for the next snapshot still
+    /// holds the newest one.
     pub(super) fn erasure_to_advance(&self) -> Option<Index> {
         let last = self.erasure.last?;
         if self.directory.has_name_changes() || self.snapshots.draft.is_some() { None } else { Some(last) }
@@ -110,8 +111,9 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// The last spare file is the reserve of a full disk. It is taken only if the snapshot covers the whole log,
-    /// because the old segments then become spare files at once.
+    /// Continues the log in a file without old content, if one is available. The last spare file is the
+    /// reserve of a full disk. It is taken only if the snapshot covers the whole log, because the old
+    /// segments then become spare files at once.
     fn start_clean_segment(&mut self, is_covered: bool) -> Result<(), StorageError> {
         if is_covered && self.log.spare.has_any() {
             self.write_hard_state()?;

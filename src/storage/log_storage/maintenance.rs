@@ -160,8 +160,8 @@ impl<D: Directory> LogStorage<D> {
         needed
     }
 
-    /// Lets each helper look at the files that it renames. The path may lead to another disk by now, so the log's
-    /// helper does not wait for that.
+    /// Lets each helper thread check that the files which it renames still exist. The directory's path may
+    /// lead to another disk by now, so the log's helper is not the one that checks the path.
     fn inspect(&mut self) {
         self.directory.inspect_files(self.needed_files(), self.log.spare.names());
         self.background.inspect_directory(self.snapshots.needed_files());

@@ -36,7 +36,7 @@ pub struct StorageOptions {
     /// little: [`LOG_MARGIN_BYTES`](crate::limits::LOG_MARGIN_BYTES), less in tests. Only whole segments are
     /// removed, so more may stay.
     pub log_margin_bytes: u64,
-    /// For node IDs, and for the salt that each segment mixes into its checksums. In production the operating
+    /// The source of node IDs, and of the salt that each segment mixes into its checksums. In production the operating
     /// system seeds it: with a repeated salt, removed entries in a reused file could seem valid again.
     pub rng: Rng,
 }
@@ -163,7 +163,8 @@ impl<D: Directory> LogStorage<D> {
         !self.set_aside.is_empty()
     }
 
-    /// See [`Storage::stop_in_conflict`].
+    /// Whether the node is recorded as having committed entries that a leader lacked: see
+    /// [`Storage::stop_in_conflict`].
     pub(crate) fn is_in_conflict(&self) -> bool {
         self.hard_state_file.slot.exclusion == Some(Exclusion::Conflict)
     }

@@ -1,5 +1,5 @@
 //! A snapshot in progress. It is written from front to back, synced piece by piece, and each piece is read
-//! back from the disk. A helper does all of that, so the event loop does not wait.
+//! back from the disk. A helper does all of that, so the poll loop does not wait.
 
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft::storage::{SnapshotDraft, SnapshotMeta, StorageError};
@@ -22,15 +22,15 @@ pub(crate) struct Draft<D: Directory> {
     chunk_crcs: Vec<u32>,
 }
 
-/// What the helper was last given. The next stage begins when the helper has finished and its checks have
-/// passed.
+/// The step of a snapshot draft that the helper thread was last given. The next stage begins when the helper
+/// has finished and its checks have passed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum DraftStage {
-    /// The content.
+    /// Writing the content.
     Content,
-    /// The table of checksums and the header. Only the rename is missing after that.
+    /// Writing the table of checksums and the header. Only the rename is missing after that.
     Header,
-    /// The rename.
+    /// Giving the file its final name.
     Name,
 }
 

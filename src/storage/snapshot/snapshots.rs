@@ -45,9 +45,9 @@ pub(crate) struct Snapshots<D: Directory> {
 struct Reserve {
     name: String,
     size: usize,
-    /// Up to this offset, it may hold bytes of an earlier snapshot or draft.
+    /// Up to this offset, the file may hold bytes of an earlier snapshot or draft.
     stale_end: usize,
-    /// The helper is overwriting those bytes with zeros.
+    /// Whether the helper is overwriting the file's old bytes with zeros.
     is_filling: bool,
 }
 
@@ -233,7 +233,8 @@ impl<D: Directory> Snapshots<D> {
         }
     }
 
-    /// Lets the idle helper overwrite what the reserve has of earlier snapshots. Returns whether it has any.
+    /// Lets the idle helper overwrite the remains of earlier snapshots in the reserved file. Returns whether
+    /// there are any.
     pub(crate) fn fill_reserve(&mut self) -> Result<bool, StorageError> {
         let Some(reserve) = self.reserve.as_mut().filter(|reserve| reserve.stale_end > 0) else {
             return Ok(false);
