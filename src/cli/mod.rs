@@ -6,7 +6,7 @@
 //! | `deliver` | `env`, `push`, `pull` and `rollout`, which turn keys into variables and files |
 //! | `history` | `history` and `undo` |
 //! | `lock` | `lock`, `hold` and `once`, which tie a key to a running command |
-//! | `services` | `services`, and the option `--service` of the wrappers |
+//! | `services` | `services`, `service`, and the option `--service` of the wrappers |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `bulk` | what `restore`, `import`, `undo` and `push` share to write many keys |

@@ -12,6 +12,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::{Config, TestRunner};
 use support::cluster::wait_until;
+use support::launch;
 
 use self::host::BootedHost;
 
@@ -113,11 +114,21 @@ fn a_group_is_announced_and_its_guards_stay() {
 }
 
 #[test]
-fn a_failed_start_names_the_way_back() {
+fn a_failed_start_names_the_way_back_and_a_correction_is_healthy_at_once() {
     let Some(host) = BootedHost::start() else { return };
     let (code, output, errors) = host.outcome("keva service install web --check false -- false");
     assert_eq!((code, output.as_str()), (1, ""), "{errors}");
     assert!(errors.contains("has exited") && errors.contains("keva service uninstall web"), "{errors}");
+
+    wait_until("the service flaps", || host.run("keva services web").contains("flapping"));
+    host.run("keva service install web -- sleep infinity; keva services --strict web");
+}
+
+#[test]
+fn help_can_follow_the_options_of_the_wrapper() {
+    let output =
+        launch::output_of(launch::keva().args(["service", "install", "web", "--ttl", "5s", "--help"]));
+    assert!(output.starts_with("Usage: keva service install"), "{output}");
 }
 
 /// Kills `command` before each program that it starts, and before each change of a file's name. Calls `prepare` before

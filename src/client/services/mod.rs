@@ -8,8 +8,10 @@
 //! | `roster` | the records and reports of all hosts, and the operator's marks in them |
 //! | `ranking` | whether a holder must give way |
 //! | `placement` | the operator's commands: move, drain and undrain |
+//! | `fresh_start` | how a changed unit loses the failures of the old one |
 //! | `query` | `GET /v1/services` |
 
+mod fresh_start;
 mod own_status;
 mod placement;
 mod query;

@@ -42,7 +42,7 @@ use crate::cli::services::install::plan::InstallPlan;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::startup::start;
 use crate::cli::systemd::systemctl::Systemctl;
-use crate::cli::terminal::output::{print, print_line};
+use crate::cli::terminal::output::{print, print_line, warn};
 use crate::client::Client;
 use crate::secrets::AccessFile;
 use crate::util::files::read_small;
@@ -64,6 +64,11 @@ run restarts the service only if a file has changed. KEVA_ACCESS_FILE and KEVA_E
 
 With --unit, keva stops and disables those units, and lets them start only on the active host. If a process blocks \
 a move by using a listed mount, keva kills it.
+
+Exit codes:
+  0  this host is active or ready, or the job's timer runs
+  1  a check or the start has failed
+  2  invalid usage; nothing was written
 
 More help: keva help services, keva lock --help";
 
@@ -89,7 +94,12 @@ pub(super) struct Install {
 
 impl Install {
     pub(super) fn run(&self, signals: &Signals) -> Result<(), Failure> {
-        // After the first of `arguments`, the parser also puts `--` and the command there.
+        // After the first of `arguments`, the parser puts all words there: also `--help`, `--` and the command.
+        if self.arguments.iter().take_while(|word| *word != "--").any(|word| word == "--help" || word == "-h")
+        {
+            let mut parser = Install::augment_args(clap::Command::new("keva service install")).about(None);
+            return print(parser.render_help().to_string().as_bytes());
+        }
         let mut words = self.arguments.clone();
         if !self.command.is_empty() {
             words.push("--".into());
@@ -124,8 +134,13 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
         plan.add_first(PlannedFile::private(request.name.access_path(), content, account.user_id));
     }
 
-    let verb = if plan.is_current() { "unchanged" } else { "installed" };
+    let is_unchanged = plan.is_current();
     plan.apply(systemctl)?;
+    if !is_unchanged && let Err(error) = client.call().forget_own_failures(request.name.as_str()) {
+        warn(&format!("keva services may still show the failures of the old unit: {error}"));
+    }
+
+    let verb = if is_unchanged { "unchanged" } else { "installed" };
     match start(request, &mut client, signals) {
         Ok(state) => print_line(format!("{verb} {}; {state}", request.enabled_unit())),
         Err(failure) => Err(Failure::failed(format!("{failure}. {}", plan.way_back()))),

@@ -1,0 +1,29 @@
+//! Removes the failures from this host's record, after the operator has changed the service's unit.
+//!
+//! A mistyped option causes a crash loop within seconds. The corrected unit would then not report for a minute, and the
+//! service would not move to this host by itself for a day.
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::services::reporter::reported_name;
+use crate::client::services::roster::{RECORD_TTL, Roster, RosterHost, put_fact};
+use crate::client::transaction::{Condition, transaction};
+
+impl Call<'_> {
+    /// Call this while the wrapper is stopped. The operator's marks stay, and the next wrapper renews the record.
+    pub(crate) fn forget_own_failures(&mut self, service: &str) -> Result<(), Error> {
+        let name = reported_name(self.host());
+        let mut roster = Roster::read(self, service)?;
+        let Some(RosterHost { mut record, revision, .. }) = roster.hosts.remove(&name) else { return Ok(()) };
+        if record.failures.is_empty() && !record.has_failed_start {
+            return Ok(());
+        }
+
+        record.failures.clear();
+        record.has_failed_start = false;
+        let key = roster.folder + &name;
+        let conditions = vec![Condition::Revision(revision).to_json(&key)];
+        self.apply(transaction(conditions, &[&put_fact(&key, &record, RECORD_TTL)?]))?;
+        Ok(())
+    }
+}
