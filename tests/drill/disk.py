@@ -1,4 +1,4 @@
-"""The disk of the group. Each host has its own, because two mounts of one ext4 could harm this machine's kernel."""
+"""The group's disk. Each host has its own, because two mounts of one ext4 could harm the shared kernel."""
 
 import os
 from pathlib import Path
@@ -23,7 +23,7 @@ def add_disk(root: Path) -> Path | None:
         (root / "etc/fstab").write_text(f"tmpfs {MOUNT_POINT} tmpfs noauto 0 0\n")
         return None
 
-    # The kernel detaches a device only when its last descriptor closes, so this one lasts as long as the drill.
+    # The kernel detaches a device only when its last descriptor closes, which is when the drill ends.
     device = Path(attachment.stdout.strip())
     number = os.fstat(os.open(device, os.O_RDONLY)).st_rdev
     run("losetup", "--detach", device)

@@ -92,7 +92,7 @@ def expel(fault: Fault, begin: Callable[[Host], None], end: Callable[[Host], Non
 def expel_beside_shells(
     fault: Fault, begin: Callable[[Host], None], end: Callable[[Host], None] | None = None
 ) -> None:
-    """Two shells are inside the mount. The second one has a mount namespace of its own, as many services do."""
+    """Two shells are inside the mount. The second one has its own mount namespace, as many services do."""
     host = fault.services.active(GROUP)
     for is_private in ("no", "yes"):
         host.run(f"systemd-run --collect --service-type exec --property PrivateTmp={is_private} {SHELL}")
@@ -168,7 +168,7 @@ def upgrade(fault: Fault) -> None:
 
 
 def reboot_with_dnsmasq(fault: Fault) -> None:
-    """At shutdown, systemd stops dnsmasq after the node, and the node after the unit that must stop dnsmasq."""
+    """At shutdown, systemd stops dnsmasq after the node, and the node after the unit that stops dnsmasq."""
     services = fault.services
     first, second = fault.dice.sample(services.hosts, 2)
     for host in (first, second):
@@ -189,7 +189,7 @@ def reboot_with_dnsmasq(fault: Fault) -> None:
 
 
 def idle(fault: Fault) -> None:
-    """Measures the CPU time of Keva's unit with all its processes. systemd's own time for the answers is not included."""
+    """Measures the CPU time of Keva's unit with all its processes, but not that of systemd."""
     with staying(fault) as host:
         before = host.cpu_seconds(GROUP)
         time.sleep(IDLE_SECONDS)

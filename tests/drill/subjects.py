@@ -1,4 +1,4 @@
-"""What only one host may have at a time. Each has the name of its unit, except for the IPv6 address and the disk."""
+"""What only one host may have at a time. Most have the name of their unit."""
 
 ADDRESS = "keva-address"
 ADDRESS_6 = "keva-address-ipv6"
