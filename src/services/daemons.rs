@@ -1,20 +1,16 @@
 //! The rules for a service that runs all the time: `lock`, `hold`, `pull` and `env`.
 
 use crate::services::facts::{Kind, Record, ReportedState};
+use crate::services::failed_start::{HostRuns, counts_failed_start};
 use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
 use crate::services::ranks::{DAY_S, Rank};
 use crate::services::text::{describe, retirement_advice, rough_time};
 
-/// Failures of two hosts that are at most this far apart probably have the same cause.
-const SAME_CAUSE_S: u64 = 60;
-/// How long a host must be active again before the common cause of several hosts' failures counts as over.
-const RECOVERY_S: u64 = 2 * 60;
-
 pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
     let now = cluster.now();
     for (name, host) in &folder.hosts {
-        let has_failed_start = host.record.has_failed_start && !is_forgiven(&host.record, folder, now);
+        let has_failed_start = counts_failed_start(&host.record, folder.hosts.values().map(runs_of), now);
         judge_drain(verdict, name, host, now);
         judge_host(verdict, name, host, has_failed_start, now);
     }
@@ -44,21 +40,10 @@ pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: 
     }
 }
 
-/// Whether the last failure of `standby` had a cause that is over, such as a short outage of a database.
-fn is_forgiven(standby: &Record, folder: &Folder<'_>, now: u64) -> bool {
-    let Some(failed_at) = standby.failures.last() else { return false };
-    let works_now = |process: &Process<'_>| {
-        let is_active =
-            process.report.state == ReportedState::Active && process.position == LockPosition::Holds;
-        is_active && now.saturating_sub(process.report.since) >= RECOVERY_S
-    };
-    // A past run counts too. Otherwise the standby would be sick again as soon as the service moves.
-    let has_worked = |record: &Record| {
-        !record.has_failed_start && record.active_at >= Some(failed_at.saturating_add(RECOVERY_S))
-    };
-    let mut recovered =
-        folder.hosts.values().filter(|host| host.processes.iter().any(works_now) || has_worked(&host.record));
-    recovered.any(|host| host.record.failures.iter().any(|at| at.abs_diff(*failed_at) <= SAME_CAUSE_S))
+fn runs_of<'a>(host: &'a HostFacts<'_>) -> HostRuns<'a> {
+    let mut holders = host.processes.iter().filter(|process| process.position == LockPosition::Holds);
+    let active = holders.find(|process| process.report.state == ReportedState::Active);
+    HostRuns { record: &host.record, active_since: active.map(|process| process.report.since) }
 }
 
 fn explain_flapping(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {

@@ -20,11 +20,13 @@
 //! | `folder` | the facts of one service, as they were read |
 //! | `verdict` | the rules for all services |
 //! | `daemons`, `jobs` | the rules for those that run all the time, and for the others |
+//! | `failed_start` | how long a failed start counts against a host |
 //! | `ranks` | which host of a lock should be active |
 //! | `overview`, `text` | the answer, and its forms for people and for Prometheus |
 
 mod daemons;
 mod facts;
+mod failed_start;
 mod folder;
 mod jobs;
 mod keys;
@@ -38,6 +40,7 @@ pub use self::facts::{
     CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OpenRun, Ping, Reason,
     Record, Report, ReportedState,
 };
+pub(crate) use self::failed_start::{HostRuns, counts_failed_start};
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
 pub(crate) use self::keys::host_of;
 pub use self::keys::{
@@ -45,6 +48,6 @@ pub use self::keys::{
 };
 pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
 pub use self::ranks::Rank;
-pub(crate) use self::ranks::check_fitness;
+pub(crate) use self::ranks::{Unfitness, check_fitness};
 pub(crate) use self::text::describe;
 pub use self::verdict::judge;

@@ -38,6 +38,8 @@ pub(crate) enum Unfitness {
     NotWaiting,
     #[error("failed at its last start")]
     FailedStart,
+    #[error("has failed repeatedly")]
+    Flapping,
     #[error("has failed within the last 15 minutes")]
     RecentFailure,
     #[error("has failed three times within a day")]
@@ -64,7 +66,13 @@ impl Rank {
 }
 
 /// Checks that the process of `report` could take the service over. `record` is that of its host.
-pub(crate) fn check_fitness(report: &Report, record: &Record, rank: Rank, now: u64) -> Result<(), Unfitness> {
+pub(crate) fn check_fitness(
+    report: &Report,
+    record: &Record,
+    has_failed_start: bool,
+    rank: Rank,
+    now: u64,
+) -> Result<(), Unfitness> {
     if !report.candidacy.yields {
         return Err(Unfitness::OlderRelease);
     }
@@ -73,13 +81,16 @@ pub(crate) fn check_fitness(report: &Report, record: &Record, rank: Rank, now: u
         ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe(reason))),
         _ => return Err(Unfitness::NotWaiting),
     }
-    // Past failures do not count in two cases. A host with only an address runs its health check while it waits. And an
-    // operator may move the service to a host to test a repair.
-    if !report.candidacy.has_program || rank == Rank::Chosen {
+    // An operator may move the service to a host to test a repair.
+    if rank == Rank::Chosen {
         return Ok(());
     }
+    // A host with only an address runs its check while it waits, so a single failure is known to be over.
+    if !report.candidacy.has_program {
+        return if record.is_flapping(now) { Err(Unfitness::Flapping) } else { Ok(()) };
+    }
 
-    if record.has_failed_start {
+    if has_failed_start {
         Err(Unfitness::FailedStart)
     } else if record.failures_within(FLAPPING_GAP_MAX_S, now) > 0 {
         Err(Unfitness::RecentFailure)

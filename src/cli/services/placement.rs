@@ -14,7 +14,7 @@ use crate::cli::services::reporting::service_name;
 use crate::cli::terminal::output::{print, warn};
 use crate::client::services::{Goal, Placement, Progress};
 use crate::client::{Client, Error, Refusal};
-use crate::services::{FOLDER, Verdict};
+use crate::services::{FOLDER, Kind, ServiceState, Verdict};
 use crate::util::holder_name::is_same_host;
 use crate::util::text::for_terminal;
 
@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 The active host gives way within five seconds. The move has succeeded when HOST is active, and its program has run \
-for ten seconds. If that fails, another host takes over, and this command exits with 1.
+for ten seconds. If that fails, another host takes over, and this command exits with 1. Ctrl-C ends only the wait.
 
 The service then stays on HOST until it stops or moves, even if --prefer names another host. The token needs \
 --write _services/NAME/. See keva help moving.")]
@@ -87,8 +87,12 @@ impl Move {
         let result = self.target.pursue(&mut client, &mut placements);
         if result.is_err() {
             match placements[0].abandon(&mut client.call()) {
-                Ok(true) => {}
-                _ => warn(&format!("cannot take the move back, so {name} may still move to {host}")),
+                Ok(true) => warn(
+                    "the move is cancelled; if the service has begun to stop, the next waiting host takes over",
+                ),
+                _ => warn(&format!(
+                    "cannot cancel the move, so {name} may still move to {host}; see keva services"
+                )),
             }
         }
         result
@@ -156,8 +160,8 @@ impl HostArguments {
             return Err(self.unknown_host(&verdicts));
         }
         // A node need not have the name of its host, so the operator must see the other names.
-        print_line(&format!("the node {} has no services; {}", self.host, describe_hosts(&verdicts)));
-        Ok(Vec::new())
+        print_line(&format!("the node {} reports no services; {}", self.host, describe_hosts(&verdicts)));
+        prepare(client, goal, &verdicts, &self.host)
     }
 
     /// Advances the operations until all are done at the same time, and prints where each service runs.
@@ -171,7 +175,7 @@ impl HostArguments {
             }
             if stderr().is_terminal() {
                 for obstacle in round.obstacles.iter().filter(|obstacle| !announced.contains(*obstacle)) {
-                    warn(&format!("waiting for {}", for_terminal(obstacle)));
+                    warn(&format!("{}; waiting", for_terminal(obstacle)));
                 }
             }
             announced = round.obstacles;
@@ -230,9 +234,13 @@ fn prepare(
     host: &str,
 ) -> Result<Vec<Placement>, Failure> {
     let mut placements = Vec::new();
-    for Verdict { name, .. } in
-        verdicts.iter().filter(|verdict| verdict.hosts.iter().any(|it| it.name == host))
-    {
+    for Verdict { name, kind, state, hosts, .. } in verdicts {
+        // The host may hold this lock without reporting.
+        let may_be_holder =
+            goal == Goal::Drain && *kind == Some(Kind::Lock) && *state == ServiceState::Unknown;
+        if !may_be_holder && !hosts.iter().any(|listed| listed.name == host) {
+            continue;
+        }
         match Placement::prepare(&mut client.call(), goal, name, host)? {
             Ok(placement) => placements.push(placement),
             Err(reason) => return Err(Failure::failed(format!("{name}: {}", for_terminal(&reason)))),

@@ -7,8 +7,8 @@
 //! | `reporter` | when record and report are written and renewed |
 //! | `roster` | the records and reports of all hosts, and the operator's marks in them |
 //! | `ranking` | whether a holder must give way |
-//! | `placement` | the operator's commands: move, drain and undrain |
 //! | `fresh_start` | how a changed unit loses the failures of the old one |
+//! | `placement`, `reading` | the operator's commands: move, drain and undrain |
 //! | `query` | `GET /v1/services` |
 
 mod fresh_start;
@@ -16,6 +16,7 @@ mod own_status;
 mod placement;
 mod query;
 mod ranking;
+mod reading;
 mod recording;
 mod reporter;
 mod roster;

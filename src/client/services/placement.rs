@@ -9,10 +9,9 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::host::BootTime;
 use crate::client::services::own_status::START_TIME;
+use crate::client::services::reading::Reading;
 use crate::client::services::roster::{Roster, RosterHost};
-use crate::services::{
-    End, HostState, Kind, Marks, Rank, Report, ReportedState, ServiceState, Verdict, check_fitness, describe,
-};
+use crate::services::{End, HostState, Kind, Marks, Report, describe};
 
 /// The maximum number of attempts to clear the mark of a failed move. One fails if a wrapper writes its record
 /// meanwhile.
@@ -61,79 +60,6 @@ struct ActiveRun {
     proven_at: BootTime,
 }
 
-/// The reports of a service, and a node's verdict. Only the node can compare the reports with the lock.
-struct Reading {
-    roster: Roster,
-    verdict: Verdict,
-}
-
-impl Reading {
-    fn take(call: &mut Call<'_>, service: &str) -> Result<Reading, Error> {
-        let roster = Roster::read(call, service)?;
-        Ok(Reading { roster, verdict: call.verdict(service)? })
-    }
-
-    fn has_state(&self, name: &str, state: HostState) -> bool {
-        self.verdict.hosts.iter().any(|host| host.name == name && host.state == state)
-    }
-
-    /// Whether the service runs on one host at a time, so that it can move.
-    fn has_one_holder(&self) -> bool {
-        let mut locks = self.roster.processes().filter_map(|(.., report)| report.lock.as_ref());
-        self.verdict.kind == Some(Kind::Lock) && !locks.any(|lock| lock.has_slots)
-    }
-
-    fn active_process(&self) -> Option<(&str, &Report)> {
-        let (name, _, report) = self.roster.processes().find(|(name, _, report)| {
-            report.state == ReportedState::Active && self.has_state(name, HostState::Active)
-        })?;
-        Some((name, report))
-    }
-
-    /// The lock value of a host that has the lock or waits for it, even after a failed start.
-    fn lock_value_of(&self, name: &str) -> Option<&str> {
-        if self.has_state(name, HostState::Gone) {
-            return None;
-        }
-        let reports = self.roster.hosts.get(name)?.reports.iter();
-        let mut usable =
-            reports.filter(|report| matches!(report.state, ReportedState::Waiting | ReportedState::Active));
-        usable.next()?.lock_value()
-    }
-
-    /// The text of the last problem that the verdict lists for this host.
-    fn complaint_about(&self, name: &str) -> Option<String> {
-        let mut problems = self.verdict.problems.iter().rev();
-        problems.find(|problem| problem.host.as_deref() == Some(name)).map(|problem| problem.text.clone())
-    }
-
-    fn why_not_ready(&self, name: &str) -> String {
-        self.complaint_about(name).unwrap_or_else(|| format!("{name} is not ready"))
-    }
-
-    /// Why the service cannot leave `holder`. `None` if a host can take it.
-    fn why_no_successor(&self, holder: &str) -> Option<String> {
-        let mut reasons = Vec::new();
-        for (name, host) in self.roster.hosts.iter().filter(|(name, _)| *name != holder) {
-            let reason = match host.reports.first() {
-                _ if host.record.marks.drained_at.is_some() => String::from("is drained"),
-                Some(report) if !self.has_state(name, HostState::Gone) => {
-                    check_fitness(report, &host.record, Rank::Ordinary, self.roster.now).err()?.to_string()
-                }
-                _ => String::from("is gone"),
-            };
-            reasons.push(format!("{name} {reason}"));
-        }
-        if reasons.is_empty() {
-            return Some(String::from("no other host has this service"));
-        }
-        Some(format!(
-            "no host can take over: {}; to try a repaired host, use keva service move",
-            reasons.join(", ")
-        ))
-    }
-}
-
 impl Placement {
     /// Checks that the operation is possible, and writes nothing. The inner error is the reason for a refusal.
     pub fn prepare(
@@ -166,7 +92,7 @@ impl Placement {
             && let Some((name, ..)) = reading.roster.processes().find(|(.., report)| !report.candidacy.yields)
         {
             return Err(format!(
-                "the keva on {name} is from an older release, and cannot give way; upgrade it, and restart its unit"
+                "{name} runs an older release, which cannot move services; upgrade keva there, and restart its unit"
             ));
         }
         if self.goal != Goal::Move {
@@ -177,8 +103,8 @@ impl Placement {
         if !reading.has_one_holder() {
             return Err(String::from("only a service of keva lock without --slots can move"));
         }
-        if let Some(problem) = reading.verdict.problems.iter().find(|it| it.state == ServiceState::Unknown) {
-            return Err(problem.text.clone());
+        if let Some(reason) = reading.why_unknown() {
+            return Err(reason);
         }
         if reading.roster.hosts.get(host).is_some_and(|host| host.record.marks.drained_at.is_some()) {
             return Err(format!("{host} is drained; first run keva undrain {host}"));
@@ -218,16 +144,13 @@ impl Placement {
             return Ok(self.judge_immovable(&reading));
         }
         let Some(own) = reading.roster.hosts.get(&self.host) else {
-            return Ok(Progress::Failed(format!(
-                "{} has no record in this service; see keva services",
-                self.host
-            )));
+            return Ok(self.judge_unlisted(&reading));
         };
         if let Some(reason) = self.find_failure(own) {
             return Ok(Progress::Failed(reason));
         }
         if !self.set_marks(call, &reading, own)? {
-            return Ok(Progress::Waiting(String::from("the records of its hosts keep changing")));
+            return Ok(Progress::Waiting(String::from("the records of its hosts keep changing; try again")));
         }
 
         let obstacle = match self.goal {
@@ -278,6 +201,20 @@ impl Placement {
         }
     }
 
+    /// The progress if the host has no record in the service. It may still be a holder that does not report.
+    fn judge_unlisted(&self, reading: &Reading) -> Progress {
+        if self.goal == Goal::Move {
+            return Progress::Failed(format!(
+                "{} has no record in this service; see keva services",
+                self.host
+            ));
+        }
+        match reading.why_unknown() {
+            Some(reason) if self.active.is_none() => Progress::Waiting(reason),
+            _ => Progress::Done(self.whereabouts()),
+        }
+    }
+
     /// Returns why the operation has failed, if it has: another one has changed the marks, or the service has failed on
     /// the target of the move.
     fn find_failure(&self, own: &RosterHost) -> Option<String> {
@@ -325,38 +262,35 @@ impl Placement {
         match &self.active {
             Some(run) if run.host == self.host => run.why_unproven(now),
             _ if reading.lock_value_of(&self.host).is_none() => Some(reading.why_not_ready(&self.host)),
-            Some(run) => Some(format!("{} has not given way yet", run.host)),
-            None => Some(why_none_is_active(reading)),
+            Some(run) => Some(format!("{} has not released the lock yet", run.host)),
+            None => Some(reading.why_none_is_active()),
         }
     }
 
     fn obstacle_to_drain(&self, reading: &Reading, now: BootTime) -> Option<String> {
         let host = &self.host;
         match &self.active {
+            // After the loss of the lock, another host can be active before this one has stopped.
+            _ if reading.has_state(host, HostState::Stopping) => Some(reading.why_not_ready(host)),
             Some(run) if run.host != *host => run.why_unproven(now),
-            Some(_) => {
-                reading.why_no_successor(host).or_else(|| Some(format!("{host} has not given way yet")))
-            }
+            Some(_) => reading
+                .why_no_successor(host)
+                .or_else(|| Some(format!("{host} has not released the lock yet"))),
             // A service that is stopped on all hosts need not move.
-            None if self.origin.is_none() && reading.roster.processes().next().is_none() => None,
-            None => Some(why_none_is_active(reading)),
+            None if self.origin.is_none() && reading.is_stopped_everywhere() => None,
+            None => Some(reading.why_none_is_active()),
         }
     }
 
     fn obstacle_to_undrain(&self, reading: &Reading) -> Option<String> {
-        if reading.has_state(&self.host, HostState::Ready) || reading.has_state(&self.host, HostState::Active)
+        if reading.is_stopped_everywhere()
+            || reading.has_state(&self.host, HostState::Ready)
+            || reading.has_state(&self.host, HostState::Active)
         {
             return None;
         }
         Some(reading.why_not_ready(&self.host))
     }
-}
-
-fn why_none_is_active(reading: &Reading) -> String {
-    let mut hosts = reading.verdict.hosts.iter();
-    let holder = hosts.find(|host| matches!(host.state, HostState::Starting | HostState::Stopping));
-    let complaint = holder.and_then(|host| reading.complaint_about(&host.name));
-    complaint.unwrap_or_else(|| String::from("no host is active; see keva services"))
 }
 
 impl ActiveRun {

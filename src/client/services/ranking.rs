@@ -5,7 +5,7 @@ use crate::client::error::Error;
 use crate::client::lock::Preference;
 use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
-use crate::services::{Candidacy, Marks, Rank, check_fitness};
+use crate::services::{Candidacy, Marks, Rank};
 
 /// The options of `keva lock` that decide the ranks.
 #[derive(Clone, Debug)]
@@ -66,7 +66,7 @@ impl Ranking {
             roster.processes().find(|(.., report)| report.lock_value() == Some(value))?;
         let has_claim = self.preference.as_ref().is_some_and(|preference| preference.is_claim(value));
         let rank = Rank::of(&record.marks, Some(value), has_claim);
-        check_fitness(report, record, rank, roster.now).ok()?;
+        roster.check_fitness(report, record, rank).ok()?;
         Some(rank)
     }
 
@@ -126,6 +126,7 @@ mod tests {
 
     #[test]
     fn a_holder_gives_way_only_to_a_higher_rank() {
+        let recovered = json!({"state": "active", "failures": [2]});
         let plain = json!({});
         let drained = json!({"drained_at": 1});
         for (holder, value, waiter, expected) in [
@@ -140,6 +141,8 @@ mod tests {
             (&json!({"chosen": "earlier"}), CLAIM, &plain, Some(Rank::Preferred)),
             (&drained, "web1", &plain, Some(Rank::Ordinary)),
             (&drained, "web1", &drained, None),
+            (&drained, "web1", &json!({"failures": [NOW - 9, NOW]}), None),
+            (&recovered, CLAIM, &json!({"has_failed_start": true, "failures": [1]}), Some(Rank::Preferred)),
             (&drained, "web1", &json!({"yields": false}), None),
         ] {
             for has_program in [false, true] {

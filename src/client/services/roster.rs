@@ -10,7 +10,10 @@ use crate::client::error::{Error, if_condition_met};
 use crate::client::listing::{Listing, PageJson};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::limits::TTL_MS_MAX;
-use crate::services::{Fact, KEYS_MAX, Marks, Record, Report, folder_of, host_of};
+use crate::services::{
+    Fact, HostRuns, KEYS_MAX, Marks, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
+    counts_failed_start, folder_of, host_of,
+};
 
 /// The time to live of a host's record: the longest possible. It has one only because such keys stay out of the
 /// history.
@@ -66,6 +69,13 @@ pub(super) fn put_fact(key: &str, value: &impl Serialize, ttl: Duration) -> Resu
     Ok(Operation::put(key, &json, Some("application/json"), Some(ttl)))
 }
 
+impl RosterHost {
+    fn runs(&self) -> HostRuns<'_> {
+        let active = self.reports.iter().find(|report| report.state == ReportedState::Active);
+        HostRuns { record: &self.record, active_since: active.map(|report| report.since) }
+    }
+}
+
 impl Roster {
     pub(super) fn read(call: &mut Call<'_>, service: &str) -> Result<Roster, Error> {
         let folder = folder_of(service);
@@ -86,6 +96,18 @@ impl Roster {
             }
         }
         Ok(Roster { folder, now, hosts })
+    }
+
+    /// Checks that the process of `report` could take the service over. `record` is the record of its host.
+    pub(super) fn check_fitness(
+        &self,
+        report: &Report,
+        record: &Record,
+        rank: Rank,
+    ) -> Result<(), Unfitness> {
+        let has_failed_start =
+            counts_failed_start(record, self.hosts.values().map(RosterHost::runs), self.now);
+        check_fitness(report, record, has_failed_start, rank, self.now)
     }
 
     /// Each report, with the name and the record of its host.

@@ -141,11 +141,27 @@ fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone() {
     job.exit_code();
     assert_eq!(site.run("keva drain host2"), "job: the job does not run on host2 now\ns: not affected\n");
 
-    assert_eq!(site.run("keva drain host1"), "the node host1 has no services; the known hosts are host2\n");
+    assert_eq!(
+        site.run("keva drain host1"),
+        "the node host1 reports no services; the known hosts are host2\n"
+    );
     site.check_failure("drain host22", "no host reports as \"host22\"");
     site.check_failure("service move typo host2", "there is no service typo");
     site.check_failure("service move s host2", "without --slots");
     site.hosts[0].keva("usage", "lock k --prefer host1 -- true").check_failure("--service");
+}
+
+#[test]
+fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_service() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    site.run("keva put seat host1");
+    let standby = site.start(2, "ready");
+    site.check_failure("drain host1 --wait 1ms", "the holder of the lock does not report");
+
+    standby.process.send(Signal::TERM);
+    site.await_view("down no lock host2 gone");
+    wait_until("the end of its report", || !site.run("keva keys _services/").contains("host2:"));
+    assert_eq!(site.run("keva drain host2; keva undrain host2"), "s: active on no host\n".repeat(2));
 }
 
 #[test]
@@ -157,7 +173,7 @@ fn during_an_upgrade_older_wrappers_share_a_service_that_cannot_be_drained() {
     site.await_view("host2 active");
     let first = site.start(1, "active (preferred)");
     site.run("keva services --strict --wait 1m");
-    site.check_failure("drain host1", "the keva on host2 is from an older release");
+    site.check_failure("drain host1", "host2 runs an older release");
     assert!(!site.run("keva get _services/s/host1").contains("drained"));
     first.process.send(Signal::TERM);
     site.await_view("host2 active");

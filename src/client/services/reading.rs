@@ -1,0 +1,100 @@
+//! The state of one service as a move or a drain sees it, and the reasons that these commands give the operator.
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::services::roster::{Roster, RosterHost};
+use crate::services::{HostState, Kind, Rank, Report, ReportedState, ServiceState, Verdict};
+
+/// The reports of a service, and a node's verdict. Only the node can compare the reports with the lock.
+pub(super) struct Reading {
+    pub(super) roster: Roster,
+    pub(super) verdict: Verdict,
+}
+
+impl Reading {
+    pub(super) fn take(call: &mut Call<'_>, service: &str) -> Result<Reading, Error> {
+        let roster = Roster::read(call, service)?;
+        Ok(Reading { roster, verdict: call.verdict(service)? })
+    }
+
+    /// Why the node cannot judge the service, if it cannot.
+    pub(super) fn why_unknown(&self) -> Option<String> {
+        let problem = self.verdict.problems.iter().find(|problem| problem.state == ServiceState::Unknown)?;
+        Some(problem.text.clone())
+    }
+
+    /// Whether the wrappers of all hosts have ended in order, as when the operator has stopped their units.
+    pub(super) fn is_stopped_everywhere(&self) -> bool {
+        let is_stopped = |host: &RosterHost| host.reports.is_empty() && host.record.open_run.is_none();
+        self.verdict.state == ServiceState::Down && self.roster.hosts.values().all(is_stopped)
+    }
+
+    pub(super) fn has_state(&self, name: &str, state: HostState) -> bool {
+        self.verdict.hosts.iter().any(|host| host.name == name && host.state == state)
+    }
+
+    /// Whether the service runs on one host at a time, so that it can move.
+    pub(super) fn has_one_holder(&self) -> bool {
+        let mut locks = self.roster.processes().filter_map(|(.., report)| report.lock.as_ref());
+        self.verdict.kind == Some(Kind::Lock) && !locks.any(|lock| lock.has_slots)
+    }
+
+    pub(super) fn active_process(&self) -> Option<(&str, &Report)> {
+        let (name, _, report) = self.roster.processes().find(|(name, _, report)| {
+            report.state == ReportedState::Active && self.has_state(name, HostState::Active)
+        })?;
+        Some((name, report))
+    }
+
+    /// The lock value of a host that has the lock or waits for it, even after a failed start.
+    pub(super) fn lock_value_of(&self, name: &str) -> Option<&str> {
+        if self.has_state(name, HostState::Gone) {
+            return None;
+        }
+        let reports = self.roster.hosts.get(name)?.reports.iter();
+        let mut usable =
+            reports.filter(|report| matches!(report.state, ReportedState::Waiting | ReportedState::Active));
+        usable.next()?.lock_value()
+    }
+
+    /// The text of the last problem that the verdict lists for this host.
+    pub(super) fn complaint_about(&self, name: &str) -> Option<String> {
+        let mut problems = self.verdict.problems.iter().rev();
+        problems.find(|problem| problem.host.as_deref() == Some(name)).map(|problem| problem.text.clone())
+    }
+
+    pub(super) fn why_not_ready(&self, name: &str) -> String {
+        self.complaint_about(name).unwrap_or_else(|| format!("{name} is not ready"))
+    }
+
+    /// Why the service cannot leave `holder`. `None` if a host can take it.
+    pub(super) fn why_no_successor(&self, holder: &str) -> Option<String> {
+        let mut reasons = Vec::new();
+        for (name, host) in self.roster.hosts.iter().filter(|(name, _)| *name != holder) {
+            let reason = match host.reports.first() {
+                _ if host.record.marks.drained_at.is_some() => String::from("is drained"),
+                Some(report) if !self.has_state(name, HostState::Gone) => {
+                    self.roster.check_fitness(report, &host.record, Rank::Ordinary).err()?.to_string()
+                }
+                _ => String::from("is gone"),
+            };
+            reasons.push(format!("{name} {reason}"));
+        }
+        if reasons.is_empty() {
+            return Some(String::from("no other host has this service"));
+        }
+        Some(format!(
+            "no host can take over: {}; to try a repaired host, use keva service move",
+            reasons.join(", ")
+        ))
+    }
+
+    pub(super) fn why_none_is_active(&self) -> String {
+        let mut hosts = self.verdict.hosts.iter();
+        let holder = hosts.find(|host| matches!(host.state, HostState::Starting | HostState::Stopping));
+        let complaint = holder.and_then(|host| self.complaint_about(&host.name));
+        complaint
+            .or_else(|| self.why_unknown())
+            .unwrap_or_else(|| String::from("no host is active; see keva services"))
+    }
+}
