@@ -15,7 +15,7 @@ use crate::cli::admin::token::TokenArguments;
 use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::warn_of_empty_prefix;
+use crate::cli::mistakes::names::warn_of_empty_prefix;
 use crate::cli::terminal::parser_error::one_line;
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
@@ -182,7 +182,7 @@ pub struct StoppedNode {
 const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
 
 /// The wrappers that exit with the code of the user's command, which they run.
-const RUNNERS: [&str; 4] = ["lock", "once", "hold", "env"];
+const WRAPPERS: [&str; 4] = ["lock", "once", "hold", "env"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
 const OTHER_NAMES: [(&str, &[&str]); 16] = [
@@ -288,7 +288,7 @@ fn parser_exit(error: &clap::Error, words: &[OsString]) -> Failure {
     } else {
         Failure::usage(usage_line(error, first_word))
     };
-    if RUNNERS.contains(&first_word) { failure.of_runner() } else { failure }
+    if WRAPPERS.contains(&first_word) { failure.of_wrapper() } else { failure }
 }
 
 /// Whether a whole word before `--` asks for help or for the version.
@@ -460,7 +460,7 @@ fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
         }
         Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),
         Some("keys") if word == "--values" => Some("keva get --prefix prints keys with their values"),
-        Some(command) if (RUNNERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
+        Some(command) if (WRAPPERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
             Some("put -- before the command to run")
         }
         Some("keys") if is_recursive => Some("it lists the keys of all folders without an option"),

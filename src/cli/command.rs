@@ -169,7 +169,7 @@ impl ClientCommand {
             ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
             ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
             ClientCommand::Env(arguments) => {
-                arguments.run_with(signals, Env::run).map_err(Failure::of_runner)
+                arguments.run_with(signals, Env::run).map_err(Failure::of_wrapper)
             }
             ClientCommand::Push(arguments) => arguments.run(Push::run),
             ClientCommand::Pull(arguments) => arguments.run_with(signals, Pull::run),
@@ -193,13 +193,13 @@ impl ClientCommand {
             },
             ClientCommand::Import(arguments) => arguments.run(Import::run),
             ClientCommand::Lock(arguments) => {
-                arguments.run_with(signals, Lock::run).map_err(Failure::of_runner)
+                arguments.run_with(signals, Lock::run).map_err(Failure::of_wrapper)
             }
             ClientCommand::Hold(arguments) => {
-                arguments.run_with(signals, Hold::run).map_err(Failure::of_runner)
+                arguments.run_with(signals, Hold::run).map_err(Failure::of_wrapper)
             }
             ClientCommand::Once(arguments) => {
-                arguments.run_with(signals, Once::run).map_err(Failure::of_runner)
+                arguments.run_with(signals, Once::run).map_err(Failure::of_wrapper)
             }
             ClientCommand::Bench(arguments) => arguments.run(Bench::run),
         }

@@ -39,7 +39,7 @@ const EXIT_UNKNOWN: u8 = 118;
 /// Another client holds the lock. The Unix command `timeout` uses this code when its time is up.
 const EXIT_BUSY: u8 = 124;
 /// Keva itself failed, not the user's command. The Unix commands `env` and `timeout` use the same code.
-const EXIT_RUNNER_FAILED: u8 = 125;
+const EXIT_WRAPPER_FAILED: u8 = 125;
 /// The user's command exists, but cannot be started.
 pub(super) const EXIT_NOT_STARTED: u8 = 126;
 /// The user's command does not exist.
@@ -153,9 +153,9 @@ impl Failure {
 
     /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from
     /// those of the user's command.
-    pub(super) fn of_runner(self) -> Failure {
+    pub(super) fn of_wrapper(self) -> Failure {
         let is_ambiguous = matches!(self.code, EXIT_FAILED | EXIT_USAGE);
-        if self.is_from_keva() && is_ambiguous { Failure { code: EXIT_RUNNER_FAILED, ..self } } else { self }
+        if self.is_from_keva() && is_ambiguous { Failure { code: EXIT_WRAPPER_FAILED, ..self } } else { self }
     }
 }
 

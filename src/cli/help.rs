@@ -7,7 +7,7 @@ use rustix::termios::tcgetwinsize;
 use crate::cli::arguments::command_line;
 use crate::cli::command_groups::COMMAND_GROUPS;
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::suggestion;
+use crate::cli::mistakes::names::suggestion;
 use crate::cli::terminal::table::quoted;
 use crate::help::lookup::{self, Found};
 use crate::help::search::Section;

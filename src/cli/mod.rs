@@ -11,7 +11,7 @@
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `bulk` | what `restore`, `import`, `undo` and `push` share to write many keys |
 //! | `admin` | `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
-//! | `slips` | notices a mistyped name, an empty variable, and the wrong file or directory |
+//! | `mistakes` | notices a mistyped name, an empty variable, and the wrong file or directory |
 //! | `process` | child processes, signals, threads and time |
 //! | `systemd` | runs `systemctl`, and reads the properties of units |
 //! | `terminal` | input, output, warnings and tables |
@@ -40,10 +40,10 @@ mod import;
 pub(crate) mod keys;
 pub(crate) mod lock;
 mod manual;
+mod mistakes;
 mod options;
 pub(crate) mod process;
 mod services;
-mod slips;
 mod systemd;
 pub(crate) mod terminal;
 mod wait_notice;

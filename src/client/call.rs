@@ -95,7 +95,7 @@ impl Client {
     /// How long the client's cluster must be unavailable before the client switches to another cluster. A call with a
     /// short timeout does not shorten this time. If it did, a monitoring check during an election could switch its host
     /// to a restored copy of the cluster.
-    pub(super) fn cluster_patience(&self) -> Duration {
+    pub(super) fn cluster_switch_delay(&self) -> Duration {
         self.timeout / 2
     }
 

@@ -9,7 +9,7 @@ use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::older::success_at_level_3;
 use crate::client::transaction::only_puts_and_deletes;
-use crate::client::transport::line::Waiter;
+use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
 
@@ -202,10 +202,10 @@ impl Call<'_> {
 
     /// Like [`Call::put`], but waits in the cluster's queue for up to `wait`, until the key or a semaphore slot is
     /// free.
-    pub fn put_in_line(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
+    pub fn put_queued(&mut self, put: &Put<'_>, wait: Duration) -> Result<Written, Error> {
         let waiter = Waiter { key: put.key, deadline: Some(self.now() + wait), has_unique_value: false };
         loop {
-            match self.put_in_line_once(put, &waiter) {
+            match self.put_queued_once(put, &waiter) {
                 // The place in the queue or the granted key was lost, for example while this host was suspended.
                 Err(error)
                     if error.is_refused(Refusal::ConditionFailed) && !self.is_overdue(waiter.deadline) => {}
@@ -214,9 +214,9 @@ impl Call<'_> {
         }
     }
 
-    fn put_in_line_once(&mut self, put: &Put<'_>, waiter: &Waiter<'_>) -> Result<Written, Error> {
+    fn put_queued_once(&mut self, put: &Put<'_>, waiter: &Waiter<'_>) -> Result<Written, Error> {
         let mut write = put.clone().into_request().prepare(self.host());
-        let reply = self.wait_in_line(&mut write, waiter, &mut |_| {})?;
+        let reply = self.wait_in_queue(&mut write, waiter, &mut |_| {})?;
         let written = match success_at_level_3(reply) {
             Err(error) if write.is_in_doubt() && !error.is_refused(Refusal::ConditionFailed) => {
                 return Err(error.after_possible_write());

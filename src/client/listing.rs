@@ -72,14 +72,14 @@ pub(super) struct PageJson<K> {
 
 /// One page of the list of lock queues below a prefix.
 #[derive(Deserialize)]
-struct LinesJson {
-    lines: Vec<LineJson>,
+struct QueuesJson {
+    lines: Vec<QueueJson>,
     next: Option<String>,
 }
 
 /// One entry in the list of lock queues.
 #[derive(Deserialize)]
-struct LineJson {
+struct QueueJson {
     /// What the queue waits for: the key of a lock, or the prefix of a semaphore's slots.
     line: String,
 }
@@ -141,7 +141,7 @@ impl Call<'_> {
         listing: Listing<'_>,
         mut take: impl FnMut(Preview),
     ) -> Result<(), Error> {
-        let (lines, request) = match self.line_names(listing.prefix) {
+        let (lines, request) = match self.queue_names(listing.prefix) {
             Ok(lines) => (lines, listing.request().flag("preview")),
             // A cluster that is too old for queues may have nodes that do not support `preview`.
             Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
@@ -211,12 +211,12 @@ impl Call<'_> {
         self.execute(request.maybe_parameter("after", after).header("Accept", "application/json"))?.parse()
     }
 
-    fn line_names(&mut self, prefix: &str) -> Result<BTreeSet<String>, Error> {
+    fn queue_names(&mut self, prefix: &str) -> Result<BTreeSet<String>, Error> {
         let mut names = BTreeSet::new();
         let mut after = None;
         loop {
             let request = Listing::of(prefix).request().flag("waiters").maybe_parameter("after", after);
-            let page: LinesJson = self.execute_at_level_3(request)?.parse()?;
+            let page: QueuesJson = self.execute_at_level_3(request)?.parse()?;
             names.extend(page.lines.into_iter().map(|line| line.line));
             after = page.next;
             if after.is_none() {

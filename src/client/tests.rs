@@ -33,10 +33,10 @@ fn kind_of<T>(result: Result<T, Error>) -> Option<ErrorKind> {
     result.err().map(|error| error.kind)
 }
 
-fn put_in_line(steps: &[Step]) -> Option<ErrorKind> {
+fn put_queued(steps: &[Step]) -> Option<ErrorKind> {
     let (_, mut client) = start(steps);
     let put = Put { if_absent: true, ttl: Some(TTL), ..Put::new("k", "v") };
-    kind_of(client.call().put_in_line(&put, TTL))
+    kind_of(client.call().put_queued(&put, TTL))
 }
 
 fn take_lock(client: &mut Client, slots: Option<u32>) -> Result<bool, Error> {
@@ -66,7 +66,7 @@ fn a_list_from_before_a_long_suspend_allows_no_repetition() {
         }
         false
     };
-    let result = client.call().unless(&sleep_once).put_in_line(&Put::new("k", "v"), 2 * HOUR);
+    let result = client.call().unless(&sleep_once).put_queued(&Put::new("k", "v"), 2 * HOUR);
     assert_eq!(kind_of(result), Some(ErrorKind::Unknown));
 }
 
@@ -93,9 +93,9 @@ fn a_retried_long_poll_waits_only_for_the_rest() {
 #[test]
 fn a_put_whose_grant_cannot_be_confirmed_is_not_denied() {
     let late_grant = Step { sleep_after: TTL / 2, ..DONE };
-    assert_eq!(put_in_line(&[late_grant]), Some(ErrorKind::Unknown));
-    assert_eq!(put_in_line(&[late_grant, FULL]), Some(ErrorKind::Unknown));
-    assert_eq!(put_in_line(&[late_grant, TOO_OLD]), None);
+    assert_eq!(put_queued(&[late_grant]), Some(ErrorKind::Unknown));
+    assert_eq!(put_queued(&[late_grant, FULL]), Some(ErrorKind::Unknown));
+    assert_eq!(put_queued(&[late_grant, TOO_OLD]), None);
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn a_missing_upgrade_settles_no_doubt() {
 
 #[test]
 fn a_refusal_settles_no_doubt_of_a_put_in_line() {
-    assert_eq!(put_in_line(&[BROKEN, FULL, FULL]), Some(ErrorKind::Unknown));
+    assert_eq!(put_queued(&[BROKEN, FULL, FULL]), Some(ErrorKind::Unknown));
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn a_refusal_settles_no_doubt_of_a_held_key() {
 #[test]
 fn a_place_in_line_settles_no_doubt() {
     let lost_place = Step { reply_after: TTL / 3, ..Step::reply(503, r#"{"code":"lost-place"}"#) };
-    assert_eq!(put_in_line(&[BROKEN, lost_place, LISTED]), Some(ErrorKind::Unknown));
+    assert_eq!(put_queued(&[BROKEN, lost_place, LISTED]), Some(ErrorKind::Unknown));
 }
 
 /// With another idempotency key, a late copy of the first attempt could take the lock again after its release.
@@ -169,7 +169,7 @@ fn a_free_key_needs_one_connection_on_a_slow_link() {
     let round_trip = Duration::from_millis(300);
     let grant = Step { sleep_before: round_trip, reply_after: round_trip * 11 / 10, ..DONE };
     let (host, mut client) = start(&[grant, LISTED]);
-    assert_eq!(kind_of(client.call().put_in_line(&Put::new("k", "v"), TTL)), None);
+    assert_eq!(kind_of(client.call().put_queued(&Put::new("k", "v"), TTL)), None);
     assert_eq!(host.world().requests.len(), 1);
 }
 
@@ -203,7 +203,7 @@ fn a_held_key_that_may_remain_is_not_reported_as_deleted() {
 
 #[test]
 fn a_false_condition_settles_the_doubt_of_a_put_in_line() {
-    assert_eq!(put_in_line(&[BROKEN, TOO_OLD, Step::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
+    assert_eq!(put_queued(&[BROKEN, TOO_OLD, Step::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
 }
 
 #[test]

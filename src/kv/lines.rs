@@ -35,24 +35,24 @@ pub(crate) fn waiter_memory_bytes(acquisition: &Acquisition) -> u64 {
 
 /// What the waiters of a queue wait for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum LineName {
+pub(super) enum QueueName {
     /// The lock with this key.
     Lock(String),
     /// One of the slots below this prefix.
     Slots(String),
 }
 
-impl LineName {
-    pub(super) fn of(acquisition: &Acquisition) -> LineName {
+impl QueueName {
+    pub(super) fn of(acquisition: &Acquisition) -> QueueName {
         if acquisition.slots.is_none() {
-            return LineName::Lock(acquisition.key.clone());
+            return QueueName::Lock(acquisition.key.clone());
         }
         let prefix = slot_prefix(&acquisition.key).expect("the command was checked");
-        LineName::Slots(prefix.to_owned())
+        QueueName::Slots(prefix.to_owned())
     }
 
     fn as_str(&self) -> &str {
-        let (LineName::Lock(name) | LineName::Slots(name)) = self;
+        let (QueueName::Lock(name) | QueueName::Slots(name)) = self;
         name
     }
 }
@@ -115,7 +115,7 @@ pub struct Lines {
     /// All waiters, by the entry with which they joined. The other maps refer to this one.
     waiters: BTreeMap<Index, Waiter>,
     /// The waiters of each queue. No queue is empty.
-    by_line: BTreeMap<LineName, BTreeSet<Index>>,
+    by_queue: BTreeMap<QueueName, BTreeSet<Index>>,
     by_owner: BTreeMap<WriteId, Index>,
     by_idempotency_key: BTreeMap<String, Index>,
     memory_bytes: u64,
@@ -133,7 +133,7 @@ impl Lines {
     /// The number of queues.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.by_line.len()
+        self.by_queue.len()
     }
 
     /// The number of waiters in all queues.
@@ -194,17 +194,17 @@ impl Lines {
     }
 
     /// The first waiter of a queue that joined after the entry `after`.
-    pub(super) fn next_in(&self, name: &LineName, after: Index) -> Option<&Waiter> {
-        let joined = self.by_line.get(name)?.range(after.next()..).next()?;
+    pub(super) fn next_in(&self, name: &QueueName, after: Index) -> Option<&Waiter> {
+        let joined = self.by_queue.get(name)?.range(after.next()..).next()?;
         Some(&self.waiters[joined])
     }
 
-    pub(super) fn first_in(&self, name: &LineName) -> Option<&Waiter> {
+    pub(super) fn first_in(&self, name: &QueueName) -> Option<&Waiter> {
         self.next_in(name, Index(0))
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &LineName> {
-        self.by_line.keys()
+    pub(super) fn names(&self) -> impl Iterator<Item = &QueueName> {
+        self.by_queue.keys()
     }
 
     /// The waiters that may get their keys by this command, each with its TTL.
@@ -213,7 +213,7 @@ impl Lines {
         for name in self.freed_by(command) {
             let Some(first) = self.first_in(&name) else { continue };
             let places = first.acquisition.slots.unwrap_or(1) as usize;
-            for joined in self.by_line[&name].iter().take(places) {
+            for joined in self.by_queue[&name].iter().take(places) {
                 let waiter = &self.waiters[joined];
                 next.push((waiter.owner, waiter.acquisition.ttl_ms));
             }
@@ -222,7 +222,7 @@ impl Lines {
     }
 
     /// The queues whose key or slot the command may delete.
-    fn freed_by(&self, command: &Command) -> BTreeSet<LineName> {
+    fn freed_by(&self, command: &Command) -> BTreeSet<QueueName> {
         let mut names = BTreeSet::new();
         match command {
             Command::Delete { key, .. } | Command::Forget { key, .. } => self.find_affected(key, &mut names),
@@ -248,14 +248,14 @@ impl Lines {
     }
 
     /// Adds to `names` the queues in which a change of `key` may let a waiter pass.
-    pub(super) fn find_affected(&self, key: &str, names: &mut BTreeSet<LineName>) {
-        if self.by_line.is_empty() {
+    pub(super) fn find_affected(&self, key: &str, names: &mut BTreeSet<QueueName>) {
+        if self.by_queue.is_empty() {
             return;
         }
 
-        let prefixes = key.match_indices('/').map(|(slash, _)| LineName::Slots(key[..=slash].to_owned()));
-        for name in prefixes.chain([LineName::Lock(key.to_owned())]) {
-            if self.by_line.contains_key(&name) {
+        let prefixes = key.match_indices('/').map(|(slash, _)| QueueName::Slots(key[..=slash].to_owned()));
+        for name in prefixes.chain([QueueName::Lock(key.to_owned())]) {
+            if self.by_queue.contains_key(&name) {
                 names.insert(name);
             }
         }
@@ -264,9 +264,9 @@ impl Lines {
     /// The waiters for a key, in the order of joining. If the key ends with a slash, these include the
     /// waiters for the slots below it.
     pub(super) fn list(&self, key: &str) -> Vec<ListedWaiter> {
-        let mut names = vec![LineName::Lock(key.to_owned())];
+        let mut names = vec![QueueName::Lock(key.to_owned())];
         if let Some(prefix) = slot_prefix(key) {
-            names.push(LineName::Slots(prefix.to_owned()));
+            names.push(QueueName::Slots(prefix.to_owned()));
         }
 
         self.list_in(&names, |acquisition| acquisition.key == key || key.ends_with('/'))
@@ -274,15 +274,16 @@ impl Lines {
 
     /// The values that the waiters will write, for one lock or for the slots below one prefix.
     pub(crate) fn values(&self, name: &str, has_slots: bool) -> BTreeSet<&[u8]> {
-        let name = if has_slots { LineName::Slots(name.to_owned()) } else { LineName::Lock(name.to_owned()) };
-        let line = self.by_line.get(&name).into_iter().flatten();
+        let name =
+            if has_slots { QueueName::Slots(name.to_owned()) } else { QueueName::Lock(name.to_owned()) };
+        let line = self.by_queue.get(&name).into_iter().flatten();
         line.map(|joined| self.waiters[joined].acquisition.value.as_slice()).collect()
     }
 
     /// The waiters of these queues that pass `is_wanted`, in the order of joining.
-    fn list_in(&self, names: &[LineName], is_wanted: impl Fn(&Acquisition) -> bool) -> Vec<ListedWaiter> {
+    fn list_in(&self, names: &[QueueName], is_wanted: impl Fn(&Acquisition) -> bool) -> Vec<ListedWaiter> {
         let mut listed = Vec::new();
-        for line in names.iter().filter_map(|name| self.by_line.get(name)) {
+        for line in names.iter().filter_map(|name| self.by_queue.get(name)) {
             for (place, joined) in (1..).zip(line) {
                 let Waiter { joined, owner, ref acquisition, ref attribution, .. } = self.waiters[joined];
                 if is_wanted(acquisition) {
@@ -305,8 +306,8 @@ impl Lines {
     /// and slots with the same name count as one queue, as in [`Lines::list`].
     pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> LinesPage {
         let mut names = BTreeSet::new();
-        for kind in [LineName::Lock, LineName::Slots] {
-            let later = self.by_line.range(kind(range.prefix.clone())..).map(|(name, _)| name.as_str());
+        for kind in [QueueName::Lock, QueueName::Slots] {
+            let later = self.by_queue.range(kind(range.prefix.clone())..).map(|(name, _)| name.as_str());
             let below = later.take_while(|name| name.starts_with(&range.prefix));
             names.extend(below.filter(|name| range.contains(name)));
         }
@@ -318,7 +319,7 @@ impl Lines {
                 break;
             }
 
-            let both = [LineName::Lock(name.to_owned()), LineName::Slots(name.to_owned())];
+            let both = [QueueName::Lock(name.to_owned()), QueueName::Slots(name.to_owned())];
             let waiters = self.list_in(&both, |_| true);
             for waiter in &waiters {
                 page.bytes += LISTED_OVERHEAD_BYTES + waiter.key.len() + waiter.value.len();
@@ -330,7 +331,7 @@ impl Lines {
 
     /// Checks that the write agrees with its queue about the number of slots.
     pub(super) fn check_slots(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
-        let first = self.first_in(&LineName::of(acquisition));
+        let first = self.first_in(&QueueName::of(acquisition));
         match first.and_then(|waiter| waiter.acquisition.slots) {
             Some(slots) if Some(slots) != acquisition.slots => Err(Refusal::OtherSlots { slots }),
             _ => Ok(()),
@@ -339,7 +340,7 @@ impl Lines {
 
     /// Checks that there is room for another waiter.
     pub(super) fn check_room(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
-        let length = self.by_line.get(&LineName::of(acquisition)).map_or(0, BTreeSet::len);
+        let length = self.by_queue.get(&QueueName::of(acquisition)).map_or(0, BTreeSet::len);
         let bytes = self.memory_bytes + waiter_memory_bytes(acquisition);
         if length >= LINE_WAITERS_MAX || bytes > LINES_BYTES_MAX {
             return Err(Refusal::LineFull);
@@ -349,7 +350,7 @@ impl Lines {
 
     pub(super) fn insert(&mut self, waiter: Waiter) {
         let joined = waiter.joined;
-        self.by_line.entry(LineName::of(&waiter.acquisition)).or_default().insert(joined);
+        self.by_queue.entry(QueueName::of(&waiter.acquisition)).or_default().insert(joined);
         self.by_owner.insert(waiter.owner, joined);
         if let Some(retry_id) = &waiter.retry_id {
             self.by_idempotency_key.insert(retry_id.key.clone(), joined);
@@ -363,11 +364,11 @@ impl Lines {
 
     pub(super) fn remove(&mut self, joined: Index) -> Waiter {
         let waiter = self.waiters.remove(&joined).expect("only a waiter leaves");
-        let name = LineName::of(&waiter.acquisition);
-        let line = self.by_line.get_mut(&name).expect("every waiter is in its line");
+        let name = QueueName::of(&waiter.acquisition);
+        let line = self.by_queue.get_mut(&name).expect("every waiter is in its line");
         line.remove(&joined);
         if line.is_empty() {
-            self.by_line.remove(&name);
+            self.by_queue.remove(&name);
         }
 
         self.by_owner.remove(&waiter.owner);

@@ -10,7 +10,7 @@ use crate::kv::history::{Change, Changes};
 use crate::kv::idempotency::{Idempotency, RecordId};
 use crate::kv::item::{ITEM_HEADER_BYTES, Item, Lease};
 use crate::kv::items::Items;
-use crate::kv::lines::{LineName, Lines};
+use crate::kv::lines::{Lines, QueueName};
 use crate::kv::outcome::{Applied, WaitEnd};
 use crate::kv::page::Page;
 use crate::kv::payload::Payload;
@@ -56,7 +56,7 @@ pub struct Store {
     pub(super) level: u16,
     /// The queues in which a waiter may be able to get its key. The set may include other queues too, so it
     /// is not part of the replicated state.
-    pub(super) due_lines: BTreeSet<LineName>,
+    pub(super) due_queues: BTreeSet<QueueName>,
     /// The changes of the last entry, until the caller takes them.
     pub(super) changes: Changes,
     /// The keys whose lease the last step of applying has set or ended.
@@ -132,7 +132,7 @@ impl Store {
         }
 
         let outcome = self.execute(index, id, write, removals_max)?;
-        self.advance_lines(index);
+        self.advance_queues(index);
         // Waiters and leases take memory too.
         self.trim_versions(index, usize::MAX);
         self.versions.end_entry(index);

@@ -84,7 +84,7 @@ impl Peers {
         key: Key,
         hello: Hello,
     ) -> Result<(), LinkError> {
-        self.check_for_rival(key, &hello)?;
+        self.check_for_clone(key, &hello)?;
         let direction = self.link_mut(key).direction;
         match direction {
             Direction::Probe => self.handle_probe_welcome(now, key, &hello),

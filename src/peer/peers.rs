@@ -119,7 +119,7 @@ pub struct Peers {
     pub(super) probes: Vec<Probe>,
     /// Clones: the other processes with this node's ID that peers have found alive in this turn, each with the
     /// membership of that peer.
-    pub(crate) rivals: Vec<(ProcessId, Membership)>,
+    pub(crate) clones: Vec<(ProcessId, Membership)>,
     pub(crate) duplicates: Duplicates,
     /// What this node's greetings say about its files.
     pub(super) file_faults: FileFaults,
@@ -185,7 +185,7 @@ impl Peers {
             peers: Vec::new(),
             links: Slab::default(),
             probes: Vec::new(),
-            rivals: Vec::new(),
+            clones: Vec::new(),
             duplicates: Duplicates::default(),
             file_faults: FileFaults::default(),
             readable: VecDeque::new(),

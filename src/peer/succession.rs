@@ -156,14 +156,14 @@ impl Peers {
     }
 
     /// Fails if `hello` refuses this node in favour of another process with its ID.
-    pub(super) fn check_for_rival(&mut self, key: Key, hello: &Hello) -> Result<(), LinkError> {
+    pub(super) fn check_for_clone(&mut self, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let link = self.link_mut(key);
         let Some(living) = link.additions.living else { return Ok(()) };
         if link.direction != Direction::Incoming
             && self.identity.check(hello).is_ok()
             && let Some(membership) = hello.membership
         {
-            self.rivals.push((living, membership));
+            self.clones.push((living, membership));
         }
         Err(LinkError::Refused(runs_twice(&self.identity.own.name)))
     }

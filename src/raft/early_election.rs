@@ -118,7 +118,7 @@ impl<S: Storage> Raft<S> {
         if let Some(suspicion) = &mut follower.suspicion
             && is_voter
         {
-            suspicion.on_rival(rank);
+            suspicion.on_competitor(rank);
         }
     }
 

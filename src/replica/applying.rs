@@ -13,7 +13,7 @@ use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
 use crate::raft::types::{Index, Term};
 use crate::replica::io::Outcome;
-use crate::replica::lines::waits::LineStep;
+use crate::replica::lines::waits::QueueStep;
 use crate::replica::replica::Replica;
 use crate::replica::restore::apply_without_command;
 use crate::replica::token_log::log_token_change;
@@ -45,7 +45,7 @@ struct CommandTraits {
     token_writer: Option<Writer>,
     /// A write that becomes a renewal if its value is unchanged.
     is_rewrite: bool,
-    line_step: Option<LineStep>,
+    queue_step: Option<QueueStep>,
     is_for_prefix: bool,
     /// The key or the prefix whose values must be forgotten.
     forgotten: Option<String>,
@@ -61,7 +61,7 @@ impl CommandTraits {
                 _ => None,
             },
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
-            line_step: LineStep::of(write),
+            queue_step: QueueStep::of(write),
             is_for_prefix: matches!(command, Command::DeletePrefix { .. } | Command::ForgetPrefix { .. }),
             forgotten: match command {
                 Command::Forget { key: name, .. } | Command::ForgetPrefix { prefix: name } => {
@@ -194,11 +194,11 @@ impl<S: NodeStorage> Replica<S> {
             if applied.has_renewed() {
                 self.renewals.counts.logged += 1;
             }
-            if let Some(step) = traits.line_step {
+            if let Some(step) = traits.queue_step {
                 let take_client = || self.writes.take_client(seq, entry.payload());
                 self.waits.on_applied(now, seq, step, &applied, take_client);
                 // The key was free at once.
-                if matches!(step, LineStep::Join { .. }) && applied == Applied::Written {
+                if matches!(step, QueueStep::Join { .. }) && applied == Applied::Written {
                     self.waits.end(seq, Outcome::Applied(Applied::Written), index, &mut self.replies);
                 }
             }

@@ -255,8 +255,8 @@ impl<S: NodeStorage> Node<S> {
 
     fn read(&mut self) -> Result<(), StorageError> {
         self.peers.read(self.now);
-        while let Some((living, membership)) = self.peers.rivals.pop() {
-            self.replica.check_rival(living, membership)?;
+        while let Some((living, membership)) = self.peers.clones.pop() {
+            self.replica.check_clone(living, membership)?;
         }
         self.renew_trust();
         self.clients.limit_memory(self.replica.connections_bytes_max());

@@ -66,7 +66,7 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
     }
 
     // Old or misdated reports would give false problems and harmful advice.
-    if let Some(doubt) = general_doubt(folder, cluster) {
+    if let Some(doubt) = why_reports_are_untrusted(folder, cluster) {
         verdict.problems.clear();
         verdict.add_problem(ServiceState::Unknown, None, doubt);
     }
@@ -80,7 +80,7 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
 }
 
 /// Why this node can trust none of the service's reports.
-fn general_doubt(folder: &Folder<'_>, cluster: &dyn Cluster) -> Option<String> {
+fn why_reports_are_untrusted(folder: &Folder<'_>, cluster: &dyn Cluster) -> Option<String> {
     if cluster.refuses_writes() {
         return Some(String::from(
             "the cluster refuses writes, so reports may be missing or old; see keva status",

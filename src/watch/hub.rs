@@ -75,7 +75,7 @@ pub(super) struct Turn<'a> {
     pub(super) budget: usize,
     /// A stream's quota of this turn: a new change is sent at once only if the stream then has at most this
     /// many unsent bytes.
-    pub(super) stream_share: usize,
+    pub(super) stream_quota: usize,
 }
 
 /// A read barrier that confirms that this node is up to date.
@@ -224,8 +224,8 @@ impl Hub {
     pub fn pump(&mut self, now: Millis, history: &History, store: &Store, outlets: &mut dyn Outlets) {
         self.notice_gap(history, store);
         let budget = outlets.spare_bytes().clamp(TURN_BYTES_MIN, WATCH_BYTES_PER_TURN_MAX);
-        let stream_share = (budget / 2 / self.watchers.len().max(1)).max(WATCH_WAKE_BYTES);
-        let mut turn = Turn { now, history, store, outlets, budget, stream_share };
+        let stream_quota = (budget / 2 / self.watchers.len().max(1)).max(WATCH_WAKE_BYTES);
+        let mut turn = Turn { now, history, store, outlets, budget, stream_quota };
         self.dispatch_changes(&mut turn);
         // Watchers must not see the store while a removal is only partly applied, or its keys are discarded.
         if !store.is_settled() {

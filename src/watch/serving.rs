@@ -109,7 +109,7 @@ impl Hub {
                 };
                 // A stream that has had its quota of the turn is served round robin with the others that lag.
                 // So many watchers of busy keys do not delay the changes of other keys.
-                if watcher.behind.is_none() && unsent + change.value_len() > turn.stream_share {
+                if watcher.behind.is_none() && unsent + change.value_len() > turn.stream_quota {
                     turn.spend(0);
                     watcher.behind = Some(number);
                     self.make_ready(id);

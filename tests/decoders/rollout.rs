@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{Report, Rollout, RolloutChange, Stop, StopScope, Survey, Verdict};
+use keva::client::rollout::{Rollout, RolloutChange, RolloutReport, RolloutVerdict, Stop, StopScope, Survey};
 use keva::client::watch::Values;
 use keva::util::rng::Rng;
 use serde_json::Value;
@@ -47,14 +47,14 @@ fn one_report(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
 
     let survey = bounded(bytes.len(), COST_PER_BYTE, 4096, || Survey::new(&rollout, &change, &values));
     assert_eq!(survey.hosts.len(), 1, "no report hides its host");
-    if survey.verdict(1) == Verdict::Complete {
+    if survey.verdict(1) == RolloutVerdict::Complete {
         assert_eq!(field(&bytes, "state").as_deref(), Some("current"));
     }
-    let Ok(report) = serde_json::from_slice::<Report>(&bytes) else {
-        assert_eq!(survey.verdict(1), Verdict::Open);
+    let Ok(report) = serde_json::from_slice::<RolloutReport>(&bytes) else {
+        assert_eq!(survey.verdict(1), RolloutVerdict::Open);
         return false;
     };
-    assert_eq!(serde_json::from_str::<Report>(&report.to_json()).ok(), Some(report));
+    assert_eq!(serde_json::from_str::<RolloutReport>(&report.to_json()).ok(), Some(report));
     true
 }
 

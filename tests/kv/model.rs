@@ -73,7 +73,7 @@ impl Model {
                 outcome
             }
         };
-        self.advance_lines(revision);
+        self.advance_queues(revision);
         self.trim_versions();
         outcome
     }

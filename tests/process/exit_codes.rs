@@ -18,7 +18,7 @@ use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
 use support::launch;
 
-const RUNNERS: [&str; 4] = ["lock", "hold", "once", "env"];
+const WRAPPERS: [&str; 4] = ["lock", "hold", "once", "env"];
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
 const PREPARATION: &str = "
     keva put app/a 1; keva put lease 1 --ttl 1h; keva backup saved
@@ -98,7 +98,7 @@ fn each_failure_has_its_code() {
 
     let mut faults = Vec::new();
     for (command, rows) in table() {
-        let failed = if RUNNERS.contains(&command.as_str()) { 125 } else { 1 };
+        let failed = if WRAPPERS.contains(&command.as_str()) { 125 } else { 1 };
         for row in &rows {
             for (&situation, &detailed) in &row.codes {
                 let plain = if (115..=118).contains(&detailed) { failed } else { detailed };

@@ -51,6 +51,8 @@ mod lost_disks;
 mod members;
 mod memory;
 mod metrics;
+#[cfg(feature = "tls")]
+mod mistakes;
 mod once;
 #[cfg(feature = "tls")]
 mod other_servers;
@@ -71,8 +73,6 @@ mod secrets;
 mod services;
 mod settings;
 mod signals;
-#[cfg(feature = "tls")]
-mod slips;
 mod slow_disks;
 mod status_wait;
 mod stop_command;

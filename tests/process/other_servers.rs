@@ -49,6 +49,8 @@ const ROWS: [(&str, &str); 26] = [
     ("keva push in app/", IS_CHANGED),
     ("keva pull app/ out", r#"[ "$(cat out/a)" = 1 ]"#),
     ("keva rollout app/ --wait 0s || [ $? = 124 ] && echo 1 > out", HAS_READ),
+    ("keva drain host1 > out", "grep -q host1 out"),
+    ("keva undrain host1 > out", "grep -q host1 out"),
     ("keva services missing > out", "grep -q unknown out"),
     ("keva txn txn.json", IS_CHANGED),
     ("keva history app/a > out", "[ -s out ]"),

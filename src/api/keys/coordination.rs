@@ -228,7 +228,7 @@ fn write_waiters(waiters: &[ListedWaiter], node: &dyn NodeState, grant: &Grant, 
 }
 
 /// The route for `GET /v1/storage/keys?waiters`.
-pub(super) fn list_lines(
+pub(super) fn list_queues(
     head: &RequestHead<'_, '_>,
     range: KeyRange,
     query: &Query<'_>,
@@ -237,14 +237,14 @@ pub(super) fn list_lines(
     refuse_conditions(head, "leave them out to list the waiters")?;
     let listing = Listing::Lines { limit: query.limit()? };
     let request = Request::List { range, listing, consistency: query.consistency()? };
-    Ok(Action::once(request, query.timeout_ms()?, LinesResponder))
+    Ok(Action::once(request, query.timeout_ms()?, QueuesResponder))
 }
 
 /// Lists the queues of several locks.
 #[derive(Debug)]
-struct LinesResponder;
+struct QueuesResponder;
 
-impl Responder for LinesResponder {
+impl Responder for QueuesResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         let Outcome::Lines(page) = &reply.outcome else { unreachable!("{reply:?} is not of lines") };
         let grant = node.grant(reply.ticket);

@@ -2,7 +2,7 @@
 
 use crate::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::api::auth::grant::Grant;
-use crate::api::keys::coordination::{list_lines, renew_prefix};
+use crate::api::keys::coordination::{list_queues, renew_prefix};
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::prefix_history;
 use crate::api::keys::listing_format::{
@@ -83,7 +83,7 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
     };
     if query.flag("waiters")? {
         query.refuse_with("waiters", SELECTING)?;
-        return list_lines(head, range, &query);
+        return list_queues(head, range, &query);
     }
     if query.get("limit") == Some("all") {
         return list_all(head, &query, range);

@@ -13,8 +13,8 @@ use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::names::suggestion;
 use crate::cli::options::ClientOptions;
-use crate::cli::slips::names::suggestion;
 use crate::cli::terminal::output::{print, print_json, print_line, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::access::{KnownToken, NewToken};
@@ -146,7 +146,7 @@ impl Add {
         check_token_name(&self.name).map_err(Failure::usage)?;
         let path = self.path()?;
         self.rights.refuse_for_root(&self.name)?;
-        self.rights.warn_of_slips();
+        self.rights.warn_of_mistakes();
 
         let pending = PendingFile::open(&path)?;
         // An interrupted run may have replaced the token that this run was given.

@@ -5,8 +5,8 @@ use clap::Args;
 use crate::cli::admin::access_login::Credentials;
 use crate::cli::admin::token::RightsOptions;
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::names::suggestion;
 use crate::cli::options::ClientOptions;
-use crate::cli::slips::names::suggestion;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::access::{KnownToken, NewToken};
@@ -39,7 +39,7 @@ impl RightsChange {
         if self.rights.is_empty() && !self.no_keys {
             return Err(Failure::usage("give all the new rights with --read and --write, or give --no-keys"));
         }
-        self.rights.warn_of_slips();
+        self.rights.warn_of_mistakes();
 
         let mut session = credentials.log_in(options)?;
         let known = stored_token(&session.tokens, name)?;

@@ -63,7 +63,7 @@ fn view_timeout(client: &Client) -> Duration {
 }
 
 /// The result of a readiness check, and a node's view of the cluster from right after that check.
-struct Report {
+struct ReadinessView {
     ready: Result<(), Error>,
     cluster: ClusterView,
     /// When the view was asked for.
@@ -72,19 +72,19 @@ struct Report {
     view_time: Duration,
 }
 
-impl Report {
+impl ReadinessView {
     /// Checks readiness, and reads a node's view of the cluster. If the check gets no answer although the view says
     /// that the cluster works, the cluster may only be slow. Then a second attempt follows, which may take longer.
-    fn fetch(client: &mut Client, deadline: BootTime) -> Result<Report, Error> {
+    fn fetch(client: &mut Client, deadline: BootTime) -> Result<ReadinessView, Error> {
         let second_ready_timeout = READY_TIMEOUT.max(client.timeout() / READY_TIMEOUT_DIVISOR);
         let view_timeout = view_timeout(client);
 
-        let first = Report::fetch_once(client, READY_TIMEOUT, view_timeout, deadline)?;
+        let first = ReadinessView::fetch_once(client, READY_TIMEOUT, view_timeout, deadline)?;
         if !first.ready.as_ref().is_err_and(Error::is_unanswered) || !first.cluster.works {
             return Ok(first);
         }
 
-        let second = Report::fetch_once(client, second_ready_timeout, view_timeout, deadline);
+        let second = ReadinessView::fetch_once(client, second_ready_timeout, view_timeout, deadline);
         Ok(second.unwrap_or(first))
     }
 
@@ -93,7 +93,7 @@ impl Report {
         ready_timeout: Duration,
         view_timeout: Duration,
         deadline: BootTime,
-    ) -> Result<Report, Error> {
+    ) -> Result<ReadinessView, Error> {
         // Some time must be left for the view, which explains a failure.
         let available = deadline.time_left() / 4 * 3;
         let mut ready = client.call().within(ready_timeout.min(available)).check_ready();
@@ -105,7 +105,7 @@ impl Report {
         let asked_at = BootTime::now();
         let cluster =
             client.call().within(view_timeout.min(deadline.time_left())).single_round().cluster()?;
-        Ok(Report { ready, cluster, asked_at, view_time: asked_at.elapsed() })
+        Ok(ReadinessView { ready, cluster, asked_at, view_time: asked_at.elapsed() })
     }
 }
 
@@ -121,7 +121,8 @@ pub(super) struct Check {
 impl Check {
     /// Checks the health of the cluster once. Returns an error only if no node sends its view of the cluster.
     pub(super) fn run(client: &mut Client, deadline: BootTime, is_strict: bool) -> Result<Check, Error> {
-        let Report { ready, mut cluster, asked_at, view_time } = Report::fetch(client, deadline)?;
+        let ReadinessView { ready, mut cluster, asked_at, view_time } =
+            ReadinessView::fetch(client, deadline)?;
 
         let leader_timeout = (LEADER_TIMEOUT + ROUND_TRIPS * view_time).min(deadline.time_left());
         if let Some(mut leader_view) = ask_leader(client, &cluster, leader_timeout) {

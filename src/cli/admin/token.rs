@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::{ends_in_word, warn_of_missing_slash};
+use crate::cli::mistakes::names::{ends_in_word, warn_of_missing_slash};
 use crate::cli::terminal::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
 use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token, is_public};
@@ -61,7 +61,7 @@ impl RightsOptions {
         Ok(())
     }
 
-    pub(crate) fn warn_of_slips(&self) {
+    pub(crate) fn warn_of_mistakes(&self) {
         for prefix in self.read.iter().chain(&self.write) {
             if let Some(hint) = pattern_hint(prefix) {
                 warn(&hint);
@@ -188,7 +188,7 @@ impl TokenArguments {
 
     /// Writes an access file with a new token, and prints the `[[token]]` table for keva.toml.
     fn create(&self, config: &Config) -> Result<(), Failure> {
-        self.rights.warn_of_slips();
+        self.rights.warn_of_mistakes();
         let token = Token::random();
         let table = self.table(&token);
         self.check_table(&table)?;

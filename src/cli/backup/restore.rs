@@ -18,8 +18,8 @@ use crate::cli::bulk::report::{Task, warn_if_ping};
 use crate::cli::bulk::writer::write_keys;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
-use crate::cli::slips::dry_run::WriteCheck;
-use crate::cli::slips::names::{
+use crate::cli::mistakes::dry_run::WriteCheck;
+use crate::cli::mistakes::names::{
     ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
 };
 use crate::cli::terminal::output::{print_line, warn};

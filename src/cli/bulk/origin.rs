@@ -41,7 +41,7 @@ impl Origin {
 
         let is_of_rollout = if Rollout::is_stop_key(key) {
             Stop::parse(&read_value()?).owner().is_some()
-        } else if Rollout::is_turn_key(key) {
+        } else if Rollout::is_rollout_lock_key(key) {
             has_ttl && str::from_utf8(&read_value()?).is_ok_and(is_holder_name)
         } else {
             has_ttl && Rollout::is_report_key(key)

@@ -79,7 +79,7 @@ pub(crate) fn warn_if_ping(line: &Operation) {
 
 /// What one restore or import has done so far.
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct WriteTally {
     pub(super) task: Task,
     /// Whether the cluster had keys before this run.
     is_in_use: bool,
@@ -96,9 +96,9 @@ pub(super) struct Report {
     named_directories: BTreeSet<String>,
 }
 
-impl Report {
-    pub(super) fn new(task: Task, is_in_use: bool, is_dry_run: bool) -> Report {
-        Report { task, is_in_use, is_dry_run, ..Report::default() }
+impl WriteTally {
+    pub(super) fn new(task: Task, is_in_use: bool, is_dry_run: bool) -> WriteTally {
+        WriteTally { task, is_in_use, is_dry_run, ..WriteTally::default() }
     }
 
     /// Counts one key, and warns of it if necessary. A dry run prints the decision, and `diff` below it.

@@ -14,7 +14,7 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::cli::bulk::batch::{Decision, Restorer};
 use crate::cli::bulk::in_use::InUse;
-use crate::cli::bulk::report::{Report, Task, diff_of};
+use crate::cli::bulk::report::{Task, WriteTally, diff_of};
 use crate::cli::failure::Failure;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::worker::start_scoped;
@@ -58,7 +58,7 @@ pub(crate) fn write_keys(
             in_flight: VecDeque::new(),
             window,
             highest_key: String::new(),
-            report: Report::new(task, in_use.is_some(), is_dry_run),
+            report: WriteTally::new(task, in_use.is_some(), is_dry_run),
         };
         let sent = pipeline.send_all(lines);
         let received = pipeline.receive_all();
@@ -115,7 +115,7 @@ struct Pipeline<'scope, 'env> {
     window: Window,
     /// The highest key that was sent.
     highest_key: String,
-    report: Report,
+    report: WriteTally,
 }
 
 impl Pipeline<'_, '_> {
@@ -223,7 +223,7 @@ mod tests {
                 in_flight: VecDeque::new(),
                 window: Window { size: BATCHES_IN_FLIGHT_MAX, quick: Duration::MAX },
                 highest_key: String::new(),
-                report: Report::new(task, false, false),
+                report: WriteTally::new(task, false, false),
             });
         });
     }

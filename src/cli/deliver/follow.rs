@@ -20,7 +20,7 @@ use crate::services::{Reason, ReportedState};
 const INVALID_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Watches the keys below a prefix, and delivers each change to the target. It has nothing to do with a Raft follower.
-pub(super) struct Follower<'a, T> {
+pub(super) struct DeliveryLoop<'a, T> {
     pub(super) delivery: Delivery<'a, T>,
     mirror: Mirror,
     /// The link to the rollout, which decides when a change is delivered. `None` without `--rollout`.
@@ -36,13 +36,13 @@ pub(super) struct Follower<'a, T> {
     refused_since: Option<BootTime>,
 }
 
-impl<'a, T: Target> Follower<'a, T> {
+impl<'a, T: Target> DeliveryLoop<'a, T> {
     pub(super) fn new(
         delivery: Delivery<'a, T>,
         mirror: Mirror,
         rollout: Option<RolloutLink>,
-    ) -> Follower<'a, T> {
-        Follower {
+    ) -> DeliveryLoop<'a, T> {
+        DeliveryLoop {
             delivery,
             mirror,
             rollout,
@@ -73,9 +73,9 @@ impl<'a, T: Target> Follower<'a, T> {
 
     /// Runs the rollout's steps before the program's first start, so that it can start with the newest keys. Only the
     /// time spent waiting for the cluster counts towards the deadline.
-    pub(super) fn await_early_turn(&mut self, mut deadline: BootTime) -> Result<(), Failure> {
+    pub(super) fn await_early_trial(&mut self, mut deadline: BootTime) -> Result<(), Failure> {
         let Some(link) = self.rollout.clone() else { return Ok(()) };
-        while link.stage() == LinkStage::EarlyTurn && !deadline.has_passed() {
+        while link.stage() == LinkStage::EarlyTrial && !deadline.has_passed() {
             let due_at = self.delivery.idle()?;
             let time_left = deadline.time_left();
             if self.serve(&link, None)? {
@@ -92,7 +92,7 @@ impl<'a, T: Target> Follower<'a, T> {
         let rollout = self.rollout.take();
         loop {
             if rollout.as_ref().is_some_and(|link| link.stage() == LinkStage::Following) {
-                self.delivery.target.on_first_turn();
+                self.delivery.target.on_first_result();
             }
             let due_at = self.delivery.idle()?;
             self.report(rollout.as_ref());

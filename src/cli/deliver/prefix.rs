@@ -1,7 +1,7 @@
 //! A prefix that stands for a folder of keys.
 
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::watch::KeySet;

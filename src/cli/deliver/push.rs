@@ -12,13 +12,13 @@ use crate::cli::bulk::usage::find_usage;
 use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::push_files::{FileSelection, Files};
-use crate::cli::deliver::report::{Action, Report};
+use crate::cli::deliver::report::{Action, ChangeSummary};
 use crate::cli::deliver::rollout::suggest_rollout;
 use crate::cli::failure::Failure;
 use crate::cli::history::{diff, next_command};
-use crate::cli::slips::dry_run::{WriteCheck, too_large};
-use crate::cli::slips::files::CredentialFinder;
-use crate::cli::slips::names::warn_of_empty_prefix;
+use crate::cli::mistakes::dry_run::{WriteCheck, too_large};
+use crate::cli::mistakes::files::CredentialFinder;
+use crate::cli::mistakes::names::warn_of_empty_prefix;
 use crate::cli::terminal::output::{has_colours, print, print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::cli::terminal::table::{quoted, shell_word};
@@ -179,8 +179,8 @@ impl Push {
         check_folders(&entries)
     }
 
-    fn compare<'a>(&self, files: &'a Files, set: &'a KeySet) -> (Report, Vec<PlannedWrite<'a>>) {
-        let mut report = Report::default();
+    fn compare<'a>(&self, files: &'a Files, set: &'a KeySet) -> (ChangeSummary, Vec<PlannedWrite<'a>>) {
+        let mut report = ChangeSummary::default();
         let mut writes = Vec::new();
         for (key, content) in &files.contents {
             let action = match set.values.get(key) {
@@ -216,7 +216,7 @@ fn warn_of_parts(count: usize, prefix: &str, revision_before: u64) {
 }
 
 /// Prints the report of a dry run, with a diff below each key.
-fn print_diffs(report: &Report, files: &Files, set: &KeySet) -> Result<(), Failure> {
+fn print_diffs(report: &ChangeSummary, files: &Files, set: &KeySet) -> Result<(), Failure> {
     let is_dry_run = true;
     let has_colours = has_colours();
     for (action, key) in &report.actions {

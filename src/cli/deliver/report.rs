@@ -34,12 +34,12 @@ impl Action {
 
 /// The keys or files that a push or a pull changes, and the number of unchanged ones.
 #[derive(Default, Debug)]
-pub(super) struct Report {
+pub(super) struct ChangeSummary {
     pub(super) actions: Vec<(Action, String)>,
     pub(super) unchanged: usize,
 }
 
-impl Report {
+impl ChangeSummary {
     /// A line for each action, and a summary without a line end, as in `3 keys: 1 created, 2 unchanged`.
     pub(super) fn text(&self, noun: &str, is_dry_run: bool) -> String {
         let mut text = String::new();

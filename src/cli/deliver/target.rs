@@ -67,7 +67,7 @@ pub(super) trait Target {
     fn service_state(&self) -> ReportedState;
 
     /// Tells the target that the host has reached its first result in a rollout, so it need not wait for newer keys.
-    fn on_first_turn(&mut self) {}
+    fn on_first_result(&mut self) {}
 }
 
 /// The result of [`Target::advance`].

@@ -2,7 +2,7 @@
 
 use crate::cli::bulk::in_use::lock_reason;
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};

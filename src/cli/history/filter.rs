@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::describe_query;
 use crate::cli::history::moment::{Moment, parse_time_s};
-use crate::cli::slips::names::suggestion;
+use crate::cli::mistakes::names::suggestion;
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;

@@ -12,7 +12,7 @@ use crate::cli::history::changes::nothing_found;
 use crate::cli::history::moment::Moment;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::Selection;
-use crate::cli::keys::delete_slips::warn_of_other_keys;
+use crate::cli::keys::delete_mistakes::warn_of_other_keys;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;

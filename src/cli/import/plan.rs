@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::cli::duration::ttl;
 use crate::cli::import::entry::{Doubt, Entry, Expiry};
-use crate::cli::slips::names::ends_in_word;
+use crate::cli::mistakes::names::ends_in_word;
 use crate::cli::terminal::table::{NameList, quoted};
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 

@@ -5,9 +5,9 @@ use std::io::{IsTerminal as _, stderr};
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::keys::delete_slips::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
-use crate::cli::slips::dry_run::WriteCheck;
-use crate::cli::slips::names::{warn_of_empty_prefix, warn_of_pattern};
+use crate::cli::keys::delete_mistakes::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
+use crate::cli::mistakes::dry_run::WriteCheck;
+use crate::cli::mistakes::names::{warn_of_empty_prefix, warn_of_pattern};
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::Scope;

@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::keys::listing::{Format, print_listing};
-use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::terminal::output::{print, print_json};
 use crate::cli::terminal::table::UNKNOWN;
 use crate::client::Client;

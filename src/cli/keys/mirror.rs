@@ -7,11 +7,11 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Shared, Worker};
-use crate::cli::slips::names::warn_of_pattern;
 use crate::client::watch::{KeySet, Update, Values};
 use crate::client::{Client, Error};
 

@@ -1,7 +1,7 @@
 //! The commands that read, write and watch keys.
 
 pub(crate) mod delete;
-pub(super) mod delete_slips;
+pub(super) mod delete_mistakes;
 pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod list;

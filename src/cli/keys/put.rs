@@ -8,8 +8,8 @@ use clap::{ArgGroup, Args, value_parser};
 use crate::api::keys::content_type::guessed_content_type;
 use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
-use crate::cli::slips::files::CredentialFinder;
-use crate::cli::slips::names::warn_of_unfinished_key;
+use crate::cli::mistakes::files::CredentialFinder;
+use crate::cli::mistakes::names::warn_of_unfinished_key;
 use crate::cli::terminal::input::{has_piped_input, read_input, refuse_empty};
 use crate::cli::terminal::output::{print, print_line, warn};
 use crate::cli::terminal::table::quoted;
@@ -84,7 +84,7 @@ impl Put {
             Some(number) => NewValue::Add(number),
             None => {
                 let bytes = self.value()?;
-                self.warn_of_slips(&client, &bytes);
+                self.warn_of_mistakes(&client, &bytes);
                 if self.if_changed {
                     let has_written = self.put_if_changed(&mut client, &bytes)?;
                     return print_line(if has_written { "written" } else { "unchanged" });
@@ -103,7 +103,7 @@ impl Put {
         };
 
         if let Some(wait) = self.wait {
-            client.call().put_in_line(&put, wait)?;
+            client.call().put_queued(&put, wait)?;
         } else if self.add.is_some() {
             let mut sum = client.call().put(put)?.sum;
             sum.push(b'\n');
@@ -146,7 +146,7 @@ impl Put {
         )))
     }
 
-    fn warn_of_slips(&self, client: &Client, value: &[u8]) {
+    fn warn_of_mistakes(&self, client: &Client, value: &[u8]) {
         // Consul marks a folder with such a key and no value.
         if !value.is_empty() {
             warn_of_unfinished_key(&self.key);

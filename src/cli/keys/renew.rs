@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
-use crate::cli::slips::names::warn_of_pattern;
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::terminal::output::print_line;
 use crate::client::Client;
 

@@ -13,7 +13,7 @@ use crate::cli::process::script::{Run, RunFailure, RunSeries, shell_script};
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Worker};
 use crate::cli::terminal::output::warn;
-use crate::client::lock::{CheckVerdict, Health};
+use crate::client::lock::{CheckOutcome, Health};
 use crate::os::launch::Stream;
 
 /// How often a background thread polls for the exit of the check's script. SIGCHLD wakes only the main thread.
@@ -187,11 +187,11 @@ impl Check {
             reason += " (--check-timeout)";
         }
         match self.health.on_failure(BootTime::now()) {
-            CheckVerdict::Ignored => {}
-            CheckVerdict::Tolerated { failures, failures_max } => {
+            CheckOutcome::Ignored => {}
+            CheckOutcome::Tolerated { failures, failures_max } => {
                 warn(&format!("the check {reason}: failure {failures} of {failures_max}"));
             }
-            CheckVerdict::Sick => warn(&format!("the check {reason}; {}", self.consequence)),
+            CheckOutcome::Sick => warn(&format!("the check {reason}; {}", self.consequence)),
         }
     }
 }

@@ -70,7 +70,7 @@ impl Holders {
         let holders = self.describe(NOTICE_TIMEOUT);
         let wanted = if self.has_slots { "a slot" } else { "it" };
         match position {
-            Position::InLine(place) => warn(&format!("{holders}; waiting for {wanted} at place {place}")),
+            Position::Queued(place) => warn(&format!("{holders}; waiting for {wanted} at place {place}")),
             Position::Racing => warn(&format!("{holders}; waiting for {wanted}")),
         }
     }

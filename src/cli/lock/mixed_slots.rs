@@ -4,8 +4,8 @@
 use std::thread;
 use std::time::Duration;
 
+use crate::cli::mistakes::lookup::{NEIGHBOURS_MAX, look_after};
 use crate::cli::process::worker::start_thread;
-use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;

@@ -10,7 +10,7 @@ use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Shared, Worker};
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
-use crate::client::lock::{CLAIM_LOOK_INTERVAL, Preference};
+use crate::client::lock::{Preference, RANK_POLL_INTERVAL};
 use crate::client::services::Ranking;
 use crate::services::Rank;
 
@@ -118,7 +118,7 @@ fn answer_looks(ranking: &Ranking, value: &str, mut client: Client, shared: &Sha
     let is_dismissed = || shared.is_dismissed();
     while !is_dismissed() {
         if *shared.lock() == Look::Asked {
-            let mut call = client.call().within(CLAIM_LOOK_INTERVAL).unless(&is_dismissed);
+            let mut call = client.call().within(RANK_POLL_INTERVAL).unless(&is_dismissed);
             // Without an answer, it is better to serve than to give way.
             let rank = ranking.look(&mut call, value).unwrap_or_default();
             shared.tell_main(|look| *look = Look::Answered(rank));

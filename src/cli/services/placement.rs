@@ -169,7 +169,7 @@ impl HostArguments {
         let deadline = BootTime::now() + self.wait;
         let mut announced = Vec::new();
         loop {
-            let round = Round::run(client, placements).map_err(with_advice)?;
+            let round = PlacementRound::run(client, placements).map_err(with_advice)?;
             if round.obstacles.is_empty() || round.has_failed || deadline.has_passed() {
                 return round.conclude();
             }
@@ -186,7 +186,7 @@ impl HostArguments {
 
 /// The result of advancing each operation once.
 #[derive(Default)]
-struct Round {
+struct PlacementRound {
     /// A line of output for each service.
     lines: Vec<String>,
     /// A reason for each operation that is not done.
@@ -194,9 +194,9 @@ struct Round {
     has_failed: bool,
 }
 
-impl Round {
-    fn run(client: &mut Client, placements: &mut [Placement]) -> Result<Round, Error> {
-        let mut round = Round::default();
+impl PlacementRound {
+    fn run(client: &mut Client, placements: &mut [Placement]) -> Result<PlacementRound, Error> {
+        let mut round = PlacementRound::default();
         for placement in placements {
             let progress = placement.advance(&mut client.call())?;
             let service = placement.service();

@@ -17,7 +17,7 @@ enum HealthStage {
 
 /// What a failed check means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum CheckVerdict {
+pub enum CheckOutcome {
     /// The failure does not count, because the service is starting or was sick already.
     Ignored,
     Tolerated {
@@ -72,7 +72,7 @@ impl Health {
         had_failures
     }
 
-    pub fn on_failure(&mut self, now: BootTime) -> CheckVerdict {
+    pub fn on_failure(&mut self, now: BootTime) -> CheckOutcome {
         self.due_at = now + self.interval.min(RETRY_PAUSE_MAX);
         let is_counted = match self.stage {
             HealthStage::Starting { until } => until <= now,
@@ -80,16 +80,16 @@ impl Health {
             HealthStage::Sick => false,
         };
         if !is_counted {
-            return CheckVerdict::Ignored;
+            return CheckOutcome::Ignored;
         }
 
         self.failures += 1;
         if self.failures < self.failures_max {
             self.due_at = now + self.interval;
-            return CheckVerdict::Tolerated { failures: self.failures, failures_max: self.failures_max };
+            return CheckOutcome::Tolerated { failures: self.failures, failures_max: self.failures_max };
         }
         self.stage = HealthStage::Sick;
-        CheckVerdict::Sick
+        CheckOutcome::Sick
     }
 
     /// Moves the first check to `due_at`. Failures before the first success are ignored for `start_time` from then.
@@ -113,13 +113,13 @@ mod tests {
     fn only_failures_in_a_row_after_the_start_make_a_service_sick() {
         let at = |seconds| BootTime(Duration::from_secs(seconds));
         let state = |health: &Health| (health.is_passing(), health.is_sick(), health.due_at());
-        let tolerated = CheckVerdict::Tolerated { failures: 1, failures_max: 2 };
+        let tolerated = CheckOutcome::Tolerated { failures: 1, failures_max: 2 };
         let mut health = Health::new(Duration::from_secs(5), 2, at(10));
         for (now, verdict, is_sick, due_at) in [
-            (9, CheckVerdict::Ignored, false, 10),
+            (9, CheckOutcome::Ignored, false, 10),
             (10, tolerated, false, 15),
-            (15, CheckVerdict::Sick, true, 16),
-            (16, CheckVerdict::Ignored, true, 17),
+            (15, CheckOutcome::Sick, true, 16),
+            (16, CheckOutcome::Ignored, true, 17),
         ] {
             assert_eq!(health.on_failure(at(now)), verdict, "at {now}");
             assert_eq!(state(&health), (false, is_sick, at(due_at)), "at {now}");

@@ -28,7 +28,7 @@ mod tenure_tests;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
-pub use self::health::{CheckVerdict, Health};
+pub use self::health::{CheckOutcome, Health};
 pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
@@ -37,7 +37,7 @@ pub use self::preference::Preference;
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
 pub use self::stop::{StopSchedule, StopStep};
 pub use self::tenure::{
-    CLAIM_LOOK_INTERVAL, Hindrance, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions,
+    Hindrance, RANK_POLL_INTERVAL, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions,
     TenureOutcome, TenureStep,
 };
 pub use self::waiting::{Position, WaitPhase};

@@ -84,7 +84,7 @@ impl Standby<'_> {
                 continue;
             }
 
-            match self.stay_in_line(client, candidate, deadline, has_claim)? {
+            match self.stay_in_queue(client, candidate, deadline, has_claim)? {
                 Stay::Ended(end) => return Ok(end),
                 Stay::MayClaim => has_claim = true,
                 Stay::FellSick => {
@@ -96,7 +96,7 @@ impl Standby<'_> {
         Ok(WaitEnd::Exiting)
     }
 
-    fn stay_in_line(
+    fn stay_in_queue(
         &self,
         client: &mut Client,
         candidate: &dyn Candidate,
@@ -115,7 +115,7 @@ impl Standby<'_> {
 
         let claim_at = Cell::new(BootTime::NEVER);
         let mut report = |phase| {
-            if let (WaitPhase::Blocked(Position::InLine(_)), Some(delay)) = (phase, claim_delay) {
+            if let (WaitPhase::Blocked(Position::Queued(_)), Some(delay)) = (phase, claim_delay) {
                 claim_at.set(claim_at.get().min(host.now() + delay));
             }
             candidate.on_event(StandbyEvent::Phase(phase));

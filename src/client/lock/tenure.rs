@@ -34,7 +34,7 @@ use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
 
 /// How often a holder looks for a waiter of higher rank. It must poll, because the queue cannot be watched.
-pub const CLAIM_LOOK_INTERVAL: Duration = Duration::from_secs(5);
+pub const RANK_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the first lookup of a waiter of higher rank may delay the addresses and the command.
 const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 /// The default of `--grace` for a planned move. systemd gives a service as long to stop.
@@ -131,8 +131,8 @@ pub enum Hindrance {
 /// after `Finish`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TenureStep {
-    /// Begin to look for a waiter of higher rank, and report the result with [`Tenure::on_claim_lookup`].
-    LookForClaim,
+    /// Begin to look for a waiter of higher rank, and report the result with [`Tenure::on_rank_lookup`].
+    LookUpRanks,
     AddAddresses,
     StartCommand,
     /// Wait until this time, or until one of the `TenureFacts` has changed.
@@ -187,7 +187,7 @@ pub struct Tenure {
     look_at: BootTime,
     /// When the addresses are added at the latest, if the first lookup of a waiter of higher rank has no answer.
     start_at: BootTime,
-    is_claimed: bool,
+    is_outranked: bool,
 }
 
 impl Tenure {
@@ -199,7 +199,7 @@ impl Tenure {
             stop_schedule: StopSchedule::new(options.ttl),
             look_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
             start_at: BootTime::default(),
-            is_claimed: false,
+            is_outranked: false,
         }
     }
 
@@ -211,10 +211,10 @@ impl Tenure {
         shutdown
     }
 
-    pub fn on_claim_lookup(&mut self, now: BootTime, has_claim: bool) {
-        self.look_at = now + CLAIM_LOOK_INTERVAL;
+    pub fn on_rank_lookup(&mut self, now: BootTime, has_claim: bool) {
+        self.look_at = now + RANK_POLL_INTERVAL;
         self.start_at = now;
-        self.is_claimed = has_claim;
+        self.is_outranked = has_claim;
     }
 
     pub fn on_stop_ended(&mut self, now: BootTime, has_succeeded: bool) {
@@ -262,7 +262,7 @@ impl Tenure {
             None if facts.has_signal => Some(TenureEnd::Signal),
             _ if let Some(obstacle) = &facts.obstacle => Some(TenureEnd::Obstacle(obstacle.clone())),
             _ if facts.is_sick => Some(TenureEnd::Sick),
-            _ if self.is_claimed => Some(TenureEnd::Claimed),
+            _ if self.is_outranked => Some(TenureEnd::Claimed),
             _ => None,
         }
     }
@@ -272,7 +272,7 @@ impl Tenure {
         if self.look_at <= now {
             self.look_at = BootTime::NEVER;
             self.start_at = now + FIRST_LOOK_TIME;
-            return TenureStep::LookForClaim;
+            return TenureStep::LookUpRanks;
         }
         if self.stage == TenureStage::Granted {
             if now < self.start_at {

@@ -10,7 +10,7 @@ use crate::client::keys::Put;
 use crate::client::lock::lock_key::{LockKey, RELEASE_TIMEOUT, may_send_again, send_lock_write};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::fetch::WAIT_MAX;
-use crate::client::transport::line::Waiter;
+use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Prepared;
 
@@ -45,7 +45,7 @@ pub enum WaitPhase {
 /// free.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Position {
-    InLine(usize),
+    Queued(usize),
     Racing,
 }
 
@@ -76,7 +76,7 @@ impl LockKey {
     ) -> Result<bool, Error> {
         let mut has_grant_expired = false;
         loop {
-            let was_granted = self.wait_for_turn(call, deadline, report)?;
+            let was_granted = self.wait_for_grant(call, deadline, report)?;
             let mut is_held = was_granted;
             let switches = call.client.cluster_switches();
             for _ in 0..CONFIRMATIONS_MAX {
@@ -119,7 +119,7 @@ impl LockKey {
     /// written.
     ///
     /// If the queue, the disk or the memory is full, clients race too, and a wait for a slot fails.
-    fn wait_for_turn(
+    fn wait_for_grant(
         &mut self,
         call: &mut Call<'_>,
         deadline: Option<BootTime>,
@@ -128,8 +128,8 @@ impl LockKey {
         report(WaitPhase::Writing);
         let mut write = self.write_if_free(call);
         let waiter = Waiter { key: &self.key, deadline, has_unique_value: true };
-        let mut on_place = |place| report(WaitPhase::Blocked(Position::InLine(place)));
-        let result = match call.wait_in_line(&mut write, &waiter, &mut on_place) {
+        let mut on_place = |place| report(WaitPhase::Blocked(Position::Queued(place)));
+        let result = match call.wait_in_queue(&mut write, &waiter, &mut on_place) {
             // After a long outage, this client may have the key although the cluster has forgotten the write.
             // Then it must not wait behind itself.
             Err(_) if may_send_again(call) => send_lock_write(call, &mut write),
@@ -143,7 +143,7 @@ impl LockKey {
                 report(WaitPhase::Withdrawing);
                 self.conclude(&mut call.client.call().single_round(), &mut write, result)
             }
-            Err(error) if self.slots.is_none() && has_no_line(error) => {
+            Err(error) if self.slots.is_none() && has_no_queue(error) => {
                 if write.is_in_doubt() {
                     self.stray_write = Some(write);
                 }
@@ -251,6 +251,6 @@ fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
 }
 
 /// Whether the error means that a write could not join the lock's queue, but may succeed without queueing.
-fn has_no_line(error: &Error) -> bool {
+fn has_no_queue(error: &Error) -> bool {
     matches!(error.kind, ErrorKind::NeedsUpgrade | ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
 }

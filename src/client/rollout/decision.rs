@@ -12,7 +12,7 @@ use crate::client::rollout::stop::StopScope;
 
 /// The input of `decide`: what a host knows while it holds the rollout lock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct TurnFacts {
+pub(super) struct RolloutFacts {
     pub(super) stop: Option<StopFacts>,
     /// The host is up to date: the current keys would change none of its files or variables.
     pub(super) has_keys: bool,
@@ -54,7 +54,7 @@ pub(super) enum ServiceHealth {
 
 /// The next action of the host that holds the rollout lock. After `DeleteStop` and `Examine`, the host decides again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum TurnDecision {
+pub(super) enum RolloutDecision {
     DeleteStop,
     Examine,
     /// Finish without a trial, because the host is up to date.
@@ -68,46 +68,47 @@ pub(super) enum TurnDecision {
     TryWithoutStop,
 }
 
-pub(super) fn decide(facts: TurnFacts) -> TurnDecision {
+pub(super) fn decide(facts: RolloutFacts) -> RolloutDecision {
     if let Some(StopFacts { scope, owner }) = facts.stop {
         return match (scope, owner) {
-            (StopScope::Outdated, _) | (StopScope::AwaitsOwner, Owner::Gone) => TurnDecision::DeleteStop,
+            (StopScope::Outdated, _) | (StopScope::AwaitsOwner, Owner::Gone) => RolloutDecision::DeleteStop,
             // The host has crashed after it kept the change, or its old templates are back.
-            (_, Owner::ThisHost | Owner::ThisHostUntried) if facts.has_keys => TurnDecision::DeleteStop,
-            _ if facts.has_keys => TurnDecision::Conclude,
-            (_, Owner::ThisHostUntried) if facts.is_backing_off => TurnDecision::BackOff,
+            (_, Owner::ThisHost | Owner::ThisHostUntried) if facts.has_keys => RolloutDecision::DeleteStop,
+            _ if facts.has_keys => RolloutDecision::Conclude,
+            (_, Owner::ThisHostUntried) if facts.is_backing_off => RolloutDecision::BackOff,
             // The owner tries even if it is sick, because the bad change may have made it sick.
             (StopScope::AwaitsOwner, Owner::ThisHost) | (_, Owner::ThisHostUntried) => {
-                TurnDecision::TryAsOwner
+                RolloutDecision::TryAsOwner
             }
-            (StopScope::AwaitsOwner, Owner::Other) => TurnDecision::AwaitOwner,
-            (StopScope::Holds, _) => TurnDecision::RespectStop,
+            (StopScope::AwaitsOwner, Owner::Other) => RolloutDecision::AwaitOwner,
+            (StopScope::Holds, _) => RolloutDecision::RespectStop,
         };
     }
 
     if facts.has_keys {
-        return TurnDecision::Conclude;
+        return RolloutDecision::Conclude;
     }
     if facts.is_backing_off {
-        return TurnDecision::BackOff;
+        return RolloutDecision::BackOff;
     }
     match facts.health {
-        ServiceHealth::Unknown => TurnDecision::Examine,
-        ServiceHealth::Starting | ServiceHealth::Serving => TurnDecision::TryWithStop,
-        ServiceHealth::Sick => TurnDecision::TryWithoutStop,
+        ServiceHealth::Unknown => RolloutDecision::Examine,
+        ServiceHealth::Starting | ServiceHealth::Serving => RolloutDecision::TryWithStop,
+        ServiceHealth::Sick => RolloutDecision::TryWithoutStop,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::TurnDecision::{AwaitOwner, Conclude, DeleteStop, RespectStop, TryAsOwner};
+    use super::RolloutDecision::{AwaitOwner, Conclude, DeleteStop, RespectStop, TryAsOwner};
     use super::*;
 
     #[test]
     fn an_owner_backs_off_too() {
         let stop = Some(StopFacts { scope: StopScope::Holds, owner: Owner::ThisHostUntried });
-        let facts = TurnFacts { stop, has_keys: false, is_backing_off: true, health: ServiceHealth::Unknown };
-        assert_eq!(decide(facts), TurnDecision::BackOff);
+        let facts =
+            RolloutFacts { stop, has_keys: false, is_backing_off: true, health: ServiceHealth::Unknown };
+        assert_eq!(decide(facts), RolloutDecision::BackOff);
     }
 
     #[test]
@@ -124,7 +125,8 @@ mod tests {
         ] {
             let stop = Some(StopFacts { scope, owner });
             for (has_keys, expected) in [(false, without_keys), (true, with_keys)] {
-                let facts = TurnFacts { stop, has_keys, is_backing_off: false, health: ServiceHealth::Sick };
+                let facts =
+                    RolloutFacts { stop, has_keys, is_backing_off: false, health: ServiceHealth::Sick };
                 assert_eq!(decide(facts), expected, "{facts:?}");
             }
         }

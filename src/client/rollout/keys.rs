@@ -9,7 +9,7 @@ use crate::client::keys::{Put, Versions};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
 use crate::client::rollout::change::RolloutChange;
-use crate::client::rollout::report::{Member, Report};
+use crate::client::rollout::report::{Member, RolloutReport};
 use crate::client::rollout::stop::Stop;
 use crate::client::watch::KeySet;
 use crate::util::holder_name::is_holder_name;
@@ -42,7 +42,7 @@ impl Rollout {
     }
 
     #[must_use]
-    pub fn turn_key(&self) -> String {
+    pub fn lock_key(&self) -> String {
         self.folder() + "turn"
     }
 
@@ -57,7 +57,7 @@ impl Rollout {
         key.starts_with(FOLDER) && key.ends_with("/stop")
     }
 
-    pub(crate) fn is_turn_key(key: &str) -> bool {
+    pub(crate) fn is_rollout_lock_key(key: &str) -> bool {
         key.starts_with(FOLDER) && key.ends_with("/turn")
     }
 
@@ -102,7 +102,7 @@ impl Rollout {
     fn report_keys_of(&self, call: &mut Call<'_>, member: &Member) -> Result<Vec<String>, Error> {
         let mut reports = call.read_set(&self.report_folder())?.values;
         reports.retain(|_, value| {
-            serde_json::from_slice::<Report>(value).is_ok_and(|report| report.member == *member)
+            serde_json::from_slice::<RolloutReport>(value).is_ok_and(|report| report.member == *member)
         });
         Ok(reports.into_keys().collect())
     }

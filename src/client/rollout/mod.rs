@@ -16,7 +16,7 @@
 //! | `keys`, `change`, `stop` | these keys, what identifies a change, and which changes the stop key blocks |
 //! | `decision` | the rule: what a host does while it holds the rollout lock |
 //! | `backoff` | when a host repeats a trial whose failure says nothing about the change |
-//! | `turn` | the requests of a host that holds the rollout lock |
+//! | `lock` | the requests of a host that holds the rollout lock |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `report_key`, `survey` | what a host reports, how it keeps that key, and what all reports mean together |
 
@@ -24,6 +24,7 @@ mod backoff;
 mod change;
 mod decision;
 mod keys;
+mod lock;
 mod participant;
 mod report;
 mod report_key;
@@ -32,14 +33,13 @@ mod stop;
 mod survey;
 #[cfg(test)]
 mod tests;
-mod turn;
 
 pub use self::change::RolloutChange;
 pub use self::keys::Rollout;
+pub use self::lock::ROLLOUT_LOCK_TTL;
 pub use self::participant::Participant;
-pub use self::report::{Fault, FaultKind, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, Report};
+pub use self::report::{Fault, FaultKind, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, RolloutReport};
 pub(crate) use self::report_key::ReportKey;
 pub use self::service::{Service, Step, Test};
 pub use self::stop::{Stop, StopScope};
-pub use self::survey::{HostProgress, Survey, Verdict};
-pub use self::turn::TURN_TTL;
+pub use self::survey::{HostProgress, RolloutVerdict, Survey};

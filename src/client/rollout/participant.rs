@@ -10,12 +10,14 @@ use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::host::BootTime;
 use crate::client::rollout::backoff::TrialBackoff;
 use crate::client::rollout::change::RolloutChange;
-use crate::client::rollout::decision::{Owner, ServiceHealth, StopFacts, TurnDecision, TurnFacts, decide};
+use crate::client::rollout::decision::{
+    Owner, RolloutDecision, RolloutFacts, ServiceHealth, StopFacts, decide,
+};
 use crate::client::rollout::keys::Rollout;
-use crate::client::rollout::report::{Fault, FaultKind, HostState, Member, Report};
+use crate::client::rollout::lock::RolloutLock;
+use crate::client::rollout::report::{Fault, FaultKind, HostState, Member, RolloutReport};
 use crate::client::rollout::service::{Service, Step, Test, finish, perform};
 use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
-use crate::client::rollout::turn::Turn;
 use crate::client::watch::Values;
 
 /// How often a host that lacks the change checks whether it may try again.
@@ -34,7 +36,7 @@ pub struct Participant<S> {
     service: S,
     /// The hash of the host's templates, if it has any.
     templates: Option<String>,
-    report: Report,
+    report: RolloutReport,
     /// The keys that the host read when it last held the rollout lock.
     change: RolloutChange,
     /// The keys that the service runs with, if this process knows them.
@@ -76,7 +78,7 @@ impl<S: Service> Participant<S> {
         templates: Option<String>,
         mut service: S,
     ) -> Participant<S> {
-        let report = Report { member, content_hash: None, stop: None, state: HostState::Waiting };
+        let report = RolloutReport { member, content_hash: None, stop: None, state: HostState::Waiting };
         service.report(&report);
         Participant {
             rollout,
@@ -103,7 +105,7 @@ impl<S: Service> Participant<S> {
     pub fn try_before_start(&mut self, client: &mut Client, cached: Values, starts_at: BootTime) -> bool {
         self.kept = Some(cached);
         self.starts_at = starts_at;
-        let result = self.take_turn(client, Some(Duration::ZERO));
+        let result = self.lock_and_act(client, Some(Duration::ZERO));
         self.starts_at = BootTime::default();
         result.is_ok() && !self.report.state.is_pending()
     }
@@ -111,7 +113,7 @@ impl<S: Service> Participant<S> {
     /// Takes the rollout lock, acts on the current keys, and releases the lock. Then waits until there is a reason to
     /// do that again.
     pub fn advance(&mut self, client: &mut Client) {
-        let awaited = match self.take_turn(client, None) {
+        let awaited = match self.lock_and_act(client, None) {
             Ok(awaited) => awaited,
             Err(error) => {
                 self.service.on_error(&error);
@@ -193,15 +195,15 @@ impl<S: Service> Participant<S> {
         matches!(self.report.state, HostState::Failed(_))
     }
 
-    fn take_turn(&mut self, client: &mut Client, wait: Option<Duration>) -> Result<Awaited, Error> {
+    fn lock_and_act(&mut self, client: &mut Client, wait: Option<Duration>) -> Result<Awaited, Error> {
         self.refused_stop = None;
-        let mut turn = Turn::take(client, &self.rollout, wait)?;
-        let result = self.use_turn(&mut turn);
+        let mut turn = RolloutLock::take(client, &self.rollout, wait)?;
+        let result = self.act_under_lock(&mut turn);
         turn.release();
         result
     }
 
-    fn use_turn(&mut self, turn: &mut Turn<'_>) -> Result<Awaited, Error> {
+    fn act_under_lock(&mut self, turn: &mut RolloutLock<'_>) -> Result<Awaited, Error> {
         self.change = self.rollout.read_change(&mut turn.call())?;
         let mut stop = self.rollout.read_stop(&mut turn.call())?;
         if let Some(void) = stop.take_if(|stop| self.void_stop.as_ref() == Some(stop)) {
@@ -219,24 +221,28 @@ impl<S: Service> Participant<S> {
         loop {
             let mut take_stop = || stop.take().expect("the decision is about a stop");
             match decide(facts) {
-                TurnDecision::DeleteStop => {
+                RolloutDecision::DeleteStop => {
                     turn.delete_outdated_stop(&take_stop())?;
                     facts.stop = None;
                 }
-                TurnDecision::Examine => facts.health = self.examine(turn)?,
-                TurnDecision::Conclude => return Ok(self.conclude()),
-                TurnDecision::RespectStop => return Ok(self.respect(take_stop())),
-                TurnDecision::AwaitOwner => return Ok(self.await_end_of(take_stop(), HostState::Waiting)),
-                TurnDecision::BackOff => return Ok(Awaited::Retry),
-                TurnDecision::TryAsOwner => return self.try_as_owner(turn, &take_stop()),
-                TurnDecision::TryWithStop => return self.try_with_stop(turn, facts.health),
-                TurnDecision::TryWithoutStop => return self.try_without_stop(turn),
+                RolloutDecision::Examine => facts.health = self.examine(turn)?,
+                RolloutDecision::Conclude => return Ok(self.conclude()),
+                RolloutDecision::RespectStop => return Ok(self.respect(take_stop())),
+                RolloutDecision::AwaitOwner => return Ok(self.await_end_of(take_stop(), HostState::Waiting)),
+                RolloutDecision::BackOff => return Ok(Awaited::Retry),
+                RolloutDecision::TryAsOwner => return self.try_as_owner(turn, &take_stop()),
+                RolloutDecision::TryWithStop => return self.try_with_stop(turn, facts.health),
+                RolloutDecision::TryWithoutStop => return self.try_without_stop(turn),
             }
         }
     }
 
-    fn gather_facts(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<TurnFacts, Error> {
-        Ok(TurnFacts {
+    fn gather_facts(
+        &mut self,
+        turn: &mut RolloutLock<'_>,
+        stop: Option<&Stop>,
+    ) -> Result<RolloutFacts, Error> {
+        Ok(RolloutFacts {
             stop: stop.map(|stop| self.read_stop_facts(&mut turn.call(), stop)).transpose()?,
             // Read the clock before the first step, because the program adds the time of steps to its deadline.
             health: if turn.now() < self.starts_at {
@@ -273,7 +279,7 @@ impl<S: Service> Participant<S> {
         stop.owner() == Some(&self.report.member)
     }
 
-    fn examine(&mut self, turn: &mut Turn<'_>) -> Result<ServiceHealth, Error> {
+    fn examine(&mut self, turn: &mut RolloutLock<'_>) -> Result<ServiceHealth, Error> {
         self.publish(None, HostState::Trying);
         Ok(if self.passes(turn, Test::Serves)? { ServiceHealth::Serving } else { ServiceHealth::Sick })
     }
@@ -291,7 +297,7 @@ impl<S: Service> Participant<S> {
         Awaited::EndOf(stop)
     }
 
-    fn try_as_owner(&mut self, turn: &mut Turn<'_>, old: &Stop) -> Result<Awaited, Error> {
+    fn try_as_owner(&mut self, turn: &mut RolloutLock<'_>, old: &Stop) -> Result<Awaited, Error> {
         // Keep the old suspects. If the keys that changed later were added, the next write to one of them would let
         // other hosts try the bad change.
         let stop = self.write_stop(turn, old.suspects().cloned(), Some(old))?;
@@ -306,7 +312,7 @@ impl<S: Service> Participant<S> {
         Ok(Awaited::Retry)
     }
 
-    fn try_with_stop(&mut self, turn: &mut Turn<'_>, health: ServiceHealth) -> Result<Awaited, Error> {
+    fn try_with_stop(&mut self, turn: &mut RolloutLock<'_>, health: ServiceHealth) -> Result<Awaited, Error> {
         let was_valid = self.passes(turn, Test::IsValid)?;
         let suspects = self.kept.as_ref().and_then(|kept| Suspects::new(kept, &self.change));
         let stop = self.write_stop(turn, suspects, None)?;
@@ -323,20 +329,20 @@ impl<S: Service> Participant<S> {
         Ok(self.respect(stop))
     }
 
-    fn try_without_stop(&mut self, turn: &mut Turn<'_>) -> Result<Awaited, Error> {
+    fn try_without_stop(&mut self, turn: &mut RolloutLock<'_>) -> Result<Awaited, Error> {
         let Err(fault) = self.run_trial(turn, None)? else { return Ok(self.conclude()) };
         self.back_off(turn, fault);
         Ok(Awaited::Retry)
     }
 
-    fn back_off(&mut self, turn: &Turn<'_>, fault: Fault) {
+    fn back_off(&mut self, turn: &RolloutLock<'_>, fault: Fault) {
         self.backoff.on_failure(turn.now(), fault.kind);
         self.publish(None, HostState::Failed(fault));
     }
 
     fn write_stop(
         &mut self,
-        turn: &mut Turn<'_>,
+        turn: &mut RolloutLock<'_>,
         suspects: Option<Suspects>,
         replaced: Option<&Stop>,
     ) -> Result<Stop, Error> {
@@ -372,13 +378,17 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    fn withdraw(&mut self, turn: &mut Turn<'_>, stop: &Stop) -> Result<(), Error> {
+    fn withdraw(&mut self, turn: &mut RolloutLock<'_>, stop: &Stop) -> Result<(), Error> {
         turn.delete_own_stop(stop).inspect_err(|_| self.void_stop = Some(stop.clone()))
     }
 
     /// Tries the change. If it passes, the host keeps it and deletes the stop key; if not, the host rolls back. The
     /// inner error is a failed trial, and the outer one a lost lock or a failed request.
-    fn run_trial(&mut self, turn: &mut Turn<'_>, stop: Option<&Stop>) -> Result<Result<(), Fault>, Error> {
+    fn run_trial(
+        &mut self,
+        turn: &mut RolloutLock<'_>,
+        stop: Option<&Stop>,
+    ) -> Result<Result<(), Fault>, Error> {
         self.publish(None, HostState::Trying);
         let tried = self.try_and_confirm(turn).inspect_err(|_| self.abandon_trial(turn, stop))?;
         let result = tried.and_then(|()| finish(&mut self.service, Step::Keep));
@@ -392,7 +402,7 @@ impl<S: Service> Participant<S> {
         Ok(result)
     }
 
-    fn try_and_confirm(&mut self, turn: &mut Turn<'_>) -> Result<Result<(), Fault>, Error> {
+    fn try_and_confirm(&mut self, turn: &mut RolloutLock<'_>) -> Result<Result<(), Fault>, Error> {
         let result = perform(&mut self.service, turn, Step::Try(self.change.set.clone()))?;
         if result.is_ok() {
             turn.confirm()?;
@@ -401,7 +411,7 @@ impl<S: Service> Participant<S> {
     }
 
     /// Rolls back and reports a failure after the rollout lock was lost. The change itself may have cut the host off.
-    fn abandon_trial(&mut self, turn: &Turn<'_>, stop: Option<&Stop>) {
+    fn abandon_trial(&mut self, turn: &RolloutLock<'_>, stop: Option<&Stop>) {
         let loss = Fault::new("the host lost contact with the cluster during its trial");
         let fault = finish(&mut self.service, Step::GoBack(loss.clone())).err().unwrap_or(loss);
         self.fault = Some(fault.clone());
@@ -423,7 +433,7 @@ impl<S: Service> Participant<S> {
     }
 
     fn publish(&mut self, stop: Option<&Stop>, state: HostState) {
-        let report = Report {
+        let report = RolloutReport {
             member: self.report.member.clone(),
             content_hash: Some(self.change.content_hash.clone()),
             stop: stop.map(Stop::id),
@@ -435,7 +445,7 @@ impl<S: Service> Participant<S> {
         }
     }
 
-    fn passes(&mut self, turn: &mut Turn<'_>, test: Test) -> Result<bool, Error> {
+    fn passes(&mut self, turn: &mut RolloutLock<'_>, test: Test) -> Result<bool, Error> {
         Ok(perform(&mut self.service, turn, Step::Test(test))?.is_ok())
     }
 

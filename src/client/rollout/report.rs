@@ -57,7 +57,7 @@ pub enum HostState {
 
 /// What one process publishes about its progress in a rollout, as the value of a key below `hosts/`.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Report {
+pub struct RolloutReport {
     #[serde(flatten)]
     pub member: Member,
     /// The hash of the keys that `state` refers to. `None` until the host has first held the rollout lock.
@@ -82,7 +82,7 @@ impl HostState {
     }
 }
 
-impl Report {
+impl RolloutReport {
     #[must_use]
     pub fn to_json(&self) -> String {
         serde_json::to_string(self).expect("it has only text")

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::client::error::Error;
 use crate::client::lock::{Deadlines, Holder};
-use crate::client::rollout::report::{Fault, Report};
-use crate::client::rollout::turn::{TURN_TTL, Turn};
+use crate::client::rollout::lock::{ROLLOUT_LOCK_TTL, RolloutLock};
+use crate::client::rollout::report::{Fault, RolloutReport};
 use crate::client::watch::{KeySet, Values};
 
 /// What a host does to its files or its program.
@@ -49,7 +49,7 @@ pub trait Service {
     fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool;
 
     /// Publishes the host's report, without waiting for the cluster.
-    fn report(&mut self, report: &Report);
+    fn report(&mut self, report: &RolloutReport);
 
     /// Handles a failed request or a lost rollout lock. After each such error, the host takes the lock again.
     fn on_error(&mut self, error: &Error);
@@ -59,7 +59,7 @@ pub trait Service {
 /// that the lock is lost, and the step may still be running.
 pub(super) fn perform(
     service: &mut dyn Service,
-    turn: &mut Turn<'_>,
+    turn: &mut RolloutLock<'_>,
     step: Step,
 ) -> Result<Result<(), Fault>, Error> {
     service.begin(step);
@@ -72,7 +72,7 @@ pub(super) fn perform(
 pub(super) fn finish(service: &mut dyn Service, step: Step) -> Result<(), Fault> {
     service.begin(step);
     loop {
-        if let Some(result) = service.await_result(TURN_TTL) {
+        if let Some(result) = service.await_result(ROLLOUT_LOCK_TTL) {
             return result;
         }
     }

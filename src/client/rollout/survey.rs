@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::keys::Rollout;
-use crate::client::rollout::report::{HostState, Member, Report};
+use crate::client::rollout::report::{HostState, Member, RolloutReport};
 use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
 use crate::util::holder_name::is_holder_name;
@@ -17,7 +17,7 @@ pub struct Survey {
     /// The stop key, if a host wrote it for exactly this change, or if the operator wrote it.
     pub stop: Option<Stop>,
     /// The holder of the rollout lock: `HOST:PID` for a process of keva, and otherwise the lock's value.
-    pub(crate) turn_holder: Option<String>,
+    pub(crate) lock_holder: Option<String>,
 }
 
 /// One host in a `Survey`, with its state.
@@ -30,7 +30,7 @@ pub struct HostProgress {
 
 /// The overall result of a rollout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
+pub enum RolloutVerdict {
     /// All hosts have the change.
     Complete,
     Failed,
@@ -43,9 +43,9 @@ impl Survey {
     #[must_use]
     pub fn new(rollout: &Rollout, change: &RolloutChange, values: &Values) -> Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
-        let turn = values.get(&rollout.turn_key()).map(|value| String::from_utf8_lossy(value));
-        let turn_holder = turn.map(|name| process_of(&name).to_owned());
-        let mut survey = Survey { hosts: Vec::new(), stop, turn_holder };
+        let turn = values.get(&rollout.lock_key()).map(|value| String::from_utf8_lossy(value));
+        let lock_holder = turn.map(|name| process_of(&name).to_owned());
+        let mut survey = Survey { hosts: Vec::new(), stop, lock_holder };
 
         let folder = rollout.report_folder();
         for (key, value) in values {
@@ -61,9 +61,9 @@ impl Survey {
         if let Some(trial) = survey.stop.as_ref().and_then(|stop| stop.trial.as_ref())
             && survey.hosts.iter().all(|host| host.member != trial.member)
         {
-            let has_turn =
-                values.get(&rollout.turn_key()).is_some_and(|turn| **turn == *trial.turn.as_bytes());
-            let state = if has_turn { Some(HostState::Trying) } else { None };
+            let has_lock =
+                values.get(&rollout.lock_key()).is_some_and(|turn| **turn == *trial.turn.as_bytes());
+            let state = if has_lock { Some(HostState::Trying) } else { None };
             survey.hosts.push(HostProgress { member: trial.member.clone(), state });
         }
 
@@ -72,7 +72,7 @@ impl Survey {
     }
 
     fn add_report(&mut self, name: &str, value: &[u8], content_hash: &str) {
-        let Ok(report) = serde_json::from_slice::<Report>(value) else {
+        let Ok(report) = serde_json::from_slice::<RolloutReport>(value) else {
             let member = Member { host: name.to_owned(), path: String::new() };
             return self.hosts.push(HostProgress { member, state: Some(HostState::Waiting) });
         };
@@ -82,7 +82,7 @@ impl Survey {
         let mut state = report.state;
         // The lock shows which host is trying. If a host hangs with the lock, its report may be about older keys.
         if is_outdated || state.is_pending() {
-            let holds_lock = self.turn_holder.as_deref() == Some(process_of(name));
+            let holds_lock = self.lock_holder.as_deref() == Some(process_of(name));
             state = if holds_lock { HostState::Trying } else { HostState::Waiting };
         }
         self.hosts.push(HostProgress { member: report.member, state: Some(state) });
@@ -107,15 +107,15 @@ impl Survey {
     }
 
     #[must_use]
-    pub fn verdict(&self, hosts_min: usize) -> Verdict {
+    pub fn verdict(&self, hosts_min: usize) -> RolloutVerdict {
         if self.hosts.iter().any(HostProgress::is_pending) {
-            Verdict::Open
+            RolloutVerdict::Open
         } else if self.has_failure() {
-            Verdict::Failed
+            RolloutVerdict::Failed
         } else if self.member_count() < hosts_min {
-            Verdict::Open
+            RolloutVerdict::Open
         } else {
-            Verdict::Complete
+            RolloutVerdict::Complete
         }
     }
 }
@@ -151,7 +151,7 @@ mod tests {
     fn report(host: &str, hash: &str, stop: Option<&str>, state: HostState) -> (String, String) {
         let member = Member { host: host.to_owned(), path: String::from("/") };
         let stop = stop.map(|value| Stop::parse(value.as_bytes()).id());
-        let report = Report { member, content_hash: Some(hash.to_owned()), stop, state };
+        let report = RolloutReport { member, content_hash: Some(hash.to_owned()), stop, state };
         (format!("hosts/{host}:1:{:032x}", fastrand::u128(..)), report.to_json())
     }
 
@@ -159,7 +159,7 @@ mod tests {
         (name.to_owned(), value.to_owned())
     }
 
-    fn verdict(hosts_min: usize, keys: &[(String, String)]) -> Verdict {
+    fn verdict(hosts_min: usize, keys: &[(String, String)]) -> RolloutVerdict {
         let rollout = Rollout::new("app/").expect("a prefix");
         let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
         let change =
@@ -170,23 +170,26 @@ mod tests {
     #[test]
     fn all_hosts_and_enough_hosts_must_have_the_change() {
         let current = |host| report(host, "new", None, HostState::Current);
-        assert_eq!(verdict(1, &[]), Verdict::Open);
-        assert_eq!(verdict(2, &[current("a"), current("b")]), Verdict::Complete);
-        assert_eq!(verdict(2, &[current("a"), current("a")]), Verdict::Open);
-        assert_eq!(verdict(1, &[current("a"), report("b", "old", None, HostState::Current)]), Verdict::Open);
-        assert_eq!(verdict(1, &[current("a"), (current("b").0, String::from("?"))]), Verdict::Open);
-        assert_eq!(verdict(1, &[current("a"), key("hosts/stop", STOP)]), Verdict::Complete);
+        assert_eq!(verdict(1, &[]), RolloutVerdict::Open);
+        assert_eq!(verdict(2, &[current("a"), current("b")]), RolloutVerdict::Complete);
+        assert_eq!(verdict(2, &[current("a"), current("a")]), RolloutVerdict::Open);
+        assert_eq!(
+            verdict(1, &[current("a"), report("b", "old", None, HostState::Current)]),
+            RolloutVerdict::Open
+        );
+        assert_eq!(verdict(1, &[current("a"), (current("b").0, String::from("?"))]), RolloutVerdict::Open);
+        assert_eq!(verdict(1, &[current("a"), key("hosts/stop", STOP)]), RolloutVerdict::Complete);
     }
 
     #[test]
     fn a_failure_ends_with_its_stop() {
         let failed = report("a", "new", Some(STOP), HostState::Failed(Fault::new("bad")));
         let stopped = report("b", "new", Some(STOP), HostState::Stopped);
-        assert_eq!(verdict(3, &[failed.clone(), stopped.clone(), key("stop", STOP)]), Verdict::Failed);
-        assert_eq!(verdict(1, &[failed, stopped]), Verdict::Open);
+        assert_eq!(verdict(3, &[failed.clone(), stopped.clone(), key("stop", STOP)]), RolloutVerdict::Failed);
+        assert_eq!(verdict(1, &[failed, stopped]), RolloutVerdict::Open);
         assert_eq!(
             verdict(1, &[report("a", "new", None, HostState::Failed(Fault::new("sick")))]),
-            Verdict::Failed
+            RolloutVerdict::Failed
         );
     }
 
@@ -195,9 +198,12 @@ mod tests {
         let current = report("b", "new", None, HostState::Current);
         assert_eq!(
             verdict(1, &[current.clone(), key("stop", STOP), key("turn", "turn of a")]),
-            Verdict::Open
+            RolloutVerdict::Open
         );
-        assert_eq!(verdict(1, &[current.clone(), key("stop", STOP)]), Verdict::Failed);
-        assert_eq!(verdict(1, &[current, key("stop", &STOP.replace("new", "old"))]), Verdict::Complete);
+        assert_eq!(verdict(1, &[current.clone(), key("stop", STOP)]), RolloutVerdict::Failed);
+        assert_eq!(
+            verdict(1, &[current, key("stop", &STOP.replace("new", "old"))]),
+            RolloutVerdict::Complete
+        );
     }
 }

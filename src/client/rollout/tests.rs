@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Fault, FaultKind, Member, Participant, REPORT_TTL, Report, ReportKey, Rollout, Service, Step};
+use super::{
+    Fault, FaultKind, Member, Participant, REPORT_TTL, ReportKey, Rollout, RolloutReport, Service, Step,
+};
 use crate::client::error::Error;
 use crate::client::fake_host::{FakeHost, HOUR, Step as Reply};
 use crate::client::host::Host as _;
@@ -45,7 +47,7 @@ impl Service for FullService {
         false
     }
 
-    fn report(&mut self, _: &Report) {}
+    fn report(&mut self, _: &RolloutReport) {}
 
     fn on_error(&mut self, _: &Error) {}
 }

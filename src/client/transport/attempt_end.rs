@@ -28,7 +28,7 @@ impl Call<'_> {
             && reply.is_other_cluster()
         {
             let now = self.now();
-            let patience = self.client.cluster_patience();
+            let patience = self.client.cluster_switch_delay();
             let is_replaced = self.client.nodes.on_other_cluster(attempt.node, reply, now, patience);
             if is_replaced && self.policy.keeps_cluster {
                 self.client.writes.on_reply(&exchange.prepared.request, reply);
@@ -98,7 +98,7 @@ impl Call<'_> {
         }
 
         let outage = self.client.nodes.on_failure(&*self.client.host, now);
-        let is_gone = is_refused || outage >= self.client.cluster_patience();
+        let is_gone = is_refused || outage >= self.client.cluster_switch_delay();
         if is_gone && !self.policy.keeps_cluster {
             let has_changed = self.client.nodes.accept_other_cluster();
             if has_changed {

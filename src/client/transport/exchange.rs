@@ -170,7 +170,7 @@ impl Call<'_> {
         expected: Duration,
     ) -> Exchange<'a> {
         let now = self.now();
-        let patience = self.client.cluster_patience();
+        let patience = self.client.cluster_switch_delay();
         self.client.nodes.cluster.forget_old_outage(now, patience);
         if !self.policy.keeps_cluster {
             self.client.nodes.cluster.catch_up();
@@ -265,7 +265,7 @@ impl Call<'_> {
             self.client.was_accepted = true;
         }
         let may_have_waited =
-            !exchange.prepared.request.wait.is_zero() || exchange.retry.in_line_until.is_some();
+            !exchange.prepared.request.wait.is_zero() || exchange.retry.queued_until.is_some();
         if !may_have_waited {
             self.client.nodes.usual_time = self.now().since(attempt.begun);
         }
@@ -326,7 +326,7 @@ impl Call<'_> {
                 && let Some(skipped) = self
                     .client
                     .nodes
-                    .rivals_of(next)
+                    .alternates_of(next)
                     .into_iter()
                     .find(|node| !exchange.retry.has_tried(*node))
             {
@@ -366,20 +366,20 @@ impl Call<'_> {
     /// one.
     fn advance_watchdog(&mut self, exchange: &mut Exchange<'_>) {
         let Some(watchdog) = &mut exchange.watchdog else { return };
-        let Some((rival, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
+        let Some((alternate, connection)) = watchdog.advance(self.client, &exchange.retry) else { return };
         match exchange.latest {
-            Some(silent) => self.overtake_silent_attempt(exchange, silent, rival, connection),
-            None => self.replace_slow_connect(exchange, rival, connection),
+            Some(silent) => self.send_hedged_request(exchange, silent, alternate, connection),
+            None => self.replace_slow_connect(exchange, alternate, connection),
         }
     }
 
-    /// Sends a hedged request to the alternate node `rival`, if time is left. The silent attempt stays open, because
+    /// Sends a hedged request to the alternate node `alternate`, if time is left. The silent attempt stays open, because
     /// its node may only be slow.
-    fn overtake_silent_attempt(
+    fn send_hedged_request(
         &mut self,
         exchange: &mut Exchange<'_>,
         silent: Attempt,
-        rival: NodePosition,
+        alternate: NodePosition,
         connection: Connection,
     ) {
         if self.host().has_passed(exchange.retry.end()) {
@@ -387,15 +387,15 @@ impl Call<'_> {
             return;
         }
         exchange.retry.on_slow(silent.node, Duration::ZERO);
-        self.send_to_rival(exchange, rival, connection);
+        self.send_to_alternate(exchange, alternate, connection);
     }
 
     /// Drops the attempt that is still connecting, which has sent nothing, and sends the request to the alternate node
-    /// `rival`. If the list of nodes has changed, begins a new attempt instead.
+    /// `alternate`. If the list of nodes has changed, begins a new attempt instead.
     fn replace_slow_connect(
         &mut self,
         exchange: &mut Exchange<'_>,
-        rival: NodePosition,
+        alternate: NodePosition,
         connection: Connection,
     ) {
         let has_new_nodes =
@@ -405,12 +405,12 @@ impl Call<'_> {
             exchange.retry.forget_refusals();
             self.begin_attempt(exchange);
         } else {
-            self.send_to_rival(exchange, rival, connection);
+            self.send_to_alternate(exchange, alternate, connection);
         }
     }
 
-    fn send_to_rival(&mut self, exchange: &mut Exchange<'_>, node: NodePosition, connection: Connection) {
-        exchange.retry.spent_rivals.insert(node);
+    fn send_to_alternate(&mut self, exchange: &mut Exchange<'_>, node: NodePosition, connection: Connection) {
+        exchange.retry.spent_alternates.insert(node);
         self.client.nodes.move_to(node);
         exchange.observer.on_attempt(&self.client.endpoint().to_string());
         self.on_connected(exchange, Attempt { node, begun: self.now(), is_reused: false }, Ok(connection));

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! After all nodes have failed, the client pauses briefly and starts again, until its timeout. Each address
-//! of a host name counts as a node. `exchange` and `attempt_end` have this loop, and `line` extends it to a write
+//! of a host name counts as a node. `exchange` and `attempt_end` have this loop, and `queue` extends it to a write
 //! that waits in a queue. The typed calls enter through `fetch`.
 
 mod attempt;
@@ -24,11 +24,11 @@ mod exchange;
 pub(super) mod fetch;
 mod file_nodes;
 mod known_cluster;
-pub(super) mod line;
 mod members;
 pub(super) mod nodes;
 mod open_attempt;
 mod proof;
+pub(super) mod queue;
 pub(crate) mod reply;
 pub(crate) mod request;
 pub(super) mod retry;

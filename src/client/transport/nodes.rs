@@ -231,20 +231,20 @@ impl Nodes {
     }
 
     /// The alternate nodes that may get the request while `node` is slow, in the order in which they are tried.
-    pub(super) fn rivals_of(&self, node: NodePosition) -> Vec<NodePosition> {
-        let mut rivals = Vec::new();
+    pub(super) fn alternates_of(&self, node: NodePosition) -> Vec<NodePosition> {
+        let mut alternates = Vec::new();
         for (position, endpoint) in self.endpoints.iter().enumerate() {
             // It is only a guess that this node belongs to the file's cluster.
             let is_guess = position > 0 && endpoint.source == EndpointSource::Guessed;
             if self.is_in_use(endpoint) && !is_guess {
-                rivals.extend(
+                alternates.extend(
                     (0..endpoint.address_count()).map(|address| NodePosition { endpoint: position, address }),
                 );
             }
         }
-        rivals.retain(|other| *other != node);
-        rivals.sort_by_key(|other| *other < node);
-        rivals
+        alternates.retain(|other| *other != node);
+        alternates.sort_by_key(|other| *other < node);
+        alternates
     }
 
     /// Resolves the host name of this endpoint's node, if it has one, to find out whether its IP address has changed.

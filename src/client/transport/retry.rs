@@ -93,7 +93,7 @@ pub(crate) struct AttemptTimes {
 
 /// The result of a request's latest attempt at one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Verdict {
+enum AttemptResult {
     /// The node refuses the request, with this status.
     Refuses(u16),
     OtherCluster,
@@ -127,7 +127,7 @@ struct Reason {
 pub(crate) struct RetryState {
     is_write: bool,
     /// The time until which a write waits in a lock's queue. Each attempt asks the node to wait for the remaining time.
-    pub(super) in_line_until: Option<BootTime>,
+    pub(super) queued_until: Option<BootTime>,
     /// The time until which a long poll waits for a change. Each attempt asks the node to wait for the remaining time.
     poll_until: Option<BootTime>,
     pub(super) timeout: Duration,
@@ -143,9 +143,9 @@ pub(crate) struct RetryState {
     unknown_since: Option<BootTime>,
     /// The last time at which the write was known not to be applied, because it was seen in a lock's queue.
     unapplied_at: BootTime,
-    verdicts: BTreeMap<NodePosition, Verdict>,
+    verdicts: BTreeMap<NodePosition, AttemptResult>,
     /// The nodes that may no longer be chosen as an alternate node, because they were slow or were chosen before.
-    pub(super) spent_rivals: BTreeSet<NodePosition>,
+    pub(super) spent_alternates: BTreeSet<NodePosition>,
     /// The most informative refusal so far, as ranked by [`weight_of`].
     refusal: Option<Reply>,
     pub(super) refusing_node: Option<NodePosition>,
@@ -177,7 +177,7 @@ impl RetryState {
 
     /// How long an attempt that begins at `now` asks the node to wait, in a lock's queue or for a change.
     pub(super) fn wait_left(&self, now: BootTime) -> Duration {
-        match self.in_line_until {
+        match self.queued_until {
             Some(until) => until.since(now),
             None => self.poll_left(now),
         }
@@ -198,7 +198,7 @@ impl RetryState {
     pub(crate) fn on_listed(&mut self, asked_at: BootTime) {
         *self = RetryState {
             is_write: self.is_write,
-            in_line_until: self.in_line_until,
+            queued_until: self.queued_until,
             timeout: self.timeout,
             deadline: self.deadline,
             half_time: self.half_time,
@@ -234,8 +234,8 @@ impl RetryState {
     pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
         // A wait above the timeout means that this host was suspended.
         self.slowest = self.slowest.max(waited).min(self.timeout);
-        self.verdicts.insert(node, Verdict::Undecided);
-        self.spent_rivals.insert(node);
+        self.verdicts.insert(node, AttemptResult::Undecided);
+        self.spent_alternates.insert(node);
     }
 
     pub(super) fn has_tried(&self, node: NodePosition) -> bool {
@@ -246,8 +246,8 @@ impl RetryState {
     /// at most one retry per node.
     pub(super) fn may_take_over(&self, node: NodePosition) -> bool {
         let has_refused =
-            matches!(self.verdicts.get(&node), Some(Verdict::Refuses(_) | Verdict::OtherCluster));
-        !self.spent_rivals.contains(&node) && !has_refused
+            matches!(self.verdicts.get(&node), Some(AttemptResult::Refuses(_) | AttemptResult::OtherCluster));
+        !self.spent_alternates.contains(&node) && !has_refused
     }
 
     /// Records that an attempt may have taken effect, or may still do so.
@@ -276,13 +276,13 @@ impl RetryState {
             RetryClass::Final => return Some(reply),
             RetryClass::NotNow if !self.is_in_doubt(has_open) => return Some(reply),
             // If the cluster is too old for queues, the caller resolves the unknown outcome with a plain write.
-            RetryClass::NotNow if self.in_line_until.is_some() => return Some(reply),
-            RetryClass::NotHere if reply.is_other_cluster() => Verdict::OtherCluster,
-            RetryClass::NotHere => Verdict::Refuses(status),
-            RetryClass::NotNow | RetryClass::NotDone => Verdict::Undecided,
+            RetryClass::NotNow if self.queued_until.is_some() => return Some(reply),
+            RetryClass::NotHere if reply.is_other_cluster() => AttemptResult::OtherCluster,
+            RetryClass::NotHere => AttemptResult::Refuses(status),
+            RetryClass::NotNow | RetryClass::NotDone => AttemptResult::Undecided,
             RetryClass::Unknown => {
                 self.on_unknown(attempt);
-                Verdict::Undecided
+                AttemptResult::Undecided
             }
         };
         self.verdicts.insert(attempt.node, verdict);
@@ -308,7 +308,7 @@ impl RetryState {
 
         let is_weightiest =
             self.refusal.as_ref().is_none_or(|refusal| weight_of(refusal) <= weight_of(&reply));
-        if verdict != Verdict::Undecided && is_weightiest {
+        if verdict != AttemptResult::Undecided && is_weightiest {
             self.refusal = Some(reply);
             self.refusing_node = Some(attempt.node);
         }
@@ -318,10 +318,10 @@ impl RetryState {
     /// Records an attempt that got no reply.
     pub(crate) fn on_error(&mut self, attempt: Attempt, endpoint: &Endpoint, error: &AttemptError) {
         let (verdict, error) = match error {
-            AttemptError::NotSent(error) => (Verdict::Unreachable, error),
+            AttemptError::NotSent(error) => (AttemptResult::Unreachable, error),
             AttemptError::Unknown(error) => {
                 self.on_unknown(attempt);
-                (Verdict::Undecided, error)
+                (AttemptResult::Undecided, error)
             }
         };
         self.verdicts.insert(attempt.node, verdict);
@@ -344,12 +344,12 @@ impl RetryState {
     /// Forgets the refusals from other clusters, once the client is willing to switch clusters. Their nodes are then
     /// asked again, even by a call that asks each node only once.
     pub(super) fn forget_other_clusters(&mut self) {
-        self.count = self.count.saturating_sub(self.count_of(Verdict::OtherCluster));
-        self.verdicts.retain(|_, verdict| *verdict != Verdict::OtherCluster);
+        self.count = self.count.saturating_sub(self.count_of(AttemptResult::OtherCluster));
+        self.verdicts.retain(|_, verdict| *verdict != AttemptResult::OtherCluster);
         self.refusal.take_if(|refusal| refusal.is_other_cluster());
     }
 
-    fn count_of(&self, wanted: Verdict) -> usize {
+    fn count_of(&self, wanted: AttemptResult) -> usize {
         self.verdicts.values().filter(|verdict| **verdict == wanted).count()
     }
 
@@ -362,7 +362,7 @@ impl RetryState {
         }
 
         // One node may be wrong about a token, or unable to tell. That must not hide what most nodes say.
-        let most_refuse_token = 2 * self.count_of(Verdict::Refuses(UNAUTHORIZED)) > nodes;
+        let most_refuse_token = 2 * self.count_of(AttemptResult::Refuses(UNAUTHORIZED)) > nodes;
         if refusal.head.status == UNAUTHORIZED && most_refuse_token {
             return Some(refusal);
         }
@@ -372,7 +372,7 @@ impl RetryState {
         if awaits_node && self.has_unreachable_endpoint() {
             return None;
         }
-        if self.count_of(Verdict::Undecided) > 0 || self.awaits_own_cluster() {
+        if self.count_of(AttemptResult::Undecided) > 0 || self.awaits_own_cluster() {
             return None;
         }
         Some(refusal)
@@ -387,7 +387,8 @@ impl RetryState {
 
     /// Whether another cluster has answered, while the client's own may only be out of reach.
     fn awaits_own_cluster(&self) -> bool {
-        let is_open = self.count_of(Verdict::OtherCluster) > 0 && self.count_of(Verdict::Unreachable) > 0;
+        let is_open =
+            self.count_of(AttemptResult::OtherCluster) > 0 && self.count_of(AttemptResult::Unreachable) > 0;
         is_open && !self.has_own_refusal()
     }
 
@@ -404,14 +405,15 @@ impl RetryState {
         let is_reachable = |endpoint: usize| {
             self.verdicts
                 .iter()
-                .any(|(node, verdict)| node.endpoint == endpoint && *verdict != Verdict::Unreachable)
+                .any(|(node, verdict)| node.endpoint == endpoint && *verdict != AttemptResult::Unreachable)
         };
         self.verdicts.keys().any(|node| !is_reachable(node.endpoint))
     }
 
     /// Whether no node has accepted a connection at its latest attempt.
     pub(crate) fn reaches_no_node(&self) -> bool {
-        !self.verdicts.is_empty() && self.verdicts.values().all(|verdict| *verdict == Verdict::Unreachable)
+        !self.verdicts.is_empty()
+            && self.verdicts.values().all(|verdict| *verdict == AttemptResult::Unreachable)
     }
 
     /// Whether all `nodes` were tried, and each that has answered may belong to another cluster.
@@ -420,8 +422,9 @@ impl RetryState {
         if self.verdicts.len() < nodes {
             return false;
         }
-        let others = self.count_of(Verdict::OtherCluster) + self.count_of(Verdict::Refuses(UNAUTHORIZED));
-        let is_decided = self.count_of(Verdict::Undecided) == 0 && !self.awaits_own_cluster();
+        let others =
+            self.count_of(AttemptResult::OtherCluster) + self.count_of(AttemptResult::Refuses(UNAUTHORIZED));
+        let is_decided = self.count_of(AttemptResult::Undecided) == 0 && !self.awaits_own_cluster();
         others > 0 && is_decided && !self.has_own_refusal()
     }
 

@@ -33,10 +33,10 @@ const LATER_CHECK_PATIENCE: Duration = Duration::from_millis(300);
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 /// The delay between starting to check one alternate node and the next, so that nodes earlier in the user's list are
 /// preferred.
-const RIVAL_DELAY: Duration = Duration::from_millis(40);
+const ALTERNATE_DELAY: Duration = Duration::from_millis(40);
 /// The most alternate nodes that are checked. If a cluster of nine voters has a majority, four alternates to a failed
 /// node include a healthy one.
-const RIVALS_MAX: usize = 4;
+const ALTERNATES_MAX: usize = 4;
 /// How many health checks in a row an alternate node must pass before it gets the request. Two would prove nothing,
 /// because a healthy follower may need twice the leader's time for a check.
 const CHECKS_TO_TAKE_OVER: u32 = 3;
@@ -58,8 +58,8 @@ pub(super) struct Watchdog {
     /// The attempt has sent its request.
     is_sent: bool,
     /// When the checks of alternate nodes begin, unless the attempt's node passes a check first.
-    rivals_at: BootTime,
-    rivals: Vec<Checker>,
+    alternates_at: BootTime,
+    alternates: Vec<Checker>,
     /// The name of the node that has answered the last check at the attempt's address. Empty if a proxy has answered
     /// instead.
     pub(super) checked_node: Option<String>,
@@ -90,8 +90,8 @@ impl Watchdog {
             own: Checker::new(Channel::beside(node), BootTime::NEVER),
             check: Request::get("/readyz").heartbeat(),
             is_sent: false,
-            rivals_at: client.host().now() + first_check_delay(client) * 7 / 5,
-            rivals: Vec::new(),
+            alternates_at: client.host().now() + first_check_delay(client) * 7 / 5,
+            alternates: Vec::new(),
             checked_node: None,
         }
     }
@@ -119,40 +119,40 @@ impl Watchdog {
         if self.own.due_at <= now {
             self.check_own(client, now);
         }
-        if self.rivals_at <= now {
-            self.rivals_at = BootTime::NEVER;
+        if self.alternates_at <= now {
+            self.alternates_at = BootTime::NEVER;
             let eligible = client
                 .nodes
-                .rivals_of(self.own.channel.node)
+                .alternates_of(self.own.channel.node)
                 .into_iter()
                 .filter(|node| retry.may_take_over(*node));
             let mut due_at = now;
-            for node in eligible.take(RIVALS_MAX) {
-                self.rivals.push(Checker::new(Channel::new(node), due_at));
-                due_at = due_at + RIVAL_DELAY;
+            for node in eligible.take(ALTERNATES_MAX) {
+                self.alternates.push(Checker::new(Channel::new(node), due_at));
+                due_at = due_at + ALTERNATE_DELAY;
             }
         }
 
-        for rival in self.rivals.iter_mut().filter(|rival| rival.due_at <= now) {
-            let must_prove_health = self.is_sent || retry.has_tried(rival.channel.node);
-            if must_prove_health && rival.passed < CHECKS_TO_TAKE_OVER {
-                match rival.channel.ask(client, &self.check, &CHECK_TIMES) {
+        for alternate in self.alternates.iter_mut().filter(|alternate| alternate.due_at <= now) {
+            let must_prove_health = self.is_sent || retry.has_tried(alternate.channel.node);
+            if must_prove_health && alternate.passed < CHECKS_TO_TAKE_OVER {
+                match alternate.channel.ask(client, &self.check, &CHECK_TIMES) {
                     Ok(None) => {}
                     // A `401` passes too: once the real request is refused, the client looks for a new token.
                     Ok(Some(reply)) if reply.is_success() || reply.head.status == UNAUTHORIZED => {
-                        rival.passed += 1;
+                        alternate.passed += 1;
                     }
                     Ok(Some(_)) | Err(_) => {
-                        rival.passed = 0;
-                        rival.due_at = now + FAILURE_PAUSE;
+                        alternate.passed = 0;
+                        alternate.due_at = now + FAILURE_PAUSE;
                     }
                 }
                 continue;
             }
-            match rival.channel.connect(client, CONNECT_TIMEOUT) {
+            match alternate.channel.connect(client, CONNECT_TIMEOUT) {
                 Ok(None) => {}
-                Ok(Some(connection)) => return Some((rival.channel.node, connection)),
-                Err(_) => rival.due_at = now + FAILURE_PAUSE,
+                Ok(Some(connection)) => return Some((alternate.channel.node, connection)),
+                Err(_) => alternate.due_at = now + FAILURE_PAUSE,
             }
         }
         None
@@ -168,16 +168,16 @@ impl Watchdog {
             Ok(Some(reply)) if reply.shows_life() => {
                 let took = now.since(self.own.due_at).min(FIRST_CHECK_MAX);
                 self.own.due_at = now + CHECK_INTERVAL.saturating_sub(took);
-                self.rivals_at = self.own.due_at + LATER_CHECK_PATIENCE.max(2 * took);
-                self.rivals.clear();
+                self.alternates_at = self.own.due_at + LATER_CHECK_PATIENCE.max(2 * took);
+                self.alternates.clear();
             }
             Ok(Some(_)) | Err(_) => self.own.due_at = now.max(self.own.due_at + FAILURE_PAUSE),
         }
     }
 
     pub(super) fn add_wakeups<'a>(&'a self, wakeups: &mut Wakeups<'a>) {
-        wakeups.at(self.rivals_at);
-        for checker in self.rivals.iter().chain([&self.own]) {
+        wakeups.at(self.alternates_at);
+        for checker in self.alternates.iter().chain([&self.own]) {
             checker.channel.add_wakeups(checker.due_at, wakeups);
         }
     }

@@ -143,7 +143,7 @@ impl Store {
     fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {
         let exists = matches!(change.kind, ChangeKind::Put(_));
         self.views.on_change(&change.key, old.as_ref(), exists);
-        self.lines.find_affected(&change.key, &mut self.due_lines);
+        self.lines.find_affected(&change.key, &mut self.due_queues);
         if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref()) {
             self.replaced_leases.push(*lease);
             self.lease_changes.push(Arc::clone(&change.key));

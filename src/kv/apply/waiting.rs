@@ -13,7 +13,7 @@ use crate::kv::attribution::client_of;
 use crate::kv::command::Acquisition;
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::RetryId;
-use crate::kv::lines::{Grant, LineName, Lines, LinesPage, ListedWaiter, Waiter};
+use crate::kv::lines::{Grant, Lines, LinesPage, ListedWaiter, QueueName, Waiter};
 use crate::kv::outcome::{Applied, Refusal, WaitEnd};
 use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
@@ -48,7 +48,7 @@ impl Store {
     /// Whether some queue may have a waiter that can get its key, so that the next command of any kind may grant it.
     #[must_use]
     pub fn has_due_lines(&self) -> bool {
-        !self.due_lines.is_empty()
+        !self.due_queues.is_empty()
     }
 
     /// Executes an acquisition that is not a retry. `waiter.joined` is the index of its entry.
@@ -146,30 +146,30 @@ impl Store {
     }
 
     /// Grants the locks and slots that the entry at `index` has freed to their next waiters.
-    pub(in crate::kv) fn advance_lines(&mut self, index: Index) {
-        if self.due_lines.is_empty() {
+    pub(in crate::kv) fn advance_queues(&mut self, index: Index) {
+        if self.due_queues.is_empty() {
             return;
         }
 
         let mut postponed = BTreeSet::new();
         // A grant is a change, too, and makes its queues due again.
         while self.has_due_lines() {
-            let mut names = Vec::from_iter(std::mem::take(&mut self.due_lines));
+            let mut names = Vec::from_iter(std::mem::take(&mut self.due_queues));
             // Several queues may wait for the same key.
             names.sort_by_cached_key(|name| self.lines.first_in(name).map(|waiter| waiter.joined));
             for name in names {
-                let is_done = self.advance_line(index, &name);
+                let is_done = self.advance_queue(index, &name);
                 if !is_done {
                     postponed.insert(name);
                 }
             }
         }
-        self.due_lines = postponed;
+        self.due_queues = postponed;
     }
 
     /// Grants to the waiters of one queue, in order. Returns `false` if a waiter must wait for the next
     /// entry, because an entry writes a key only once.
-    fn advance_line(&mut self, index: Index, name: &LineName) -> bool {
+    fn advance_queue(&mut self, index: Index, name: &QueueName) -> bool {
         let Some(first) = self.lines.first_in(name) else { return true };
         let mut vacancies = self.vacancies(&first.acquisition);
         let mut is_done = true;
@@ -184,7 +184,7 @@ impl Store {
                     self.grant(index, joined);
                 }
                 None => {}
-                Some(_) if matches!(name, LineName::Lock(_)) => break,
+                Some(_) if matches!(name, QueueName::Lock(_)) => break,
                 Some(_) if waiter.acquisition.if_absent => {}
                 // The waiter's key has a slot already.
                 Some(item) if item.revision < index => self.grant(index, joined),
@@ -196,7 +196,7 @@ impl Store {
 
     /// How many more keys may be created now for the lock or the slots of this acquisition.
     fn vacancies(&self, acquisition: &Acquisition) -> usize {
-        let LineName::Slots(prefix) = LineName::of(acquisition) else {
+        let QueueName::Slots(prefix) = QueueName::of(acquisition) else {
             return if self.items.contains(&acquisition.key) { 0 } else { 1 };
         };
         let slots = acquisition.slots.expect("its line has slots") as usize;

@@ -150,8 +150,8 @@ impl Restore {
         ensure(self.is_complete, self.missing())?;
         let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
-        let due_lines = self.store.lines.names().cloned().collect();
-        Ok(Store { applied_index, logical_time, due_lines, ..self.store })
+        let due_queues = self.store.lines.names().cloned().collect();
+        Ok(Store { applied_index, logical_time, due_queues, ..self.store })
     }
 
     fn missing(&self) -> RestoreError {

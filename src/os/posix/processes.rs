@@ -26,11 +26,11 @@ const LIST_AGE_MAX: Duration = Duration::from_millis(100);
 const IDLE_LIST_AGE_MAX: Duration = Duration::from_millis(900);
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
-static FOLLOWER: Mutex<Follower> = Mutex::new(Follower::new());
+static FOLLOWER: Mutex<DescendantTracker> = Mutex::new(DescendantTracker::new());
 
 /// Tracks the descendants of this process from one list of `ps` to the next.
 #[derive(Debug)]
-struct Follower {
+struct DescendantTracker {
     /// The latest list, in which each orphan has its nearest ancestor as its parent. Empty if `ps` has failed.
     rows: Vec<Row>,
     listed_at: Option<Duration>,
@@ -42,9 +42,9 @@ struct Follower {
     deadline: Duration,
 }
 
-impl Follower {
-    const fn new() -> Follower {
-        Follower {
+impl DescendantTracker {
+    const fn new() -> DescendantTracker {
+        DescendantTracker {
             rows: Vec::new(),
             listed_at: None,
             descendants: Vec::new(),
@@ -104,11 +104,11 @@ fn processes(rows: &[Row]) -> Vec<Process> {
     with_parent.map(|row| Process { pid: row.pid, parent: row.parent }).collect()
 }
 
-fn lock() -> MutexGuard<'static, Follower> {
+fn lock() -> MutexGuard<'static, DescendantTracker> {
     FOLLOWER.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn follower(age_max: Duration) -> MutexGuard<'static, Follower> {
+fn follower(age_max: Duration) -> MutexGuard<'static, DescendantTracker> {
     let mut follower = lock();
     if follower.is_current(age_max) {
         return follower;
@@ -227,7 +227,7 @@ mod tests {
 
     /// Gives the follower a new list. Each process is its ID, its parent, its group and its start time. Returns the
     /// descendants.
-    fn see(follower: &mut Follower, listed: &[[i32; 4]]) -> Vec<i32> {
+    fn see(follower: &mut DescendantTracker, listed: &[[i32; 4]]) -> Vec<i32> {
         let row = |&[number, parent, group, start_time]: &[i32; 4]| Row {
             pid: pid(number),
             parent: pid(parent),
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn an_orphan_is_followed_until_its_id_is_reused() {
-        let mut follower = Follower::new();
+        let mut follower = DescendantTracker::new();
         assert_eq!(see(&mut follower, &[[20, OWN, OWN, 0], [21, 20, 21, 0], [30, 1, OWN, 0]]), [20, 21]);
         assert_eq!(see(&mut follower, &[[21, 1, 21, 0], [22, 21, 21, 5]]), [21, 22]);
         assert_eq!(see(&mut follower, &[[21, 1, 21, 9], [22, 1, 21, 5]]), [22]);
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn an_orphan_stays_below_its_nearest_ancestor() {
-        let mut follower = Follower::new();
+        let mut follower = DescendantTracker::new();
         see(&mut follower, &[[20, OWN, 20, 0], [21, 20, 21, 0], [22, 21, 21, 0]]);
         see(&mut follower, &[[20, OWN, 20, 0], [22, 1, 21, 0]]);
         assert_eq!(follower.row(pid(22)).unwrap().parent, pid(20));
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn the_group_of_the_command_is_followed_until_it_is_empty() {
-        let mut follower = Follower { group: Some(pid(20)), ..Follower::new() };
+        let mut follower = DescendantTracker { group: Some(pid(20)), ..DescendantTracker::new() };
         assert_eq!(see(&mut follower, &[[21, 1, 20, 0], [22, 21, 22, 0], [30, 1, 30, 0]]), [21, 22]);
         assert_eq!(see(&mut follower, &[[30, 1, 30, 0]]), [0; 0]);
         assert_eq!(see(&mut follower, &[[20, 1, 20, 9]]), [0; 0]);

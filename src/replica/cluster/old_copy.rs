@@ -42,7 +42,7 @@ impl<S: NodeStorage> Replica<S> {
     ///
     /// # Errors
     /// When these files are a copy of those of that process. They stay as they are.
-    pub(crate) fn check_rival(&mut self, living: ProcessId, theirs: Membership) -> Result<(), StorageError> {
+    pub(crate) fn check_clone(&mut self, living: ProcessId, theirs: Membership) -> Result<(), StorageError> {
         if self.raft.storage().has_had(living) {
             log::error!(
                 "this working directory is a copy, and the original node still runs: this node stops"

@@ -36,11 +36,11 @@ use crate::replica::rejection::Rejection;
 
 /// The memory reserve of the lock queues, in bytes. When less than this is free, a client must leave as many
 /// bytes free as its own waiters take.
-const LINES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
+const QUEUES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
 
 /// What the leader does with a write.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Verdict {
+pub(super) enum AdmissionDecision {
     Append,
     /// Raise the cluster's format level, and then append. Such a write needs neither memory nor a queue.
     RaiseLevel(u16),
@@ -72,45 +72,49 @@ impl Leadership {
 impl<S: NodeStorage> Leader<'_, S> {
     /// Runs the admission rules on a write, and returns the verdict. Their order matters, because the rule
     /// for memory remembers its verdicts.
-    pub(super) fn admit(&mut self, write: &EncodedWrite) -> Verdict {
+    pub(super) fn admit(&mut self, write: &EncodedWrite) -> AdmissionDecision {
         let rules = [
             Self::judge_deadline,
             Self::judge_backlog,
             Self::judge_retry,
             Self::judge_level,
             Self::judge_memory,
-            Self::judge_line,
+            Self::judge_queue,
         ];
         for rule in rules {
             let verdict = rule(self, write);
-            if verdict != Verdict::Append {
+            if verdict != AdmissionDecision::Append {
                 return verdict;
             }
         }
-        Verdict::Append
+        AdmissionDecision::Append
     }
 
     /// Returns `Append` if the whole log is applied, and otherwise `Wait`. It is for a write that passes a
     /// rule now, but might not after the entries before it.
-    fn append_if_all_applied(&self) -> Verdict {
-        if self.raft.last_index() > self.store.applied_index() { Verdict::Wait } else { Verdict::Append }
+    fn append_if_all_applied(&self) -> AdmissionDecision {
+        if self.raft.last_index() > self.store.applied_index() {
+            AdmissionDecision::Wait
+        } else {
+            AdmissionDecision::Append
+        }
     }
 
     // ---- deadline -------------------------------------------------------------------------------
 
     /// Discards a write that arrives long after its client's deadline. Only a forwarded write carries a
     /// deadline. Its origin's clock lags, so a short delay is allowed.
-    fn judge_deadline(&mut self, write: &EncodedWrite) -> Verdict {
+    fn judge_deadline(&mut self, write: &EncodedWrite) -> AdmissionDecision {
         match deadline_of(&write.payload) {
-            Some(deadline) if self.time() - deadline > STANDSTILL_MS => Verdict::Discard,
-            _ => Verdict::Append,
+            Some(deadline) if self.time() - deadline > STANDSTILL_MS => AdmissionDecision::Discard,
+            _ => AdmissionDecision::Append,
         }
     }
 
     // ---- backlog --------------------------------------------------------------------------------
 
-    fn judge_backlog(&mut self, _: &EncodedWrite) -> Verdict {
-        if self.leadership.backlog.is_full() { Verdict::Wait } else { Verdict::Append }
+    fn judge_backlog(&mut self, _: &EncodedWrite) -> AdmissionDecision {
+        if self.leadership.backlog.is_full() { AdmissionDecision::Wait } else { AdmissionDecision::Append }
     }
 
     // ---- retry ----------------------------------------------------------------------------------
@@ -118,14 +122,14 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Rejects a retry whose stored outcome was dropped, and delays one whose outcome may be dropped soon.
     /// The state machine answers a retry with its stored outcome, and executes it if there is none. So a
     /// retry may enter the log only if that outcome will still be there.
-    fn judge_retry(&mut self, write: &EncodedWrite) -> Verdict {
-        let Some(key) = write.idempotency_key() else { return Verdict::Append };
+    fn judge_retry(&mut self, write: &EncodedWrite) -> AdmissionDecision {
+        let Some(key) = write.idempotency_key() else { return AdmissionDecision::Append };
         // A standby sends the same request through any outage, and needs the lock again if its key has expired.
         if matches!(write.kind, WriteKind::Acquisition { .. }) {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
         if self.store.has_dropped_outcome(key, self.time()) {
-            return Verdict::Reject(Rejection::OutcomeDropped);
+            return AdmissionDecision::Reject(Rejection::OutcomeDropped);
         }
 
         if self.leadership.knows_attempt(self.store, key)
@@ -133,35 +137,35 @@ impl<S: NodeStorage> Leader<'_, S> {
         {
             return self.append_if_all_applied();
         }
-        Verdict::Append
+        AdmissionDecision::Append
     }
 
     // ---- level ----------------------------------------------------------------------------------
 
     /// Decides whether the cluster's format level is raised for a write that needs a higher one. No node can
     /// be downgraded after the level has risen. So it rises only for a write that will take effect.
-    fn judge_level(&mut self, encoded: &EncodedWrite) -> Verdict {
+    fn judge_level(&mut self, encoded: &EncodedWrite) -> AdmissionDecision {
         let level = self.level_for(encoded);
         if level <= self.level() {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
 
         let write = encoded.decode();
         let is_retry = || self.leadership.is_retry(self.store, &write);
         let refusal = self.levels.refusal(self.raft, self.store, &write.command, is_retry);
         if let Some(Outcome::NodesTooOld(old_nodes)) = refusal {
-            return Verdict::Reject(Rejection::Level { old_nodes });
+            return AdmissionDecision::Reject(Rejection::Level { old_nodes });
         }
         // An origin adds the writer once it has seen an upgrade. That upgrade may have been lost with its leader.
         let is_for_attribution = write.level() != write.command.level();
         // The state machine would skip it.
         let is_overtaken = !self.store.sessions().is_newer(encoded.id());
         if refusal.is_some() || is_for_attribution || is_overtaken {
-            return Verdict::Reject(Rejection::Level { old_nodes: Vec::new() });
+            return AdmissionDecision::Reject(Rejection::Level { old_nodes: Vec::new() });
         }
 
         // A write that has to wait may never be appended.
-        if self.may_append(encoded) { Verdict::RaiseLevel(level) } else { Verdict::Wait }
+        if self.may_append(encoded) { AdmissionDecision::RaiseLevel(level) } else { AdmissionDecision::Wait }
     }
 
     /// The level that the cluster must have before this write is appended.
@@ -181,17 +185,17 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     /// Checks that the voters have memory for a write. A write is judged by what the keys need, never by what
     /// a process happens to use.
-    fn judge_memory(&mut self, encoded: &EncodedWrite) -> Verdict {
+    fn judge_memory(&mut self, encoded: &EncodedWrite) -> AdmissionDecision {
         let room = self.room();
         self.leadership.rejected_at_room.take_if(|earlier_room| room > *earlier_room);
         let needed_max = self.pending_growth_max() + growth_max(1, encoded.payload.len() as u64);
         if self.leadership.rejected_at_room.is_none() && room >= needed_max {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
 
         let write = encoded.decode();
         if self.leadership.is_retry(self.store, &write) {
-            Verdict::Append
+            AdmissionDecision::Append
         } else if !command_grows(self.store, &write.command) {
             self.judge_replacement(&write.command)
         } else if is_small_lock(&write.command) {
@@ -203,54 +207,58 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     /// Checks that a command which grows the data fits into `room` bytes. Only the resulting size counts, not
     /// the order of the writes, so the backup of a full cluster fits into a new one.
-    fn judge_growth(&mut self, command: &Command, room: u64) -> Verdict {
+    fn judge_growth(&mut self, command: &Command, room: u64) -> AdmissionDecision {
         let growth = memory_growth(self.store, command);
         if self.leadership.rejected_at_room.is_some() || growth > room {
             if room < ROOM_BYTES_MIN {
                 self.leadership.rejected_at_room = Some(room);
             }
-            return Verdict::Reject(Rejection::OutOfMemory);
+            return AdmissionDecision::Reject(Rejection::OutOfMemory);
         }
 
-        if growth + self.pending_growth_max() > room { Verdict::Wait } else { Verdict::Append }
+        if growth + self.pending_growth_max() > room {
+            AdmissionDecision::Wait
+        } else {
+            AdmissionDecision::Append
+        }
     }
 
     /// Checks that a small lock fits into the overdraft, the allowance above the memory limit. A service must
     /// be able to move to another host while the memory is full.
-    fn judge_lock(&self, command: &Command) -> Verdict {
+    fn judge_lock(&self, command: &Command) -> AdmissionDecision {
         let growth = memory_growth(self.store, command);
         let left = self.overdraft_left().unwrap_or(0);
         if growth > left {
-            Verdict::Reject(Rejection::OutOfMemory)
+            AdmissionDecision::Reject(Rejection::OutOfMemory)
         } else if growth + self.pending_growth_max() > left {
-            Verdict::Wait
+            AdmissionDecision::Wait
         } else {
-            Verdict::Append
+            AdmissionDecision::Append
         }
     }
 
     /// Checks the memory for a command that makes no value longer. It may still need some: for a time to
     /// live, for more keys of the same total size, or because an entry before it deletes what it seems to
     /// replace. The overdraft, an allowance above the limit, covers that for a while.
-    fn judge_replacement(&mut self, command: &Command) -> Verdict {
+    fn judge_replacement(&mut self, command: &Command) -> AdmissionDecision {
         if self.overdraft_left().is_some() {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
 
         let applied = self.store.applied_index();
         if self.leadership.last_reallocation > applied {
-            return Verdict::Wait;
+            return AdmissionDecision::Wait;
         }
         if memory_growth(self.store, command) == 0 {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
         if net_memory_growth(self.store, command) > 0 {
-            return Verdict::Reject(Rejection::OutOfMemory);
+            return AdmissionDecision::Reject(Rejection::OutOfMemory);
         }
 
         // It adds to one key what it takes from another. No other entry may count on that memory.
         let verdict = self.append_if_all_applied();
-        if verdict == Verdict::Append {
+        if verdict == AdmissionDecision::Append {
             self.leadership.last_reallocation = applied.next();
         }
         verdict
@@ -258,9 +266,9 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- queue ----------------------------------------------------------------------------------
 
-    fn judge_line(&mut self, encoded: &EncodedWrite) -> Verdict {
+    fn judge_queue(&mut self, encoded: &EncodedWrite) -> AdmissionDecision {
         let WriteKind::Acquisition { waiter_bytes: Some(bytes) } = encoded.kind else {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         };
         let write = encoded.decode();
 
@@ -268,17 +276,17 @@ impl<S: NodeStorage> Leader<'_, S> {
         let own_bytes = lines.memory_bytes_of(client_of(write.attribution.as_ref()));
         let leaves_room = |added: u64| {
             let left = LINES_BYTES_MAX.saturating_sub(lines.memory_bytes() + added);
-            left >= LINES_RESERVE_BYTES.min(own_bytes + added)
+            left >= QUEUES_RESERVE_BYTES.min(own_bytes + added)
         };
         let joining_bytes = self.leadership.joining.bytes() as u64;
         if leaves_room(bytes + joining_bytes) || self.leadership.is_retry(self.store, &write) {
-            return Verdict::Append;
+            return AdmissionDecision::Append;
         }
 
         let is_free =
             matches!(&write.command, Command::Acquire(acquisition) if self.store.passes(acquisition));
         if !leaves_room(bytes) && !is_free {
-            return Verdict::Reject(Rejection::LineFull);
+            return AdmissionDecision::Reject(Rejection::LineFull);
         }
         self.append_if_all_applied()
     }

@@ -8,7 +8,7 @@ use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index};
 use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes, WriteKind};
-use crate::replica::leader::admission::Verdict;
+use crate::replica::leader::admission::AdmissionDecision;
 use crate::replica::leader::reserve::is_majority_full;
 use crate::replica::leader::{Leader, Leadership};
 use crate::replica::needs_space::is_small_lock;
@@ -58,11 +58,11 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Judges a client's write, and acts on the verdict.
     pub(in crate::replica) fn propose(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
         match self.admit(write) {
-            Verdict::Append => self.append(write),
-            Verdict::RaiseLevel(level) => self.raise_level_and_append(level, write),
-            Verdict::Reject(rejection) => self.append_command(write.id(), rejection.placeholder()),
-            Verdict::Wait => Ok(Proposal::NotNow),
-            Verdict::Discard => Ok(Proposal::Discarded),
+            AdmissionDecision::Append => self.append(write),
+            AdmissionDecision::RaiseLevel(level) => self.raise_level_and_append(level, write),
+            AdmissionDecision::Reject(rejection) => self.append_command(write.id(), rejection.placeholder()),
+            AdmissionDecision::Wait => Ok(Proposal::NotNow),
+            AdmissionDecision::Discard => Ok(Proposal::Discarded),
         }
     }
 

@@ -73,20 +73,20 @@ struct WaitingClient {
 
 /// What a write of this process means for its waiters.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LineStep {
+pub(crate) enum QueueStep {
     /// The write waits in a queue. `can_return`: it has an idempotency key.
     Join { wait_ms: u64, can_return: bool },
     /// The write is the `Leave` of this waiter, whose client is gone.
     Abandon { seq: u64 },
 }
 
-impl LineStep {
-    pub(crate) fn of(write: &Write) -> Option<LineStep> {
+impl QueueStep {
+    pub(crate) fn of(write: &Write) -> Option<QueueStep> {
         if let Command::Leave { seq, is_client_gone: true } = write.command {
-            return Some(LineStep::Abandon { seq });
+            return Some(QueueStep::Abandon { seq });
         }
         let wait_ms = write.command.wait_ms()?;
-        Some(LineStep::Join { wait_ms, can_return: write.idempotency_key.is_some() })
+        Some(QueueStep::Join { wait_ms, can_return: write.idempotency_key.is_some() })
     }
 }
 
@@ -97,7 +97,7 @@ impl Waits {
         &mut self,
         now: Millis,
         seq: u64,
-        step: LineStep,
+        step: QueueStep,
         applied: &Applied,
         take_client: impl FnOnce() -> Option<WriteClient>,
     ) {
@@ -106,11 +106,11 @@ impl Waits {
         }
 
         match step {
-            LineStep::Join { wait_ms, can_return } => match take_client() {
+            QueueStep::Join { wait_ms, can_return } => match take_client() {
                 Some(client) => self.add(now, seq, client, wait_ms, can_return),
                 None => self.add_without_client(now, seq),
             },
-            LineStep::Abandon { seq: abandoned } => self.forget(abandoned),
+            QueueStep::Abandon { seq: abandoned } => self.forget(abandoned),
         }
     }
 

@@ -221,7 +221,7 @@ impl Model {
     }
 
     /// Grants line by line, in the order of their first waiters.
-    pub(super) fn advance_lines(&mut self, revision: u64) {
+    pub(super) fn advance_queues(&mut self, revision: u64) {
         let mut rest = self.waiters.clone();
         while let Some(first) = rest.first() {
             let line = self.line(&first.attempt.acquisition);

@@ -15,7 +15,7 @@ use crate::cli::deliver::env::cache::{Cache, Cached};
 use crate::cli::deliver::env::program::{Program, ProgramOptions};
 use crate::cli::deliver::env::variables::{Environment, VariableRules};
 use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
-use crate::cli::deliver::follow::Follower;
+use crate::cli::deliver::follow::DeliveryLoop;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::cli::services::reporting::ServiceOption;
@@ -25,10 +25,10 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::start::replace_process;
-use crate::cli::slips::names::warn_of_pattern;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::rollout::Rollout;
@@ -165,24 +165,24 @@ impl Env {
     ) -> Result<(), Failure> {
         let kept = start.good.as_ref().map(|set| self.environment(set)).transpose()?;
         let delivery = self.delivery(cache, kept, signals);
-        let needs_turn = rollout.is_some() && start.good.is_some() && start.untried.is_some();
+        let needs_rollout_lock = rollout.is_some() && start.good.is_some() && start.untried.is_some();
         let starts_at = BootTime::now() + self.fallback_after;
 
         let mut link = None;
         if let Some((rollout, path)) = rollout.zip(self.cache.as_ref()) {
             let mut cached_start = None;
-            if needs_turn && let Some(cached) = start.good {
+            if needs_rollout_lock && let Some(cached) = start.good {
                 cached_start = Some((cached.values, starts_at));
             }
             let joiner = Joiner { path, templates: None, is_empty: false, cached_start };
             link = Some(RolloutLink::start(&client, rollout, joiner, signals)?);
         }
         let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
-        let mut follower = Follower::new(delivery, mirror, link);
+        let mut follower = DeliveryLoop::new(delivery, mirror, link);
 
-        if needs_turn {
-            follower.delivery.target.stay_for_first_turn();
-            follower.await_early_turn(starts_at)?;
+        if needs_rollout_lock {
+            follower.delivery.target.stay_for_first_result();
+            follower.await_early_trial(starts_at)?;
             if !follower.delivery.target.has_started() {
                 warn("starting with the cached values: a rollout is stopped, or under way");
             }

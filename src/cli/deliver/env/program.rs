@@ -89,7 +89,7 @@ impl<'a> Program<'a> {
 
     /// Keeps this process running until its first result in the rollout, for at most `STAY_MAX`, even if the command
     /// exits. There are newer values than the cached ones, and the command may need them.
-    pub(super) fn stay_for_first_turn(&mut self) {
+    pub(super) fn stay_for_first_result(&mut self) {
         self.stays_until = BootTime::now() + STAY_MAX;
     }
 
@@ -271,7 +271,7 @@ impl Target for Program<'_> {
         if let Some((set, variables)) = self.placed.take() {
             self.cache.save(&set);
             self.kept = Some(variables);
-            self.on_first_turn();
+            self.on_first_result();
         }
         Ok(())
     }
@@ -346,7 +346,7 @@ impl Target for Program<'_> {
         }
     }
 
-    fn on_first_turn(&mut self) {
+    fn on_first_result(&mut self) {
         self.stays_until = BootTime::default();
     }
 

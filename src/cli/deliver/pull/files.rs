@@ -12,13 +12,13 @@ use crate::cli::deliver::pull::options::FileOptions;
 use crate::cli::deliver::pull::plan::{PullError, PullPlan};
 use crate::cli::deliver::pull::revision::{Notes, pulled_revision};
 use crate::cli::deliver::pull::{undo, writer};
-use crate::cli::deliver::report::{Report, Warnings};
+use crate::cli::deliver::report::{ChangeSummary, Warnings};
 use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::files::CredentialFinder;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::{Deferral, Signals};
-use crate::cli::slips::files::CredentialFinder;
 use crate::cli::terminal::output::{print_line, print_line_unless_stalled, warn};
 use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::rollout::Fault;
@@ -49,7 +49,7 @@ pub(super) struct Files<'a> {
     /// The loaded templates have produced files that were kept, so they are not read again.
     has_good_templates: bool,
     /// What the last pull has done, until it is printed.
-    report: Option<Report>,
+    report: Option<ChangeSummary>,
 }
 
 /// The state of new files that are on trial, and may still be rolled back.

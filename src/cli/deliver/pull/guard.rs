@@ -10,7 +10,7 @@ use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::deliver::pull::revision::is_mirror;
 use crate::cli::failure::Failure;
-use crate::cli::slips::files::{
+use crate::cli::mistakes::files::{
     CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
     is_secret_path,
 };

@@ -26,7 +26,7 @@ use clap::Args;
 
 use crate::cli::deliver::delivery::{Delivery, Unsupervised};
 use crate::cli::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
-use crate::cli::deliver::follow::Follower;
+use crate::cli::deliver::follow::DeliveryLoop;
 use crate::cli::deliver::pull::command::{PullCommand, Reloader};
 use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::files::Files;
@@ -38,9 +38,9 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::mistakes::files::CredentialFinder;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::reporting::ServiceOption;
-use crate::cli::slips::files::CredentialFinder;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::rollout::Rollout;
@@ -221,7 +221,7 @@ impl Pull {
         }
 
         let set = first.and_then(|first| self.choose_first(&mut delivery.target, first, contents));
-        let mut follower = Follower::new(delivery, mirror, link);
+        let mut follower = DeliveryLoop::new(delivery, mirror, link);
         if has_reloaded {
             follower.refusal_timeout = timeout;
         }

@@ -7,7 +7,7 @@ use crate::cli::deliver::directory::{
     Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary,
 };
 use crate::cli::deliver::prefix::Entry;
-use crate::cli::deliver::report::{Action, Report};
+use crate::cli::deliver::report::{Action, ChangeSummary};
 use crate::cli::failure::Failure;
 
 /// The writes and deletions that make a directory match the keys.
@@ -24,7 +24,7 @@ pub(super) struct PullPlan<'a> {
     pub(super) surplus: Tree,
     /// The mount points in the directory. Nothing is deleted there.
     pub(super) mounts: BTreeSet<PathBuf>,
-    pub(super) report: Report,
+    pub(super) report: ChangeSummary,
     mode: Option<u32>,
 }
 

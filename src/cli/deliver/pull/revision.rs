@@ -11,7 +11,7 @@ use rustix::fs::{XattrFlags, getxattr, removexattr, setxattr};
 use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::pull::options::FileOptions;
-use crate::cli::slips::files::describe_special_directory;
+use crate::cli::mistakes::files::describe_special_directory;
 
 const DIGITS_MAX: usize = 20;
 const REVISION: &str = "user.keva.revision";

@@ -16,7 +16,7 @@ use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::{
-    Fault, HostState, Member, Participant, Report, ReportKey, Rollout, Service, Step, Test,
+    Fault, HostState, Member, Participant, ReportKey, Rollout, RolloutReport, Service, Step, Test,
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
@@ -59,8 +59,8 @@ pub(in crate::cli::deliver) struct Joiner<'a> {
 pub(in crate::cli::deliver) enum LinkStage {
     /// The host may take the rollout lock before its program starts, to try the newest keys at once.
     #[default]
-    EarlyTurn,
-    FirstTurn,
+    EarlyTrial,
+    FirstResult,
     /// The host has reached its first result, or the cluster has denied it access.
     Following,
 }
@@ -127,7 +127,7 @@ impl RolloutLink {
         let waker = signals.waker();
         let gate = link.clone();
         spawn_with(client, move |client| {
-            let mut stage = LinkStage::FirstTurn;
+            let mut stage = LinkStage::FirstResult;
             if let Some((cached, starts_at)) = cached_start
                 && participant.try_before_start(client, cached, starts_at)
             {
@@ -299,7 +299,7 @@ impl Service for LinkedService {
         state.watched_keys.as_ref().is_some_and(|keys| keys != known)
     }
 
-    fn report(&mut self, report: &Report) {
+    fn report(&mut self, report: &RolloutReport) {
         self.is_pending = report.state.is_pending();
         if report.state == HostState::Stopped {
             warn("the rollout is stopped, so this host does not try the change; keva rollout shows why");

@@ -19,7 +19,7 @@ use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
-use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, Survey, Verdict};
+use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, RolloutVerdict, Survey};
 use crate::client::watch::KeySet;
 use crate::util::columns::aligned;
 
@@ -63,7 +63,7 @@ impl AwaitRollout {
             self.prefix.required_entries(&change.set)?;
         }
 
-        if survey.verdict(self.hosts as usize) == Verdict::Open {
+        if survey.verdict(self.hosts as usize) == RolloutVerdict::Open {
             let mirror = |prefix| Mirror::start(client.another(), prefix, Duration::ZERO, signals);
             let mut observer = Observer {
                 key_mirror: mirror(self.prefix.0.clone())?,
@@ -79,13 +79,13 @@ impl AwaitRollout {
         }
 
         let printed = print(table(&survey).as_bytes());
-        if let Some(holder) = &survey.turn_holder
+        if let Some(holder) = &survey.lock_holder
             && survey.hosts.iter().any(HostProgress::is_pending)
         {
             warn(&format!(
                 "{} holds the lock {}, so no other host can try a change; if that process hangs, kill it",
                 one_line(holder),
-                quoted(&rollout.turn_key())
+                quoted(&rollout.lock_key())
             ));
         }
         self.conclude(&survey, &rollout).and(printed)
@@ -100,7 +100,7 @@ impl AwaitRollout {
     ) -> Result<Survey, Failure> {
         let mut progress = ProgressMeter::start("waiting for the hosts");
         let mut notice_at = BootTime::now() + MISSING_HOSTS_NOTICE;
-        while survey.verdict(self.hosts as usize) == Verdict::Open && !deadline.has_passed() {
+        while survey.verdict(self.hosts as usize) == RolloutVerdict::Open && !deadline.has_passed() {
             if let Some(newer) = observer.take_survey(deadline)? {
                 survey = newer;
                 let done = survey.hosts.iter().filter(|host| !host.is_pending()).count();
@@ -139,7 +139,7 @@ impl AwaitRollout {
     }
 
     fn conclude(&self, survey: &Survey, rollout: &Rollout) -> Result<(), Failure> {
-        if survey.verdict(self.hosts as usize) == Verdict::Complete {
+        if survey.verdict(self.hosts as usize) == RolloutVerdict::Complete {
             return Ok(());
         }
         if !survey.has_failure() {
@@ -209,7 +209,7 @@ impl Observer<'_> {
         }
 
         let survey = Survey::new(self.rollout, &self.change, &self.reports.values);
-        if !has_other_keys && survey.verdict(self.hosts_min) == Verdict::Open {
+        if !has_other_keys && survey.verdict(self.hosts_min) == RolloutVerdict::Open {
             return Ok(Some(survey));
         }
 

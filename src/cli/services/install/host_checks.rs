@@ -7,12 +7,12 @@ use std::time::Duration;
 use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::delegated::warn_of_delegated_service;
 use crate::cli::process::capture::capture;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::files::GeneratedUnit;
 use crate::cli::services::install::names::{UNIT_DIRECTORY, unit_path};
 use crate::cli::services::install::request::InstallRequest;
-use crate::cli::slips::delegated::warn_of_delegated_service;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::services::Kind;
 use crate::util::files::read_small;

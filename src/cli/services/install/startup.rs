@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const LOG_LINES_MAX: usize = 10;
 
 /// What the cluster says of this host.
-enum Progress {
+enum StartProgress {
     Active,
     Ready,
     /// It is neither, for this reason.
@@ -83,13 +83,13 @@ fn await_service(
         }
 
         match progress {
-            Progress::Ready => return Ok(format!("{host} is ready")),
-            Progress::Active => {
+            StartProgress::Ready => return Ok(format!("{host} is ready")),
+            StartProgress::Active => {
                 if !has_program || active_since.get_or_insert(BootTime::now()).elapsed() >= SETTLE_TIME {
                     return Ok(format!("{host} is active"));
                 }
             }
-            Progress::Pending(reason) => {
+            StartProgress::Pending(reason) => {
                 if started_at.elapsed() >= START_TIMEOUT + time_for_members {
                     return Err(Failure::failed(reason));
                 }
@@ -103,25 +103,25 @@ fn await_service(
     }
 }
 
-fn read_progress(service: &str, host: &str, client: &mut Client) -> Progress {
+fn read_progress(service: &str, host: &str, client: &mut Client) -> StartProgress {
     let verdicts = match client.call().services(&[service.to_owned()]) {
         Ok((overview, _)) => overview.services,
-        Err(error) => return Progress::Pending(error.reason),
+        Err(error) => return StartProgress::Pending(error.reason),
     };
     let hosts = verdicts.iter().flat_map(|verdict| &verdict.hosts);
     let mut has_report = false;
     for own in hosts.filter(|other| other.name == host) {
         match own.state {
-            HostState::Active => return Progress::Active,
-            HostState::Ready => return Progress::Ready,
+            HostState::Active => return StartProgress::Active,
+            HostState::Ready => return StartProgress::Ready,
             _ => has_report |= own.since.is_some(),
         }
     }
 
     let mut problems = verdicts.iter().flat_map(|verdict| &verdict.problems);
     match problems.find(|problem| problem.host.as_deref() == Some(host)) {
-        Some(problem) if has_report => Progress::Pending(for_terminal(&problem.text)),
-        _ => Progress::Pending(format!(
+        Some(problem) if has_report => StartProgress::Pending(for_terminal(&problem.text)),
+        _ => StartProgress::Pending(format!(
             "{host} has not reported yet; after repeated failures, that takes a minute"
         )),
     }

@@ -280,9 +280,9 @@ impl World {
                     }
                     command_due_at = self.advance_command()?;
                 }
-                TenureStep::LookForClaim => {
+                TenureStep::LookUpRanks => {
                     self.past.has_seen_claim = self.has_claim;
-                    self.tenure.on_claim_lookup(self.now, self.has_claim);
+                    self.tenure.on_rank_lookup(self.now, self.has_claim);
                 }
                 TenureStep::AddAddresses => self.change_addresses(Progress::Added),
                 TenureStep::StartCommand => {
@@ -449,7 +449,7 @@ fn a_look_without_an_answer_delays_the_start_by_one_second() {
     let at = |seconds| BootTime(Duration::from_secs(seconds));
     let setup = Setup { has_command: true, has_stop_command: false, has_addresses: true, grace: None };
     let World { mut tenure, facts, .. } = World::new(setup, at(0));
-    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookForClaim);
+    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookUpRanks);
     assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(1)));
     assert_eq!(tenure.next_step(at(1), &facts), TenureStep::AddAddresses);
 }

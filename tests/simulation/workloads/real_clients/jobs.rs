@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use keva::client::rollout::TURN_TTL;
+use keva::client::rollout::ROLLOUT_LOCK_TTL;
 use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
 use keva::limits::LOCK_TTL_MS_MIN;
 
@@ -96,7 +96,7 @@ impl Workload {
     }
 
     fn prepare_rollout(&mut self, number: usize, plan: &Plan) {
-        self.ttl_us = micros(TURN_TTL);
+        self.ttl_us = micros(ROLLOUT_LOCK_TTL);
         if number == 0 {
             self.kinds = &[Kind::Author];
             // Without the author, the hosts would have nothing to do.
@@ -209,7 +209,7 @@ impl Job {
         let client = &mut self.new_client(host);
         match self.kind {
             Kind::Writes => self.read_and_write(host, client),
-            Kind::PutInLine => self.put_in_line(host, client),
+            Kind::PutInLine => self.put_queued(host, client),
             Kind::Lock => self.lock(host, client, None),
             Kind::Slot => self.lock(host, client, Some(self.slots)),
             Kind::Once => self.once(host, client),

@@ -61,7 +61,7 @@ impl Job {
         let mut on_phase = |phase| match phase {
             WaitPhase::Idle => host.set_signal_fatal(true),
             WaitPhase::Writing | WaitPhase::Withdrawing => host.set_signal_fatal(false),
-            WaitPhase::Blocked(Position::InLine(_)) => host.mark(Mark::ClientWaitedInLine),
+            WaitPhase::Blocked(Position::Queued(_)) => host.mark(Mark::ClientWaitedInLine),
             WaitPhase::Blocked(Position::Racing) => host.mark(Mark::ClientRaced),
             WaitPhase::GrantExpired => {}
         };

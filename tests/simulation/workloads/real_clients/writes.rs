@@ -90,7 +90,7 @@ impl Job {
         transaction.to_string().into_bytes()
     }
 
-    pub(super) fn put_in_line(&mut self, host: &SimHost, client: &mut Client) {
+    pub(super) fn put_queued(&mut self, host: &SimHost, client: &mut Client) {
         let put =
             Put { if_absent: true, ttl: Some(self.ttl), ..Put::new(LINE_KEY, host.next_tag().to_string()) };
         let wait = self.draw_time(2 * self.ttl);
@@ -98,7 +98,7 @@ impl Job {
 
         // The write with a read of the line, its repetition without a wait, and the renewal of a late grant.
         let limit = TimeLimit::new("a put in line", wait + CONNECT_MAX + 3 * request_time(self.timeout));
-        let claim = match host.limited(limit, || client.call().put_in_line(&put, wait)) {
+        let claim = match host.limited(limit, || client.call().put_queued(&put, wait)) {
             Ok(_) => {
                 host.mark(Mark::ClientPutInLine);
                 KeyClaim::Written

@@ -20,7 +20,7 @@ const KILL_INTERVAL_US: u64 = 250_000;
 /// What needs the network, and is therefore left to the thread of the process.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Errand {
-    LookForClaim,
+    LookUpRanks,
     Release { within: Duration },
 }
 
@@ -89,7 +89,7 @@ impl Holding {
                     self.check_stuck_command(host, now);
                     return processes_due_at.min(micros(until.0));
                 }
-                TenureStep::LookForClaim => self.errand = Some(Errand::LookForClaim),
+                TenureStep::LookUpRanks => self.errand = Some(Errand::LookUpRanks),
                 TenureStep::AddAddresses => self.wants_addresses = true,
                 TenureStep::StartCommand => self.start_command(host, keeper),
                 TenureStep::TerminateCommand { default_grace } => {

@@ -153,14 +153,14 @@ impl LockProcess<'_> {
             let due_at = self.host.advance_background();
             match self.with_holding(|holding| holding.errand) {
                 Some(Errand::Release { within }) => return Some(within),
-                Some(Errand::LookForClaim) => self.look_for_claim(),
+                Some(Errand::LookUpRanks) => self.look_up_ranks(),
                 None if until <= self.host.true_time() => return None,
                 None => self.host.pause_until(until.min(due_at)),
             }
         }
     }
 
-    fn look_for_claim(&mut self) {
+    fn look_up_ranks(&mut self) {
         let preference = self.preference.clone();
         let ranking = Ranking { key: KEY.to_owned(), service: None, preference, has_program: false };
         self.host.report(Report::Failover(FailoverReport::ReadsLine));
@@ -173,8 +173,8 @@ impl LockProcess<'_> {
 
         let now = self.host.now();
         self.with_holding(|holding| {
-            holding.tenure.on_claim_lookup(now, must_yield);
-            holding.errand.take_if(|errand| *errand == Errand::LookForClaim);
+            holding.tenure.on_rank_lookup(now, must_yield);
+            holding.errand.take_if(|errand| *errand == Errand::LookUpRanks);
         });
     }
 

@@ -127,7 +127,7 @@ fn repair(host: &SimHost, client: &mut Client) -> Result<(), Error> {
     let change = read_change(host, client)?;
     if Flaw::of(&change.set.values).is_some() {
         client.call().put(Put::new(CONFIG_KEY, host.next_tag().to_string()))?;
-    } else if client.call().get(&rollout().turn_key())?.is_none()
+    } else if client.call().get(&rollout().lock_key())?.is_none()
         && rollout()
             .read_stop(&mut client.call())?
             .is_some_and(|stop| stop.scope(&change) == StopScope::Holds)

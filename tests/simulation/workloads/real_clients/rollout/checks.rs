@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{HostState, Report, RolloutChange, Stop, StopScope, Survey, Verdict};
+use keva::client::rollout::{HostState, Report, RolloutChange, RolloutVerdict, Stop, StopScope, Survey};
 use keva::client::watch::Values;
 
 use super::spread::Load;
@@ -127,7 +127,7 @@ impl RolloutChecks {
             values.insert(key.clone(), report.to_json().as_bytes().into());
         }
         let verdict = Survey::new(&rollout, change, &values).verdict(1);
-        if verdict == Verdict::Complete { Some(change) } else { None }
+        if verdict == RolloutVerdict::Complete { Some(change) } else { None }
     }
 
     fn check_survey(&self, env: &mut Env) {

@@ -7,8 +7,8 @@ use fastrand::Rng;
 use keva::client::host::Host as _;
 use keva::client::keys::Put;
 use keva::client::rollout::{
-    self as protocol, Fault, FaultKind, HostState, Member, Participant, REPORT_TTL, Service, Step, TURN_TTL,
-    Test,
+    self as protocol, Fault, FaultKind, HostState, Member, Participant, REPORT_TTL, ROLLOUT_LOCK_TTL,
+    Service, Step, Test,
 };
 use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
@@ -60,13 +60,13 @@ impl Server {
             kept: Values::new(),
             placed: None,
             watched: Values::new(),
-            watch: Flapping::new(0, micros(TURN_TTL) / 2, rng.fork()),
-            health: Flapping::new(0, micros(TURN_TTL) / 2, rng.fork()),
-            validity: Flapping::new(0, micros(TURN_TTL), rng.fork()),
+            watch: Flapping::new(0, micros(ROLLOUT_LOCK_TTL) / 2, rng.fork()),
+            health: Flapping::new(0, micros(ROLLOUT_LOCK_TTL) / 2, rng.fork()),
+            validity: Flapping::new(0, micros(ROLLOUT_LOCK_TTL), rng.fork()),
             broken_until: 0,
             is_program: rng.bool(),
             fault_percent: [0, 5, 20][rng.usize(..3)],
-            disk: Flapping::new(0, micros(TURN_TTL), rng.fork()),
+            disk: Flapping::new(0, micros(ROLLOUT_LOCK_TTL), rng.fork()),
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{
-    CLAIM_LOOK_INTERVAL, Candidate, Deadlines, Health, Holder, LockKey, Preference, RenewerStage, Standby,
+    Candidate, Deadlines, Health, Holder, LockKey, Preference, RANK_POLL_INTERVAL, RenewerStage, Standby,
     StandbyEvent, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd,
 };
 use keva::client::services::Ranking;
@@ -56,7 +56,7 @@ pub(super) fn answer_looks(host: &SimHost, mut client: Client, ranking: &Ranking
             continue;
         }
         let value = shared.lock().lock_value.clone().expect("only a holder asks");
-        let rank = ranking.look(&mut client.call().within(CLAIM_LOOK_INTERVAL), &value);
+        let rank = ranking.look(&mut client.call().within(RANK_POLL_INTERVAL), &value);
         shared.lock().must_give_way = Some(rank.unwrap_or_default().is_some());
     }
 }
@@ -214,7 +214,7 @@ impl<'a> Holding<'a> {
         let now = self.host.now();
         self.advance_command(now);
         if let Some(must_give_way) = self.wrapper.lock().must_give_way.take() {
-            self.tenure.on_claim_lookup(now, must_give_way);
+            self.tenure.on_rank_lookup(now, must_give_way);
         }
         loop {
             let step = self.tenure.next_step(now, &self.facts);
@@ -222,7 +222,7 @@ impl<'a> Holding<'a> {
             self.wrapper.lock().status.follow(now, &self.tenure, &self.facts, is_passing, self.command_end);
             match step {
                 TenureStep::Wait(_) => return None,
-                TenureStep::LookForClaim => self.wrapper.lock().is_look_due = true,
+                TenureStep::LookUpRanks => self.wrapper.lock().is_look_due = true,
                 TenureStep::AddAddresses => {}
                 TenureStep::RemoveAddresses(outcome) => self.end = Some(outcome.end),
                 TenureStep::StartCommand => self.start_command(now),

@@ -44,7 +44,7 @@ pub(crate) struct Waiter<'a> {
 
 /// The queue for a key, as a node lists it.
 #[derive(Deserialize)]
-struct LineJson {
+struct QueueJson {
     waiters: Vec<WaiterJson>,
 }
 
@@ -58,17 +58,17 @@ struct WaiterJson {
     value: Option<String>,
 }
 
-fn read_line(key: &str) -> Request {
+fn read_queue(key: &str) -> Request {
     Request::get(&key_path(key)).flag("waiters").header("Accept", "application/json")
 }
 
 impl Waiter<'_> {
-    /// Finds this waiter, by key and `value`, in the queue that [`read_line`] has requested.
+    /// Finds this waiter, by key and `value`, in the queue that [`read_queue`] has requested.
     ///
     /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That only
     /// prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
     fn find_in(&self, reply: &Reply, value: &[u8]) -> Option<WaiterJson> {
-        let line: LineJson = reply.parse().ok()?;
+        let line: QueueJson = reply.parse().ok()?;
         let value = str::from_utf8(value).ok();
         line.waiters.into_iter().find(|other| other.key == self.key && other.value.as_deref() == value)
     }
@@ -133,7 +133,7 @@ impl Probe {
         }
         let read = match self.holder_check {
             HolderCheck::Due => Request::get(&key_path(waiter.key)),
-            HolderCheck::NotYet | HolderCheck::Done => read_line(waiter.key),
+            HolderCheck::NotYet | HolderCheck::Done => read_queue(waiter.key),
         };
         let read = read.heartbeat_of(&exchange.prepared.request);
         let mut times = exchange.retry.times(&read, call.client.nodes.count(), call.now());
@@ -165,7 +165,7 @@ impl Probe {
 impl Call<'_> {
     /// Reads the values of the writes that are queued for a key. Values that are not text are left out.
     pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
-        let line: LineJson = self.execute(read_line(key))?.parse()?;
+        let line: QueueJson = self.execute(read_queue(key))?.parse()?;
         Ok(line.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
     }
 
@@ -174,14 +174,14 @@ impl Call<'_> {
     ///
     /// A `412` can come even before the deadline; the caller then needs a new idempotency key to try again. Once there
     /// is a sign that the write is queued, this call retries through outages, even in its later requests.
-    pub(crate) fn wait_in_line(
+    pub(crate) fn wait_in_queue(
         &mut self,
         write: &mut Prepared,
         waiter: &Waiter<'_>,
         on_place: &mut dyn FnMut(usize),
     ) -> Result<Reply, Error> {
         let mut exchange = self.begin_exchange(write, FIRST_PROBE_PAUSE);
-        exchange.retry.in_line_until = Some(waiter.deadline.unwrap_or(BootTime::NEVER));
+        exchange.retry.queued_until = Some(waiter.deadline.unwrap_or(BootTime::NEVER));
         let reply = self.keep_place(&mut exchange, waiter, on_place)?;
         // The wait is over for the observer. Open attempts stay open until their outcome is known.
         exchange.observer = Box::new(Silent);
@@ -265,7 +265,7 @@ impl Call<'_> {
             let (holder, _) = probe.advance(self, waiter, exchange)?;
             if holder.is_success() && holder.body == exchange.prepared.request.body {
                 // The client holds the key already. Sending the write without `wait` removes it from the queue.
-                exchange.retry.in_line_until = Some(self.now());
+                exchange.retry.queued_until = Some(self.now());
                 exchange.overlap_latest();
             }
             return None;
@@ -350,7 +350,7 @@ mod tests {
             let mut call = client.call();
             call.policy.overlap_after = overlap_after;
             let reply =
-                call.wait_in_line(&mut write.prepare(call.host()), &waiter, &mut |place| places.push(place));
+                call.wait_in_queue(&mut write.prepare(call.host()), &waiter, &mut |place| places.push(place));
             (reply.expect("a reply").head.status, places)
         });
         (node, waiting)

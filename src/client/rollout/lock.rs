@@ -14,26 +14,26 @@ use crate::client::transaction::Condition;
 
 /// The time to live of the rollout lock. A host that is cut off rolls back after two thirds of this time. An election
 /// is much shorter, so it aborts no trial.
-pub const TURN_TTL: Duration = Duration::from_secs(10);
+pub const ROLLOUT_LOCK_TTL: Duration = Duration::from_secs(10);
 
 /// The rollout lock, held by this host. Only its holder may try a change.
-pub(super) struct Turn<'a> {
+pub(super) struct RolloutLock<'a> {
     client: &'a mut Client,
     lock: LockKey,
     stop_key: String,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> RolloutLock<'a> {
     /// Acquires the rollout lock. Waits in the lock's queue for up to `wait`, or without a limit if that is `None`.
     pub(super) fn take(
         client: &'a mut Client,
         rollout: &Rollout,
         wait: Option<Duration>,
-    ) -> Result<Turn<'a>, Error> {
-        let mut lock = LockKey::new(client.host(), &rollout.turn_key(), TURN_TTL);
+    ) -> Result<RolloutLock<'a>, Error> {
+        let mut lock = LockKey::new(client.host(), &rollout.lock_key(), ROLLOUT_LOCK_TTL);
         let is_held = lock.take(&mut client.call(), wait, &mut |_| {})?;
-        require_turn(is_held)?;
-        Ok(Turn { client, lock, stop_key: rollout.stop_key() })
+        require_lock(is_held)?;
+        Ok(RolloutLock { client, lock, stop_key: rollout.stop_key() })
     }
 
     /// Begins a request that only the cluster that granted the lock may answer. The lock means nothing in another one.
@@ -47,14 +47,14 @@ impl<'a> Turn<'a> {
 
     /// Renews the lock until `holder` no longer needs that.
     pub(super) fn hold(&mut self, holder: &mut dyn Holder) -> Result<(), Error> {
-        require_turn(self.lock.keep_while_needed(self.client, holder)?.is_some())
+        require_lock(self.lock.keep_while_needed(self.client, holder)?.is_some())
     }
 
     /// Confirms that the host still reaches the cluster and holds the lock. It opens a new connection, because a bad
     /// firewall rule may spare existing ones. It uses a read, because a write can take effect without an answer.
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
         self.client.disconnect();
-        require_turn(self.lock.look(self.client, self.lock.deadlines().give_up_at)?)
+        require_lock(self.lock.look(self.client, self.lock.deadlines().give_up_at)?)
     }
 
     /// The lock's value, which is unique for each acquisition.
@@ -68,14 +68,14 @@ impl<'a> Turn<'a> {
             None => Condition::Absent.to_json(&self.stop_key),
         };
         let put = json!({"put": self.stop_key, "value": String::from_utf8_lossy(&stop.value)});
-        require_turn(self.transact(&[self.lock.held_condition(), before], &put)?)
+        require_lock(self.transact(&[self.lock.held_condition(), before], &put)?)
     }
 
     /// Deletes a stop key that no longer applies. Fails if the rollout lock is lost, because only its holder knows that
     /// it has judged the stop key by the newest keys.
     pub(super) fn delete_outdated_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         let conditions = [self.lock.held_condition(), self.stop_condition(stop)];
-        require_turn(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
+        require_lock(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
     /// Deletes this host's stop key, if it still exists, after a trial that has shown no bad change. That result stays
@@ -105,7 +105,7 @@ impl<'a> Turn<'a> {
     }
 }
 
-fn require_turn(is_held: bool) -> Result<(), Error> {
+fn require_lock(is_held: bool) -> Result<(), Error> {
     if is_held {
         return Ok(());
     }

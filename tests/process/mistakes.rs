@@ -1,5 +1,5 @@
-//! What each command does after a slip: an empty variable, a typo, a missing slash, the wrong file or
-//! directory. `slips/table.toml` has the rows, and a command without one fails the test.
+//! What each command does after a mistake: an empty variable, a typo, a missing slash, the wrong file or
+//! directory. `mistakes/table.toml` has the rows, and a command without one fails the test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -34,7 +34,7 @@ struct Row {
 }
 
 fn table() -> BTreeMap<String, Vec<Row>> {
-    toml::from_str(include_str!("slips/table.toml")).expect("the table is valid")
+    toml::from_str(include_str!("mistakes/table.toml")).expect("the table is valid")
 }
 
 #[test]
@@ -52,13 +52,13 @@ fn every_command_has_a_row() {
     let table = table();
     assert_eq!(commands, table.keys().cloned().collect());
     for (command, rows) in table {
-        let has_slip = rows.iter().any(|row| row.run.contains(&command) && !row.says.is_empty());
-        assert!(has_slip, "no row runs keva {command} with a slip");
+        let has_mistake = rows.iter().any(|row| row.run.contains(&command) && !row.says.is_empty());
+        assert!(has_mistake, "no row runs keva {command} with a mistake");
     }
 }
 
 #[test]
-fn no_slip_does_harm_in_silence() {
+fn no_mistake_does_harm_in_silence() {
     let mut cluster = create(&ClusterOptions::new(1).settings(SETTINGS));
     cluster.start_all();
     succeed(&cluster, "access add root");
@@ -66,7 +66,7 @@ fn no_slip_does_harm_in_silence() {
     let has_namespaces =
         Command::new("unshare").args(["-Urmn", "true"]).status().is_ok_and(|status| status.success());
     if !has_namespaces {
-        report("SKIPPED: the slips that need user namespaces");
+        report("SKIPPED: the mistakes that need user namespaces");
     }
 
     let mut faults = Vec::new();
@@ -82,7 +82,7 @@ fn no_slip_does_harm_in_silence() {
             }
         }
     }
-    assert!(faults.is_empty(), "{} slips:\n{}", faults.len(), faults.join("\n"));
+    assert!(faults.is_empty(), "{} mistakes:\n{}", faults.len(), faults.join("\n"));
 }
 
 fn try_row(cluster: &Cluster, row: &Row, variant: &str) -> Result<(), String> {
@@ -123,7 +123,7 @@ fn reset_keys(cluster: &Cluster) {
 
 fn shell(cluster: &Cluster, directory: &Path, script: &str) -> Command {
     let mut command = launch::command("setsid");
-    command.args(["sh", "-ec", &format!("{}\n{script}", include_str!("slips/helpers.sh"))]);
+    command.args(["sh", "-ec", &format!("{}\n{script}", include_str!("mistakes/helpers.sh"))]);
     command.current_dir(directory).stdin(Stdio::null());
     command.env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
     command.env("KEVA_ACCESS_FILE", cluster.directory().join("root.access"));

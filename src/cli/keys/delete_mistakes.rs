@@ -1,8 +1,8 @@
 //! Warns if `keva delete` removes more or fewer keys than the user probably means.
 
 use crate::cli::failure::Failure;
-use crate::cli::slips::lookup::{NEIGHBOURS_MAX, look_after, look_before};
-use crate::cli::slips::names::{ends_in_word, is_in_other_folder, suggestion, warn_of_missing_slash};
+use crate::cli::mistakes::lookup::{NEIGHBOURS_MAX, look_after, look_before};
+use crate::cli::mistakes::names::{ends_in_word, is_in_other_folder, suggestion, warn_of_missing_slash};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
