@@ -37,7 +37,7 @@ const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
 /// A command that succeeds in a healthy cluster, and a script that sees its effect.
-const ROWS: [(&str, &str); 26] = [
+const ROWS: [(&str, &str); 28] = [
     ("keva get app/a > out", HAS_READ),
     ("keva put app/a 2", IS_CHANGED),
     ("keva delete app/a", "! keva get app/a"),
