@@ -97,8 +97,7 @@ pub enum Delivery {
     Wait(Box<Wait>),
 }
 
-/// What a response reveals. The first variant needs only the rights for its [`Request`]. The others need further
-/// rights.
+/// What a response reveals. `Status` and `Tokens` need further rights, besides those for the [`Request`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Subject {
     /// The outcome of the request, or the keys that its stream or wait follows.

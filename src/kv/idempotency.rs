@@ -29,7 +29,8 @@ const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
     "the newest record must always fit"
 );
-/// An outcome that has read more bytes than this shares its values with the store instead of copying them.
+/// An outcome that has read more bytes than this shares its values with the store instead of copying them, if they are
+/// over nine tenths of its size.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;

@@ -117,8 +117,8 @@ pub struct Peers {
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
     pub(super) probes: Vec<Probe>,
-    /// Clones: the other processes with this node's ID that peers have found alive in this turn, each with the
-    /// membership of that peer.
+    /// The other processes with this node's ID that peers have found alive in this turn, each with the membership of
+    /// that peer. Such a process may be the original, and this node its clone.
     pub(crate) clones: Vec<(ProcessId, Membership)>,
     pub(crate) duplicates: Duplicates,
     /// What this node's greetings say about its files.

@@ -19,8 +19,8 @@ use crate::util::time::Millis;
 
 /// The number of ticks in a heartbeat interval. By default, a tick is 25 ms.
 const TICKS_PER_HEARTBEAT: u64 = 12;
-/// The fewest ticks after which the leader's silence is unusual. This applies on a steady link, and means 425
-/// ms by default.
+/// The fewest ticks that a heartbeat must be overdue until the leader's silence is unusual. This applies on a steady
+/// link, and means a silence of 425 ms by default.
 const UNUSUAL_TICKS_MIN: u64 = 5;
 /// A delay is unusual if it is this many times the longest recent one. TCP doubles its pause with each loss in
 /// a row, so two would not be enough.

@@ -390,8 +390,8 @@ pub trait NodeStorage: Storage {
     #[doc(hidden)]
     fn keep_second_spare(&mut self, _is_wanted: bool) {}
 
-    /// How many bytes of log entries for locks may still be written to the reserve of a full disk. 0 once
-    /// half of the reserve is used.
+    /// How many bytes of log entries for locks the reserve of a full disk can take in total. 0 once half of the reserve
+    /// is used.
     #[doc(hidden)]
     fn reserve_for_locks(&self) -> usize {
         usize::MAX

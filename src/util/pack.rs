@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 pub use crate::compat::pack::unpack;
 
-/// Deepest nesting that is decoded. No message, command or outcome reaches it, and deeper input would only use up the
-/// stack.
+/// The depth of nesting at which decoding fails. No message, command or outcome reaches it, and deeper input would only
+/// use up the stack.
 const DEPTH_MAX: usize = 32;
 /// The size of the length before each element of a list, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;

@@ -108,10 +108,10 @@ impl HostNames {
         Err(Problem::new(Status::FORBIDDEN, "cross-site", detail))
     }
 
-    /// Whether a web page of another site has sent the request. `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it is
-    /// present, but without TLS browsers send it only to localhost. `Origin` (RFC 6454) comes with every write and is
-    /// compared with `Host`. A proxy may have rewritten `Host`, so origins that the operator lists in `host_names` are
-    /// accepted too.
+    /// Whether a web page of another origin has sent the request. `Sec-Fetch-Site` (W3C Fetch Metadata) decides if it
+    /// is present, but without TLS browsers send it only to localhost. `Origin` (RFC 6454) comes with every write and
+    /// is compared with `Host`. A proxy may have rewritten `Host`, so origins that the operator lists in `host_names`
+    /// are accepted too.
     fn is_cross_site(&self, head: &RequestHead<'_, '_>) -> bool {
         let has_fetch_site = head.values("sec-fetch-site").next().is_some();
         if has_fetch_site {

@@ -55,8 +55,8 @@ pub struct Acquisition {
     pub ttl_ms: Option<u64>,
     /// The key must not exist. Always set for a lock.
     pub if_absent: bool,
-    /// The size of the semaphore: the put succeeds if the key exists already, or if fewer than this many keys
-    /// have its [`slot_prefix`]. `None`: the key is a lock.
+    /// The size of the semaphore: the key must exist already, or fewer than this many keys must have its
+    /// [`slot_prefix`]. `None`: the key is a lock.
     pub slots: Option<u32>,
     /// How long the client waits. Always set for a lock. The state machine does not count this time: the
     /// client's node leaves the queue when it is up.

@@ -6,9 +6,9 @@
 
 use crate::kv::packed::page::PAGE_RECORDS_MAX;
 
-/// The fewest keys for which a map has hints. A smaller map is searched quickly enough.
+/// The fewest keys for which a map allocates hints. A smaller map is searched quickly enough.
 const KEYS_MIN: usize = 64;
-/// The most keys for which a map has hints. The 16 bits of a hint cannot address most records of a larger map.
+/// The most keys for which a map allocates hints. The 16 bits of a hint cannot address most records of a larger map.
 const KEYS_MAX: usize = 32 << 10;
 /// The multiplier of the hash function: 2^64 divided by the golden ratio.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -41,7 +41,8 @@ pub(super) struct Views {
     pub(super) discarded_versions: Vec<Versions>,
     /// The memory for the saved items of scans, if the node has a limit.
     scans_bytes_max: Option<u64>,
-    /// A higher memory limit for the saved items of a backup. It applies only while no other scan has saved items.
+    /// A second memory limit for the saved items of a backup. It applies only if it is above `scans_bytes_max`, and
+    /// while no other scan has saved items.
     backup_bytes_max: u64,
 }
 

@@ -37,8 +37,8 @@ impl<S: NodeStorage> Replica<S> {
         Err(self.raft.handle_rolled_back())
     }
 
-    /// Checks whether this node must stop because of a clone: another process with this node's ID. A peer
-    /// with the membership `theirs` has found the clone alive: see `peer/succession.rs`.
+    /// Checks whether this node must stop because it is a clone of `living`, another process with this node's ID. A
+    /// peer with the membership `theirs` has found that process alive: see `peer/succession.rs`.
     ///
     /// # Errors
     /// When these files are a copy of those of that process. They stay as they are.

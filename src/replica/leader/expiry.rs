@@ -130,8 +130,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Suspends expiry because this turn has finished applying no entry. A stall lasts only until the next
-    /// entry is applied, so that a series of stalls cannot keep all keys forever.
+    /// Suspends expiry because this turn has finished applying no entry. A stall at a later entry does not prolong this
+    /// suspension, so that a series of stalls cannot keep all keys forever.
     pub(in crate::replica) fn delay_expiries(&mut self) {
         let applied = self.store.applied_index();
         let mut stall = match self.leadership.stall {

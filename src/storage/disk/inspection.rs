@@ -8,7 +8,8 @@ use std::sync::mpsc::Sender;
 
 use crate::raft::storage::DiskSpace;
 
-/// A request to a helper thread to check that the node's files still exist. `W` is the writing side of a file.
+/// A request to a helper thread to check that the node's files were not deleted or replaced. It may also ask for the
+/// state of the directory. `W` is the writing side of a file.
 pub struct Inspection<W> {
     pub(crate) needed: Vec<NeededFile<W>>,
     /// The names of spare files. The node replaces those that are missing.
