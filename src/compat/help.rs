@@ -14,7 +14,8 @@ pub struct Topic {
 
 macro_rules! topics {
     ($($name:literal: $about:literal,)+) => {
-        /// The topics, in reading order. The program does not use this list, whose texts are not compressed.
+        /// The help topics, in reading order. The list stays only for API compatibility: the program uses compressed
+        /// texts.
         pub static TOPICS: [Topic; 38] = [$(Topic {
             name: $name,
             about: $about,

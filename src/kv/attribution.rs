@@ -71,7 +71,7 @@ impl Attribution {
         (1..=IDENTITY_BYTES_MAX).contains(&self.writer.len()) && self.time_s <= TIME_S_MAX
     }
 
-    /// The same writer, this many milliseconds later.
+    /// A copy of this attribution whose time is `millis` milliseconds later.
     pub(super) fn after(self, millis: u64) -> Attribution {
         let time_s = (self.time_s + millis / 1_000).min(TIME_S_MAX);
         Attribution { time_s, ..self }

@@ -10,7 +10,7 @@ use crate::kv::snapshot::state_hash::StateHash;
 use crate::limits::IDEMPOTENCY_MS_MIN;
 use crate::util::time::LogicalTime;
 
-/// At least this many keys are kept. Beyond that, those of the oldest writes go.
+/// The number of idempotency keys that are remembered before those of the oldest writes may be evicted.
 const KEYS_MIN: usize = 64 << 10;
 /// Most keys in one block. A lookup searches each block, and an insertion moves half of one.
 const BLOCK_KEYS_MAX: usize = 4 << 10;

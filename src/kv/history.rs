@@ -16,11 +16,11 @@ use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 use crate::util::cache::touch;
 
-/// Most gaps that a history remembers. A gap is an entry with too many changes to keep. With more gaps, the
-/// history begins after the oldest.
+/// Most gaps that the watch history remembers. A gap is a log entry whose changes were too many to keep. When there is
+/// one gap more, the history is cut so that it begins after the oldest gap.
 const GAPS_MAX: usize = 16;
-/// Most bytes of forgotten keys and prefixes that are collected before one pass over the history erases all
-/// their values.
+/// Most bytes in the list of forgotten keys and prefixes whose values are still in the history. Above this, one pass
+/// over the history erases all those values.
 const FORGOTTEN_BYTES_MAX: usize = 128 << 10;
 
 /// A change to one key.
@@ -54,7 +54,8 @@ pub enum ChangeKind {
 enum Erased {
     /// Only the value, because it was forgotten. The key is still needed to find the watchers that must restart.
     Value,
-    /// Both key and value. A gap in the history covers the key, so its watchers restart anyway.
+    /// Both key and value. A later entry had too many changes to keep, in a range that includes this key, so the key's
+    /// watchers must restart anyway.
     KeyAndValue,
 }
 
@@ -229,7 +230,8 @@ impl History {
         self.changes.extend(changes);
     }
 
-    /// Hides from watchers the values that these keys had before `revision`. One later search frees them all.
+    /// Hides from watchers the values that these keys had before `revision`. The values stay in memory until
+    /// `erase_forgotten` runs, so that one pass over the history serves many calls.
     pub(crate) fn withhold(&mut self, keys: Keys<'_>, revision: Index) {
         self.forgotten.mark(keys, revision);
         if self.forgotten.bytes() > FORGOTTEN_BYTES_MAX {
@@ -237,12 +239,12 @@ impl History {
         }
     }
 
-    /// Whether no client may receive this change, which has this sequence number.
+    /// Whether a change must be hidden from clients because its value was forgotten. `number` is its sequence number.
     pub(crate) fn is_withheld(&self, number: u64, change: &Change) -> bool {
         self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
     }
 
-    /// Frees the values that are withheld.
+    /// Frees the forgotten values, which `withhold` has only hidden from watchers.
     pub(crate) fn erase_forgotten(&mut self) {
         let forgotten = std::mem::take(&mut self.forgotten);
         if forgotten.bytes() == 0 {
@@ -270,9 +272,9 @@ impl History {
         self.gaps.push_back((revision, range));
     }
 
-    /// Frees the keys and values of the changes in the range of a new gap. A watcher that wants one of them
-    /// begins again because of that gap. After a mass deletion, these small allocations would keep much more
-    /// heap memory from being released.
+    /// Frees the keys and values of the changes in `range`, after an entry changed too many keys there to record.
+    /// Watchers of that range must restart, so none needs these changes. After a mass deletion, their small allocations
+    /// would keep much more heap memory from being released.
     fn erase_range(&mut self, range: &KeyRange) {
         for change in &mut self.changes {
             if range.contains(&change.key) {
@@ -281,12 +283,12 @@ impl History {
         }
     }
 
-    /// The revision of the newest gap.
+    /// The revision of the newest gap: an entry that had too many changes to keep.
     pub(crate) fn last_gap(&self) -> Index {
         self.gaps.back().map_or(Index(0), |(revision, _)| *revision)
     }
 
-    /// Whether a gap after the revision `after` may hide a change in this range.
+    /// Whether changes in this range may be missing, because an entry after the revision `after` had too many to keep.
     pub(crate) fn has_gap(&self, after: Index, range: &KeyRange) -> bool {
         self.gaps.iter().any(|(revision, gap)| *revision > after && gap.overlaps(range))
     }

@@ -15,7 +15,8 @@ use crate::raft::types::Index;
 
 /// Most versions that one page looks at. That is more than the default budget holds.
 pub const SCANNED_VERSIONS_MAX: usize = 32 << 10;
-/// The versions of up to this many keys are found by key, and sorted. For more, a page searches all versions.
+/// Most keys whose versions a page collects through the index by key, and then sorts. If the query covers more keys,
+/// the page scans the list of all versions instead.
 const SORTED_KEYS_MAX: usize = 1 << 10;
 /// Estimated bytes of metadata for each listed change.
 const CHANGE_OVERHEAD_BYTES: usize = 128;
@@ -23,7 +24,7 @@ const CHANGE_OVERHEAD_BYTES: usize = 128;
 /// The keys whose changes are listed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum HistoryScope {
-    /// One key. Its list also has the puts that have no version, but whose item is known.
+    /// One key. Its list also includes writes that have no version record, if the item that they wrote is still stored.
     Key(String),
     /// The keys that have one of these prefixes.
     Prefixes(Vec<String>),
@@ -51,7 +52,8 @@ pub struct HistoryPage {
     pub changes: Vec<ListedChange>,
     /// Where the next page starts, if there is one.
     pub next: Option<Position>,
-    /// For a query with a revision that has found changes: how many versions of that entry are gone.
+    /// How many changes of the requested revision are no longer kept. Set only if the query names a revision and the
+    /// page is not empty.
     pub dropped: u64,
 }
 
@@ -88,7 +90,7 @@ impl HistoryQuery {
 }
 
 impl ListedChange {
-    /// The put that has written an item.
+    /// Describes the put that wrote `item`, from the item alone.
     fn of_item(key: &str, item: &Item, is_latest: bool) -> ListedChange {
         ListedChange {
             key: key.into(),
@@ -143,8 +145,8 @@ impl HistoryPage {
 }
 
 impl Store {
-    /// The item that the key had at a revision, if that is known and kept. After writes that have changed nothing,
-    /// it may have the revision and the attribution of the write that they have repeated.
+    /// The item that the key had at a revision, if that is known and kept. If the same value was written several times
+    /// in a row, the item may show the revision and the attribution of the first of those writes.
     #[must_use]
     pub fn item_at(&self, key: &str, revision: Index) -> Option<Item> {
         if revision > self.applied_index {

@@ -29,13 +29,13 @@ const _: () = assert!(
     2 * (IDEMPOTENT_OUTCOME_BYTES_MAX + IDEMPOTENCY_KEY_BYTES_MAX) < IDEMPOTENCY_BYTES_MAX,
     "the newest record must always fit"
 );
-/// An outcome that has read more bytes than this shares its values with the store instead of copying them, if they are
-/// over nine tenths of its size.
+/// The size of a transaction's read values above which its stored outcome shares them with the store instead of copying
+/// them. The values must also make up over nine tenths of the outcome.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 /// The size of a record in a snapshot, without its key and outcome, in bytes.
 pub(super) const RECORD_HEADER_BYTES: usize = 29;
 
-/// What the attempts of one write have in common.
+/// Identifies a write across its retries: the idempotency key and a hash of the command.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct RetryId {
     /// The idempotency key.
@@ -159,7 +159,7 @@ pub(super) struct Idempotency {
     /// The records in log order. They are shared with a snapshot in progress.
     pub(super) records: VecDeque<Arc<Record>>,
     by_key: BTreeMap<Arc<str>, Arc<Record>>,
-    /// The records whose outcomes have values of keys.
+    /// The records whose outcomes contain values that a transaction has read.
     with_values: BTreeSet<RecordId>,
     /// The size of all records in a snapshot, in bytes.
     pub(super) bytes: u64,
@@ -198,14 +198,14 @@ impl Idempotency {
         replaced.is_none()
     }
 
-    /// Removes the record of a write that was undone. A retry is executed.
+    /// Removes the record of a write that was undone, so that a retry is executed as a new write.
     pub(super) fn forget(&mut self, key: &str, revision: Index) {
         if let Some(position) = self.position(key, revision) {
             self.remove(position);
         }
     }
 
-    /// Removes a record for which a node lacks the memory.
+    /// Removes a record early, because a node is short of memory.
     pub(super) fn expire(&mut self, key: &str, revision: Index) {
         if let Some(position) = self.position(key, revision) {
             let record = self.remove(position);
@@ -221,8 +221,8 @@ impl Idempotency {
         }
     }
 
-    /// Carries the knowledge of dropped idempotency keys over from `earlier`, the records that a snapshot has
-    /// just replaced.
+    /// Takes over from `earlier`, the records that a snapshot has just replaced. Idempotency keys whose outcomes were
+    /// dropped early stay known, and records that the snapshot lacks count as dropped too.
     pub(super) fn inherit(&mut self, earlier: Idempotency) {
         self.limits = earlier.limits;
         self.dropped = earlier.dropped;
@@ -248,12 +248,12 @@ impl Idempotency {
         record
     }
 
-    /// Whether any outcome has a value of a key.
+    /// Whether any stored outcome contains a value that a transaction has read.
     pub(super) fn has_values(&self) -> bool {
         !self.with_values.is_empty()
     }
 
-    /// The first outcome after `last` that has a value of a key.
+    /// The first stored outcome after `last` that contains a value which a transaction has read.
     pub(super) fn next_with_values(&self, last: Option<&RecordId>) -> Option<(RecordId, Applied)> {
         let start = last.map_or(Bound::Unbounded, Bound::Excluded);
         let id = self.with_values.range::<RecordId, _>((start, Bound::Unbounded)).next()?;
@@ -293,8 +293,8 @@ impl Idempotency {
         self.exceeds_limit(self.records.len(), self.bytes)
     }
 
-    /// Whether `count` further records with `bytes` in all may evict that of `key`, which may be one of them. The
-    /// older records go first, so they do not count.
+    /// Whether adding `count` records of `bytes` in total could evict the record of `key`. That record may exist
+    /// already, or be among the new ones. Records older than it are evicted first, so they are not counted.
     pub(super) fn may_evict(&self, key: &str, mut count: usize, mut bytes: u64) -> bool {
         if let Some(record) = self.get(key) {
             count += self.records.len() - self.records.partition_point(|other| other.offset < record.offset);

@@ -33,8 +33,9 @@ pub(crate) fn memory_bytes(key: &str, value_len: usize, content_type: Option<&st
     bytes as u64
 }
 
-/// The memory that is charged for the lease of a key, in bytes. A leader of Keva 0.2.0 needs that much, and the budget
-/// of the versions depends on it. On this node, the bytes that any key with a TTL counts for cover its lease too.
+/// The memory that is charged for the lease of a key, in bytes. Only a leader of Keva 0.2.0 really needs it: in this
+/// release, the charge for a key with a TTL covers its lease. It is still counted, because it affects how many old
+/// versions are kept, and all nodes must agree on that.
 pub(super) fn lease_memory_bytes(key: &str) -> u64 {
     (LEASE_OVERHEAD_BYTES + key.len()) as u64
 }

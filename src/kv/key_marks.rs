@@ -51,8 +51,8 @@ impl KeyMarks {
         self.bytes
     }
 
-    /// Replaces the longest names by their beginnings, until the marks need at most `bytes_max`. They then hold for
-    /// more keys, and all have this revision.
+    /// Shrinks the set to at most `bytes_max` by cutting its longest keys and prefixes down to shorter prefixes. The
+    /// marks then cover more keys than before, and all have this revision.
     pub(crate) fn coarsen(&mut self, bytes_max: usize, revision: Index) {
         while self.bytes > bytes_max.max(MARK_OVERHEAD_BYTES) {
             let KeyMarks { keys, prefixes, .. } = std::mem::take(self);
@@ -63,7 +63,7 @@ impl KeyMarks {
         }
     }
 
-    /// The highest revision of the marks that hold for this key.
+    /// The highest revision with which this key, or a prefix of it, is marked.
     pub(crate) fn latest(&self, key: &str) -> Option<Index> {
         let mut latest = self.keys.get(key).copied();
         // The prefixes of a key sort before it, and other names may lie between them.
@@ -82,7 +82,7 @@ impl KeyMarks {
         latest
     }
 
-    /// Whether a mark holds for any of these keys.
+    /// Whether any of these keys is marked, directly or through a prefix.
     pub(crate) fn has_any_of(&self, keys: Keys<'_>) -> bool {
         match keys {
             Keys::One(key) => self.latest(key).is_some(),

@@ -160,18 +160,19 @@ impl Store {
         self.items.lease_count()
     }
 
-    /// The keys that still have the lease of this entry, in order.
+    /// The keys whose current lease was set by this log entry, in order.
     pub(crate) fn leased_by(&self, entry: Index) -> impl Iterator<Item = &str> {
         self.items.leased_from(entry).take_while(move |(other, _)| *other == entry).map(|(_, key)| key)
     }
 
-    /// An item with the first lease that was logged after the entry `after`.
+    /// Finds the oldest current lease that was logged after the entry `after`, and returns the item of one of its keys.
     pub(crate) fn next_leased(&self, after: Index) -> Option<Item> {
         let (_, key) = self.items.leased_from(after.next()).next()?;
         self.items.get(key)
     }
 
-    /// The part of [`Store::memory_bytes`] that is for leases. It is only charged: this release needs no such memory.
+    /// The part of [`Store::memory_bytes`] that is charged for leases. This release does not allocate that memory, but
+    /// counts it as Keva 0.2.0 does.
     pub(crate) fn lease_bytes(&self) -> u64 {
         self.items.lease_bytes()
     }

@@ -66,8 +66,8 @@ pub(super) struct Waiter {
     pub(super) owner: WriteId,
     pub(super) retry_id: Option<RetryId>,
     pub(super) acquisition: Acquisition,
-    /// The writer and time of the write that joined the queue. They are kept because the entry that grants
-    /// the key may have none.
+    /// The writer and time of the waiting write, for the key that it will get. The log entry that later frees the lock
+    /// may have no attribution of its own.
     pub(super) attribution: Option<Attribution>,
     pub(super) joined_time: LogicalTime,
 }
@@ -207,7 +207,7 @@ impl Lines {
         self.by_queue.keys()
     }
 
-    /// The waiters that may get their keys by this command, each with its TTL.
+    /// The waiters that may get a lock or a slot if this command frees it, each with the TTL that it asked for.
     pub(crate) fn next_after(&self, command: &Command) -> Vec<(WriteId, Option<u64>)> {
         let mut next = Vec::new();
         for name in self.freed_by(command) {
@@ -247,7 +247,7 @@ impl Lines {
         names
     }
 
-    /// Adds to `names` the queues in which a change of `key` may let a waiter pass.
+    /// Adds to `names` the queues in which a waiter may get its lock or slot after a change of `key`.
     pub(super) fn find_affected(&self, key: &str, names: &mut BTreeSet<QueueName>) {
         if self.by_queue.is_empty() {
             return;
@@ -329,7 +329,7 @@ impl Lines {
         page
     }
 
-    /// Checks that the write agrees with its queue about the number of slots.
+    /// Checks that the write asks for the same number of slots as the writes that already wait in its queue.
     pub(super) fn check_slots(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
         let first = self.first_in(&QueueName::of(acquisition));
         match first.and_then(|waiter| waiter.acquisition.slots) {
@@ -437,7 +437,7 @@ impl Lines {
         true
     }
 
-    /// Whether the waiter can have joined after all present ones.
+    /// Whether a waiter from a snapshot is valid, is no duplicate, and joined after all waiters loaded so far.
     fn may_follow(&self, waiter: &Waiter) -> bool {
         let Waiter { joined, owner, retry_id, acquisition, attribution, .. } = waiter;
         if let Some(RetryId { key, .. }) = retry_id

@@ -12,12 +12,12 @@ use crate::raft::types::Index;
 use crate::util::fair_queue::ClientId;
 use crate::util::time::LogicalTime;
 
-/// Bytes of memory that a record needs besides those that it has in a snapshot.
+/// Bytes of memory that a stored outcome needs in addition to its size in a snapshot.
 const RECORD_OVERHEAD_BYTES: u64 = 192;
 /// Most bytes of a record in a snapshot, without the keys, names and results in its outcome.
 const SHORT_RECORD_BYTES_MAX: usize = RECORD_HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + 64;
 
-/// Most bytes that the record of this command can have in a snapshot, in any state.
+/// An upper bound on the snapshot size of this command's stored outcome, whatever state the command is applied to.
 pub(crate) fn record_bytes_max(command: &Command) -> u64 {
     let result_bytes_max = |operation: &Operation| match operation {
         Operation::Get { .. } => IDEMPOTENT_OUTCOME_BYTES_MAX,
@@ -36,7 +36,8 @@ fn memory_bytes(record: &Record) -> u64 {
 }
 
 impl Store {
-    /// The approximate memory of the stored outcomes, and of the keys of dropped ones, in bytes.
+    /// The approximate memory of the stored outcomes, in bytes. It includes the idempotency keys that are remembered
+    /// for outcomes which were dropped early.
     pub(crate) fn outcomes_bytes(&self) -> u64 {
         let overhead = RECORD_OVERHEAD_BYTES * self.idempotency.records.len() as u64;
         self.idempotency.bytes + overhead + self.idempotency.dropped.memory_bytes()
@@ -55,8 +56,8 @@ impl Store {
         self.idempotency.get(key).map(|record| record.revision)
     }
 
-    /// Whether this process knows that a write with this idempotency key took effect, and that its outcome is gone
-    /// before its time.
+    /// Whether this process knows that a write with this idempotency key took effect, and that its stored outcome was
+    /// dropped early.
     pub(crate) fn has_dropped_outcome(&self, key: &str, now: LogicalTime) -> bool {
         self.idempotency.dropped.contains(key, now) && !self.remembers(key)
     }
@@ -106,7 +107,9 @@ mod tests {
     use crate::kv::idempotency::RetryId;
     use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
 
-    /// Only a write that took effect is remembered, because a client reports a success when its retry is rejected.
+    /// When a stored outcome is dropped early, its idempotency key is remembered so that the leader can reject a retry.
+    /// Clients take that rejection as proof that the first attempt succeeded. So the key of a write that had no effect
+    /// must not be remembered.
     #[test]
     fn only_a_write_that_has_written_leaves_a_dropped_key() {
         let transaction = |results| Applied::Transaction(TransactionResult { succeeded: true, results });

@@ -35,9 +35,9 @@ pub(crate) const HEADER_BYTES: usize = 34;
 /// How many bytes at the start of a payload cover its ID, its idempotency key, and the times that the leader sets.
 pub const PAYLOAD_HEAD_BYTES: usize = HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
-/// Marks the time field as a deadline. The mark is needed because a former leader that runs Keva 0.1.0
-/// forwards its writes with their old proposal time. That release accepts times up to [`COUNTER_MAX`], which
-/// includes this bit.
+/// The bit that marks a payload's time field as the client's deadline. Not every forwarded time is a deadline: a former
+/// leader that runs Keva 0.1.0 forwards its writes with their old proposal time. That release tolerates the bit,
+/// because it accepts times up to [`COUNTER_MAX`].
 const IS_DEADLINE: u64 = 1 << 62;
 
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
@@ -129,8 +129,8 @@ impl Payload {
         Payload::decode_with(payload, &SharedWriters::default(), None)
     }
 
-    /// Like [`Payload::decode`], but it copies nothing that the caller has already: a recent writer, and the `command`
-    /// from which the payload was encoded.
+    /// Like [`Payload::decode`], with fewer allocations. It shares the writer's name if that is cached, and reuses
+    /// `command` if the caller still has the one from which the payload was encoded.
     pub(crate) fn decode_with(
         payload: &[u8],
         writers: &SharedWriters,

@@ -48,7 +48,7 @@ pub enum Filter {
 pub enum Values {
     /// Nothing.
     None,
-    /// The first [`PREVIEW_BYTES_MAX`] bytes. They do not make the page shorter.
+    /// The first [`PREVIEW_BYTES_MAX`] bytes. They do not count towards the page's size limit.
     Preview,
     /// The whole value.
     Whole,
@@ -57,7 +57,7 @@ pub enum Values {
 /// A folder in a listing: the keys that share a prefix which ends with a slash.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Folder {
-    /// The prefix of the range, and what follows it up to and with the next slash.
+    /// The folder's full name: the listed prefix, the next path segment, and a slash.
     pub name: String,
     /// The number of keys, at any depth.
     pub count: u64,

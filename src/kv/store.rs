@@ -109,8 +109,8 @@ impl Store {
         self.apply_some(index, payload, usize::MAX).expect("without a limit, an entry is applied in one step")
     }
 
-    /// Like [`Store::apply`], but a command for a whole prefix or budget removes about `removals_max` keys or
-    /// versions at most. Returns `None` if it is not finished; call it again to continue.
+    /// Like [`Store::apply`], but in steps. A command that deletes a prefix or lowers the budget for old versions stops
+    /// after about `removals_max` keys or versions. It then returns `None`; call it again to continue.
     ///
     /// # Panics
     /// When `index` does not directly follow the applied index.
@@ -140,8 +140,8 @@ impl Store {
         Some(outcome)
     }
 
-    /// Whether the keys are those of the applied index: no entry is partly applied, and they are not discarded.
-    /// Otherwise no key may be read, and no snapshot may start.
+    /// Whether the keys reflect exactly the applied index. That is false while an entry is partly applied, and after
+    /// `discard_keys`. While it is false, no key may be read and no snapshot may start.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.progress.is_none()
@@ -157,8 +157,8 @@ impl Store {
         id.seq == 0 || self.sessions.advance(id)
     }
 
-    /// Sets the format level by whose rules the next entries are applied: that of the last configuration before
-    /// them in the log. The configuration holds it, so the state's own snapshot does not.
+    /// Sets the format level whose rules apply to the next entries. The level comes from the latest configuration entry
+    /// before them. It is stored with that configuration, so the store's own snapshot leaves it out.
     #[doc(hidden)]
     pub fn set_level(&mut self, level: u16) {
         self.level = level;
@@ -346,7 +346,7 @@ impl Store {
         &self.versions
     }
 
-    /// The bytes that the versions may cost now.
+    /// The memory that the old versions of keys may use now, in bytes.
     #[must_use]
     pub fn versions_budget(&self) -> u64 {
         self.versions.budget(self.memory_bytes()).without_repeats

@@ -103,7 +103,8 @@ impl StoredToken {
 }
 
 impl TokenChange {
-    /// Sets the rights of a token. Unlike a change with its hash, this never adds a removed token again.
+    /// A change that sets the rights of an existing token. It does not carry the token's hash, so it cannot bring back
+    /// a token that was removed in the meantime.
     #[doc(hidden)]
     #[must_use]
     pub fn set_rights(name: String, read: Vec<String>, write: Vec<String>) -> TokenChange {
@@ -247,7 +248,7 @@ impl Tokens {
         }
     }
 
-    /// Decodes the tokens of a snapshot up to `applied`. `None` unless applying entries can result in these
+    /// Decodes the tokens of a snapshot up to `applied`. Returns `None` if no valid log could have produced these
     /// bytes.
     pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Tokens> {
         let list: Vec<AddedToken> = unpack_compact(bytes).ok()??;

@@ -106,7 +106,7 @@ impl After {
 pub struct VersionLimits {
     /// The memory that keys, waiters and versions may use together. `None`: there is plenty.
     pub memory_bytes: Option<u64>,
-    /// What the versions may cost while a disk is full. `None`: no disk is.
+    /// The most bytes that old versions may use while a node's disk is full. `None`: no disk is full.
     pub disk_bytes: Option<u64>,
 }
 
@@ -179,7 +179,7 @@ impl Version {
         }
     }
 
-    /// The same write as a [`VersionKind::Repeat`].
+    /// Converts this version to a [`VersionKind::Repeat`], the form for a write that left the value unchanged.
     pub(super) fn into_repeat(mut self) -> Version {
         self.size = After::Unchanged.size();
         if let Before::Kept(item) = &mut self.before {

@@ -19,7 +19,7 @@ pub const TOKENS_LEVEL: u16 = 2;
 
 /// The level from which the cluster has leases, and queues for locks.
 pub const COORDINATION_LEVEL: u16 = 3;
-/// Writes have an attribution, and keys have versions.
+/// The level from which writes record their writer and time, and keys keep their old versions.
 pub const HISTORY_LEVEL: u16 = 3;
 /// The level from which the leader does not send a large value back to the follower that forwarded it.
 pub(crate) const ABRIDGED_LEVEL: u16 = 3;

@@ -3,38 +3,45 @@
 //! Keys and versions get the limit less a *reserve*. The shares are parts of the reserve. They also borrow the
 //! memory that keys and versions leave free, and give it back as those grow.
 
-/// The reserve is this many bytes plus a sixteenth of the limit, but at most half of the limit.
+/// The base size of the *reserve*, the part of the memory limit that keys and versions may not use. The reserve is this
+/// many bytes plus a sixteenth of the limit, but at most half of the limit.
 const RESERVE_BYTES: u64 = 24 << 20;
-/// The reserve of the smallest `memory_max`. The shares of a smaller one would let no request pass.
+/// The least memory that is reserved for uses other than keys and versions, as with the smallest `memory_max`. With
+/// less, no request would fit.
 const RESERVE_BYTES_MIN: u64 = 8 << 20;
-/// The number of equal parts into which the reserve is divided among the shares.
+/// The memory that is reserved for uses other than keys and versions is divided into this many equal parts. Each
+/// `Share` gets some of them.
 const PARTS: u64 = 32;
 
-/// A use of memory besides keys and versions, and what happens when its share is used up.
+/// A use of memory besides keys and versions. Each gets a share of the node's memory limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Share {
-    /// Code, stacks, idle connections, the buffers of one turn, and what the allocator wastes. It borrows
-    /// nothing.
+    /// Code, stacks, idle connections, the buffers of one turn, and what the allocator wastes. Unlike the other shares,
+    /// this one does not grow when the keys leave memory free.
     Program,
-    /// Requests and responses. Large requests wait, and then the client that holds most loses connections.
+    /// Requests and responses. When this share is used up, large requests wait. If that is not enough, the client that
+    /// uses most memory loses connections.
     Connections,
-    /// The copies of writes on their way to the disk and to other nodes. Large writes wait.
+    /// The copies of writes on their way to the disk and to other nodes. When this share is used up, large writes wait.
     Writes,
-    /// The latest changes, for watches. The oldest are dropped.
+    /// The latest changes, for watches. When this share is used up, the oldest are dropped.
     Changes,
-    /// The outcomes that are stored for idempotency keys. The oldest of the client that holds most expire.
+    /// The outcomes that are stored for idempotency keys. When this share is used up, the client that uses most of it
+    /// loses its oldest outcomes.
     Outcomes,
-    /// Replaced values that the node's snapshot has yet to write. Large writes wait, and then all writes.
+    /// Replaced values that the node's snapshot has yet to write. When this share runs out, large writes wait first,
+    /// and then all writes.
     Snapshot,
-    /// Replaced values that listings and a backup have yet to send. The stream that holds most is closed.
+    /// Replaced values that listings and a backup have yet to send. When this share is used up, the stream that holds
+    /// most is closed.
     Scans,
-    /// Keys above their limit, from small locks and from writes that make no value longer. The locks are then
-    /// refused, and the others are judged exactly.
+    /// The amount by which keys may exceed their memory limit, through small locks and writes that make no value
+    /// longer. When it is used up, such locks are refused, and such writes are checked more strictly.
     Overdraft,
 }
 
 impl Share {
-    /// How many of the reserve's parts this share gets.
+    /// The size of this share, in parts of the reserved memory, which has `PARTS` in all.
     const fn parts(self) -> u64 {
         match self {
             Share::Program => 10,
@@ -54,13 +61,13 @@ pub(crate) fn data_bytes_max(limit: u64) -> u64 {
     limit - (RESERVE_BYTES + limit / 16).min(limit / 2)
 }
 
-/// The memory that a process should stay below, without its mapped files. The rest of the limit is for those, for
-/// the kernel, and for the next turn.
+/// The memory that a process should stay below, not counting its mapped files. The rest of the limit is left for those
+/// files, for the kernel, and for what the next pass of the poll loop allocates.
 pub(crate) fn high_water_bytes(limit: u64) -> u64 {
     limit - (limit - data_bytes_max(limit)) / 2
 }
 
-/// The shares of one node at one moment.
+/// How much memory a node currently allows for each use besides keys and versions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shares {
     reserve_bytes: u64,
@@ -80,9 +87,9 @@ impl Shares {
         }
     }
 
-    /// Smaller shares, for a process that is `excess_bytes` above its [`high_water_bytes`]. That happens when the
-    /// allocator cannot give the gaps between its blocks back. Each byte counts several times, because the shares
-    /// are rarely all used up.
+    /// Reduces the memory shares of a process that is `excess_bytes` above its [`high_water_bytes`], as happens when
+    /// its heap is fragmented. The cut is several times the excess: the shares are rarely all used up, so a cut frees
+    /// less than its size.
     pub(crate) fn reduced_by(self, excess_bytes: u64) -> Shares {
         let cut_bytes = excess_bytes.saturating_mul(4);
         Shares {

@@ -111,12 +111,13 @@ pub const TRANSACTION_BODY_BYTES_MIN: usize = 1 << 20;
 pub const PAGE_KEYS_DEFAULT: usize = 1000;
 /// Most keys that a client may request in one page. A page is built in one turn.
 pub const PAGE_KEYS_MAX: usize = 10_000;
-/// Most bytes of a range that must be read at one revision, counted as for a page, and of its response. The
-/// largest value fits, and the response is no larger than the reserve of memory.
+/// Most bytes of a key range that is read whole, at one revision. The limit applies both to the keys and values,
+/// counted as for a page, and to the response. The largest value fits, and the response is no larger than the memory
+/// that a node reserves for uses other than keys.
 pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
-/// Bytes for the versions while a member's disk is full.
+/// Most bytes of old versions of keys that are kept while a member's disk is full.
 pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
-/// Bytes for the versions while no voter with disk space can lead.
+/// Most bytes of old versions of keys that are kept while no voter with free disk space can lead.
 pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
 pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
@@ -127,7 +128,8 @@ pub const HISTORY_BYTES_MIN: usize = 64 << 10;
 pub const NODES_MAX: usize = 9;
 /// Most members in one configuration. While nodes are being replaced, it holds both the old and the new ones.
 pub const MEMBERS_MAX: usize = 2 * NODES_MAX;
-/// Most peers that a node names in its report, and whose reports it passes on. All fit in a frame's header.
+/// Most peers that a node lists when it reports its links to other nodes, and most peers whose reports it passes on.
+/// All fit in a frame's header.
 pub const REPORTED_PEERS_MAX: usize = MEMBERS_MAX - 1;
 /// Longest node identity, in bytes. Any host name fits.
 pub const IDENTITY_BYTES_MAX: usize = 255;
@@ -152,7 +154,8 @@ pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 /// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
 /// must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// A write with more bytes of work than this is large, and may have to wait in the queue of large writes.
+/// Most bytes for a write to count as small, including the estimated work of applying it. A larger write may have to
+/// wait in the queue of large writes.
 pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
 /// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
@@ -219,8 +222,8 @@ pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
 /// leader that has stepped down.
 pub const PEER_SILENCE_FACTOR_MAX: u64 = 3;
 
-/// Milliseconds that a connection above the limit gets for its handshake and request while others wait to be
-/// accepted.
+/// Milliseconds that a client connection above the connection limit gets for its handshake and request, while further
+/// connections wait to be accepted.
 pub const SURPLUS_TIMEOUT_MS: u64 = 200;
 /// Most bytes read from all clients in one turn. Peers are served first, so this bounds how long they wait.
 pub const CLIENTS_READ_BYTES_PER_TURN_MAX: usize = 4 << 20;
@@ -241,13 +244,13 @@ pub const WATCH_CHANGE_BYTES: usize = 64;
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
 /// Most changes that one lagging watcher examines before the next watcher is served.
 pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
-/// A watcher that received nothing for this many milliseconds gets a comment with the revision. Users rely on
-/// one within 15 seconds.
+/// A watch stream that was idle for this many milliseconds gets a keepalive: a comment line with the revision. Users
+/// rely on one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
 /// Replaces `WATCH_COMMENT_MS` for a stream whose request has the header `Keva-Heartbeat`.
 pub(crate) const WATCH_HEARTBEAT_MS: u64 = 750;
-/// The comments for idle watchers are due at multiples of this many milliseconds, so that many watchers share one read
-/// barrier.
+/// The keepalive comments of idle watch streams are due at multiples of this many milliseconds. Many streams can then
+/// share one read barrier, the check that this node has missed no change.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// Bytes of a backup or a streamed listing that are encoded at once. One large value can exceed this.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
@@ -268,8 +271,8 @@ pub const SHUTDOWN_MS_MAX: u64 = 8_000;
 /// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is
 /// already on its way then gets a reply instead of an unknown outcome.
 pub const SHUTDOWN_GRACE_MS: u64 = 200;
-/// Most nodes that are remembered as refused, refusing, or members of a related cluster. It bounds the memory
-/// that unknown nodes can use.
+/// Most entries in each list of problem peers, such as nodes whose link was refused by either side, or nodes of a
+/// cluster that `keva recover` has split from this one. It bounds the memory that unknown nodes can use.
 pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
 /// Most unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a new one.
@@ -294,15 +297,15 @@ pub const SNAPSHOT_PART_BYTES_MAX: usize = 1 << 20;
 pub const SNAPSHOT_BYTES_PER_LOG_BYTE: usize = 4;
 /// A node that must read at least this many bytes at startup logs that, so that it does not seem to hang.
 pub const RECOVERY_NOTICE_BYTES_MIN: u64 = 64 << 20;
-/// With much data, a snapshot is taken when the log has one byte for this many bytes of data. The disk then
-/// holds two snapshots, and the log grows by up to one byte per [`SNAPSHOT_BYTES_PER_LOG_BYTE`] of data while
-/// the new one is written and verified.
+/// With much data, a snapshot is taken when the log reaches the size of the data divided by this number. While the
+/// snapshot is written and verified, the disk holds two snapshots, and the log grows further by up to the size of the
+/// data divided by [`SNAPSHOT_BYTES_PER_LOG_BYTE`].
 pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
 /// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of
 /// the data size. With two snapshots and further log growth, disk use stays within three times the data.
 pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
-/// Each further snapshot that fails verification doubles the pause and the log growth before a retry, at most
-/// this many times: up to 17 minutes and 64 MiB.
+/// Most doublings of the backoff after snapshots fail verification. A retry waits for a pause and for the log to grow.
+/// Each further failure doubles both, up to 17 minutes and 64 MiB.
 pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 /// Smallest `snapshot_log_size`, in bytes.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 1 << 20;

@@ -93,7 +93,8 @@ impl StoppedNodes for Files {
     }
 }
 
-/// Locks a directory for a new cluster. It may be that of a node which has only waited for a cluster.
+/// Locks a working directory for a new cluster, and refuses one that has data. The files of a node that was started but
+/// never joined a cluster are removed.
 fn open_without_data(directory: &Path) -> Result<DataDir, Failure> {
     if !DataDir::has_data(directory) {
         return DataDir::open(directory).map_err(Failure::usage);
@@ -199,7 +200,8 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
     Ok(text)
 }
 
-/// The writer of the keys that are restored into a working directory. No token has a space in its name.
+/// The writer name that is recorded for keys restored into a working directory. It cannot be mistaken for a token,
+/// because token names have no spaces.
 const RESTORER: &str = "keva restore";
 
 /// Builds a state from these tokens and keys, with revisions after `revision`.
@@ -250,7 +252,7 @@ fn apply(state: &mut Store, write: Write) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a state as a backup file.
+/// A reader that yields the content of a store in the format of a backup file.
 struct Snapshot {
     store: Store,
     writer: BackupWriter,

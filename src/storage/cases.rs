@@ -28,7 +28,7 @@ pub(crate) enum DirectoryDecision {
 pub(crate) enum Decision {
     /// Keep the data, which is intact.
     Keep,
-    /// Discard it: nothing that was promised depends on it.
+    /// Discard the data. Nothing that the node has acknowledged depends on it.
     GiveUp,
     /// Durable data is lost.
     Damaged,
@@ -84,21 +84,24 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
     row("no slot", [NO, NO, ANY], None),
 ];
 
-/// The decision table for the end of a segment's records. Facts: a newer segment continues this one; the
-/// records reach that segment; the next index is known to be durable; nothing after the records is known to
-/// be from the current use of the file.
+/// The decision table for the point where a segment's valid records end: is it the real end, a write torn by a crash,
+/// or lost data? The four facts are:
 ///
-/// The next index is compared with the highest durable index that anything on disk names: the hard state, and
-/// every intact record in the segment, even after the damage. A crash can only tear what was not durable. So
-/// damage above that index is a torn tail, which this node never acknowledged. Damage at or below it means
-/// that the disk has lost data. A sector of zeros proves nothing, because values may be zeros. Damage in a
-/// segment that an intact snapshot covers completely is no loss: that segment and all earlier ones are
-/// removed.
+/// 1. A newer segment follows this one.
+/// 2. The valid records reach the first index of that segment.
+/// 3. The entry after the last valid record is known to have been durable.
+/// 4. Nothing is known to have been written after the last valid record.
 ///
-/// Bytes are known to be from the current use of the file if they are not zero. In the part that a reused
-/// file has from its previous use, only a record with the current salt counts. A torn record whose beginning
-/// never reached the disk looks like such old bytes. That is harmless: it was not durable, and can never
-/// become a valid record.
+/// Fact 3 uses the highest durable index that is recorded in the hard state or in any intact record of the segment,
+/// even one after the damage. A crash can only tear what was not durable. So damage above that index is a torn tail,
+/// which this node never acknowledged. Damage at or below it means that the disk has lost data. A sector of zeros does
+/// not prove a torn write, because values may be zeros. Damage in a segment that an intact snapshot covers completely
+/// is no loss: that segment and all earlier ones are removed.
+///
+/// Fact 4 must allow for segment files that are reused without being cleared. Where the file held only zeros, any other
+/// byte counts as written. Where it holds old content, only a record whose checksum matches this segment's salt counts.
+/// A torn record whose beginning never reached the disk is therefore taken for old content. That is harmless: it was
+/// not durable, and can never become a valid record.
 pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("continued", [YES, YES, ANY, ANY], Decision::Keep),
     row("broken", [YES, NO, ANY, ANY], Decision::Damaged),
@@ -107,23 +110,23 @@ pub(crate) const TAIL_CASES: [Case<4, Decision>; 5] = [
     row("lost tail", [NO, ANY, YES, ANY], Decision::Damaged),
 ];
 
-/// The decision table for the newest snapshot. Facts: the newest snapshot is intact; the log reaches back to
-/// the previous intact snapshot, or to the first entry.
+/// The decision table for the newest snapshot. Facts: the newest snapshot is intact; the log reaches back to the
+/// previous intact snapshot, or to the first entry.
 ///
-/// A snapshot is replaced only by one that was verified. Its file and the log after it are removed only when
-/// the new one is durable. So if the log does not reach back, the newest snapshot was intact once.
+/// The previous snapshot and the log after it are removed only when the new snapshot is verified and durable. So if
+/// they are gone and the newest snapshot is damaged, the disk has lost durable data.
 pub(crate) const SNAPSHOT_CASES: [Case<2, Decision>; 3] = [
     row(SOUND_SNAPSHOT, [YES, ANY], Decision::Keep),
     row("newest damaged", [NO, YES], Decision::GiveUp),
     row("snapshot lost", [NO, NO], Decision::Damaged),
 ];
 
-/// The decision table for a log and the snapshot before it. Facts: there is a snapshot; the log reaches back
-/// to it, or to the first entry; the log has the snapshot's last index; that entry has the snapshot's term.
+/// The decision table for a log and the snapshot before it. Facts: there is a snapshot; the log reaches back to it, or
+/// to the first entry; the log has the snapshot's last index; that entry has the snapshot's term.
 ///
-/// A node's own snapshot covers only durable entries of its log. So a log without the snapshot's last entry
-/// was about to be replaced after a snapshot from the leader. It is useless: none of its entries after the
-/// snapshot can be committed.
+/// A snapshot that the node took itself covers only durable entries of its log. So if the log lacks the snapshot's last
+/// entry, the snapshot came from the leader, and the node stopped before it had replaced its log. That log is useless:
+/// none of its entries after the snapshot can be committed.
 pub(crate) const LOG_CASES: [Case<4, Decision>; 6] = [
     row("no snapshot", [NO, YES, ANY, ANY], Decision::Keep),
     row("snapshot missing", [NO, NO, ANY, ANY], Decision::Damaged),

@@ -408,7 +408,8 @@ impl Directory for DataDir {
 mod tests {
     use super::*;
 
-    /// Readers open the lock file read-only, and NFS gives such a file no exclusive lock: see flock(2).
+    /// Readers take a shared lock. They open the lock file read-only, and NFS gives such a file no exclusive lock: see
+    /// flock(2).
     #[test]
     fn readers_share_the_lock() {
         let scratch = tempfile::tempdir().expect("there is space");

@@ -139,7 +139,7 @@ impl Slot {
         ProcessId { incarnation: self.incarnation, process: self.processes[position(self.incarnation)] }
     }
 
-    /// Whether this process may have run on the directory: it is recorded, or too old to be remembered.
+    /// Whether the given process may have run on the directory: it is recorded, or too old to be remembered.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
         if process_id.incarnation > self.incarnation {
             return false;
@@ -151,7 +151,7 @@ impl Slot {
         is_unknown || recorded == process_id.process
     }
 
-    /// Whether this process is recorded, and is not the last one.
+    /// Whether the given process is recorded as having run on the directory before the latest one.
     pub(crate) fn has_had(&self, process_id: ProcessId) -> bool {
         let recorded = self.processes[position(process_id.incarnation)];
         process_id.incarnation < self.incarnation && recorded != 0 && recorded == process_id.process
@@ -294,11 +294,11 @@ impl<D: Directory> HardStateFile<D> {
         Ok((file, case))
     }
 
-    /// Writes the chosen copy over itself and then over the other one, durably. What was read may exist only
-    /// in the cache of a kernel that failed to write it.
+    /// Rewrites and syncs both copies of the hard state with the content of the `chosen` copy. That content may have
+    /// been read from the page cache after the kernel failed to write it, so it may not be on the disk.
     ///
-    /// The chosen slot comes first. If the disk has it, writing the same bytes is harmless. If not, the other
-    /// slot still has the previous state, which is then the last one that was promised.
+    /// The chosen copy is written first, which makes a crash safe. If the disk has that copy already, writing the same
+    /// bytes is harmless. If not, the node never acted on it, and the other copy still has the previous state.
     fn restore(&mut self, chosen: usize) -> Result<(), StorageError> {
         for copy in [chosen, 1 - chosen] {
             self.file.write_at(SLOT_OFFSETS[copy], &self.slot.encode())?;

@@ -37,18 +37,18 @@ pub(crate) struct Hints<D: Directory> {
     pub(crate) commit: EntryId,
     /// The last committed entry that has changed keys.
     pub(crate) changed_at: Index,
-    /// The access rights that the directly preceding process has stored.
+    /// The digest and age of the access rights in keva.toml, as the node's previous process stored them.
     pub(crate) previous_rights: Option<FileRights>,
     pub(crate) rights: Option<FileRights>,
     written_rights: Option<FileRights>,
     /// Rounds until the next write may follow.
     pause: u32,
-    /// The rounds since the oldest write that may be only in memory.
+    /// Maintenance rounds since the oldest write of the hints that may still be only in the page cache.
     cached_rounds: Option<u32>,
 }
 
 impl<D: Directory> Hints<D> {
-    /// Reads the file. `slot` is from before this start.
+    /// Reads the hints file. `slot` is the hard state record as it was before this start.
     pub(crate) fn open(log: &Log<D>, slot: &Slot) -> Hints<D> {
         let file = log.spare.background.try_open(HINTS_NAME).ok().filter(|file| file.size() == FILE_BYTES);
         let mut commit = EntryId::default();
@@ -97,7 +97,8 @@ impl<D: Directory> Hints<D> {
         self.write_new_rights(log, slot)
     }
 
-    /// Queues a write if the file lacks the rights. That happens once in a process.
+    /// Queues a write of the hints file if it lacks the digest of the current access rights. That happens once in a
+    /// process.
     pub(crate) fn write_new_rights(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         if self.rights == self.written_rights {
             return Ok(());

@@ -59,8 +59,8 @@ impl<D: Directory> LogStorage<D> {
             .map_err(|error| with_advice(error, RESTORE_ADVICE))
     }
 
-    /// Opens the storage of a stopped node whose data no other node may have. Damage is an error; nothing is
-    /// set aside.
+    /// Opens the storage of a stopped node that may have the only copy of its data. Damage is therefore an error, and
+    /// no file is set aside.
     ///
     /// # Errors
     /// As [`LogStorage::open`], and when the directory holds nothing of a node.

@@ -151,9 +151,9 @@ pub(crate) fn read_headers<D: Directory>(
 
 /// Reads the records of all segments, cuts off a torn tail, and makes the rest durable.
 ///
-/// The log must begin no later than directly after the newest snapshot, and must reach the durable mark of
-/// the hard state. The mark applies only to the segment that it names. For an older segment the successor
-/// tells where it ends, and it may have been truncated on purpose.
+/// There must be no gap between the newest snapshot and the log. The log must also reach the index that the hard state
+/// records as durable. That index is checked only in the segment for which it was recorded: an older segment may have
+/// been truncated on purpose, and ends where its successor begins.
 ///
 /// # Errors
 /// [`StorageError::Damaged`] when durable data is missing; nothing on disk is changed then.
@@ -247,8 +247,8 @@ impl<D: Directory> RecoveredLog<D> {
         Ok(())
     }
 
-    /// Reads records up to the successor's first index, or until the chain breaks. Returns the highest
-    /// `synced upto` among them.
+    /// Reads records up to the next segment's first index, or until one is invalid or does not follow the previous one.
+    /// Returns the highest index that any of them reports as durable.
     fn read_records(
         &mut self,
         segment: &mut Segment<D>,

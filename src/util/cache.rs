@@ -14,14 +14,14 @@ use arrayvec::ArrayVec;
 
 /// Most lookups that are prefetched together. Their memory must stay in the cache until they are done.
 pub(crate) const BATCH_LEN_MAX: usize = 32;
-/// Fewest lookups that are prefetched together. Fewer lookups gain less than the passes cost.
+/// Fewest lookups that are prefetched together. With fewer, prefetching costs more time than it saves.
 pub(crate) const BATCH_LEN_MIN: usize = 4;
 const CACHE_LINE_BYTES: usize = 64;
 /// Most cache lines of one slice that are prefetched. More would take the time and the cache that the rest of the batch
 /// needs.
 const TOUCHED_LINES_MAX: usize = 24;
 
-/// One element for each lookup.
+/// A list with one element for each of the lookups that are prefetched together.
 pub(crate) type Batch<T> = ArrayVec<T, BATCH_LEN_MAX>;
 
 /// Makes the processor load a value that nothing uses yet.

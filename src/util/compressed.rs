@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
-/// The longest text. It bounds the work of the turn that first needs a text.
+/// Most bytes of a text after decompression. It bounds how long the first use of a text can block the poll loop.
 const TEXT_BYTES_MAX: usize = 768 << 10;
 
 /// A text that takes memory only after its first use.
@@ -37,7 +37,7 @@ impl CompressedText {
         self.text.get_or_init(|| self.decompress().into_boxed_str())
     }
 
-    /// The text, for a caller that keeps it in another form.
+    /// Decompresses the text without caching it, for a caller that keeps it in another form.
     pub(crate) fn decompress(&self) -> String {
         let bytes = decompress_to_vec_with_limit(self.deflated, TEXT_BYTES_MAX);
         let bytes = bytes.expect("the tests read each text, so none is too long");

@@ -16,7 +16,7 @@ impl ClientId {
     }
 }
 
-/// Serves clients round robin, and the elements of each client in order. Its user bounds it.
+/// A queue that serves clients round robin, and the elements of each client in order. The caller must limit its size.
 #[derive(Debug)]
 pub(crate) struct FairQueue<T> {
     /// The elements of each client. No queue is empty.

@@ -50,8 +50,8 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed
-/// or removed the file before it released the lock. A file system without locks stops no process.
+/// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed or removed
+/// the file before it released the lock. On a file system without locks, the lock counts as taken successfully.
 #[must_use]
 pub fn claim(file: &File, path: &Path) -> bool {
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {

@@ -9,7 +9,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use crate::os::sockets::link_local_interfaces;
 
-/// On how many interfaces an address is tried. Those of containers have higher numbers than physical ones.
+/// Most network interfaces on which a link-local address is tried. Those of containers have higher numbers than
+/// physical ones, so they are left out first.
 const INTERFACES_MAX: usize = 8;
 
 /// Resolves a name or an IP address, which may block. A link-local address without an interface gets each of

@@ -8,7 +8,7 @@ pub fn is_loopback(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Whether `host` means a different host on each host that uses it.
+/// Whether `host` is `localhost` or a loopback address, and so cannot be used to reach another machine.
 pub(crate) fn is_localhost(host: &str) -> bool {
     is_loopback(host) || host.eq_ignore_ascii_case("localhost")
 }

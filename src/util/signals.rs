@@ -13,12 +13,12 @@ pub(crate) fn signal_of(number: i32) -> Option<Signal> {
     real_time_signals().find(|signal| signal.as_raw() == number)
 }
 
-/// The signals that this process was started with ignored, as `nohup` does with SIGHUP.
+/// The signals that were already ignored when this process started, as SIGHUP is under `nohup`.
 #[derive(Clone, Copy, Debug)]
 pub struct IgnoredSignals(u64);
 
 impl IgnoredSignals {
-    /// Asks the system. Without `/proc`, no signal counts as ignored.
+    /// Reads the signals that this process ignores. Without `/proc`, no signal counts as ignored.
     #[must_use]
     pub fn read() -> IgnoredSignals {
         IgnoredSignals(ignored_here())

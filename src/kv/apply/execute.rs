@@ -19,8 +19,8 @@ use crate::raft::types::Index;
 use crate::util::fair_queue::ClientId;
 
 impl Store {
-    /// Executes the write of the entry at `index`, unless its idempotency key was used before. Returns `None`
-    /// if it has removed `removals_max` keys or versions in this call; call it again to continue.
+    /// Executes the write of the entry at `index`, unless its idempotency key was used before. A large removal runs in
+    /// steps: after `removals_max` keys or versions, this returns `None` and must be called again.
     pub(in crate::kv) fn execute(
         &mut self,
         index: Index,

@@ -8,25 +8,26 @@ use crate::kv::store::Store;
 use crate::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_PREFIX_KEYS_MAX};
 
 impl Store {
-    /// Calls `name` with each key that may be granted to a write that is now queued for a lock or a slot.
+    /// Calls `name` with each key that a write in the queue for a lock or a slot may later get.
     ///
-    /// If neither this nor [`Store::name_changes`] of any later command names a key, then the key is the same
-    /// after these commands as it is now.
+    /// Together with [`Store::name_changes`], this tells which keys a series of unapplied commands can affect. A key
+    /// that neither function reports is the same after those commands as it is now.
     pub(crate) fn name_grants(&self, mut name: impl FnMut(Keys<'_>)) {
         for acquisition in self.lines.acquisitions() {
             self.name_grant(acquisition, &mut name);
         }
     }
 
-    /// Calls `name` with the key of an acquisition, unless it is a lock that is held. Such a lock is granted
-    /// only after a command that names its key anyway.
+    /// Calls `name` with the key that an acquisition may write. A lock that is held is left out: another command must
+    /// free it first, and the key is reported for that command.
     fn name_grant(&self, acquisition: &Acquisition, mut name: impl FnMut(Keys<'_>)) {
         if !acquisition.if_absent || !self.items.contains(&acquisition.key) {
             name(Keys::One(&acquisition.key));
         }
     }
 
-    /// Calls `name` with the keys that a later command may write, renew or delete: see [`Store::name_grants`].
+    /// Calls `name` with the keys that `command` may write, renew or delete when it is applied later.
+    /// [`Store::name_grants`] reports the keys that waiters may get as a result.
     pub(crate) fn name_changes(&self, id: WriteId, command: &Command, mut name: impl FnMut(Keys<'_>)) {
         match command {
             Command::Put { key, condition, .. }
@@ -99,7 +100,7 @@ impl Store {
         work.saturating_add(command.value_len())
     }
 
-    /// The present items that a transaction would read now.
+    /// The existing items that a transaction would read if it ran now.
     pub(crate) fn reads_of(&self, transaction: &Transaction) -> Vec<Item> {
         let is_read = |operation: &&Operation| matches!(operation, Operation::Get { .. });
         if !transaction.operations().any(|operation| is_read(&operation)) {

@@ -10,8 +10,8 @@ use crate::limits::APPLY_BYTES_PER_SCANNED_KEY;
 use crate::limits::levels::OUTCOMES_FORGET_LEVEL;
 
 impl Store {
-    /// Removes the values that this command forgets from the stored outcomes, with about as much work as for `max`
-    /// keys. Returns `None` if there is more to do; call it again to continue.
+    /// If the command forgets keys, removes their values from the transaction results that are stored for retries. One
+    /// call does about as much work as a scan of `max` keys. Returns `None` if it must be called again.
     pub(in crate::kv) fn forget_stored_values(&mut self, command: &Command, max: usize) -> Option<()> {
         let Some(keys) = self.forgotten_by(command) else { return Some(()) };
         loop {

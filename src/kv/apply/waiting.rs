@@ -100,8 +100,8 @@ impl Store {
         Some(Applied::Waiting)
     }
 
-    /// Makes the grant of a lock or slot with this idempotency key final. A retry has received its stored
-    /// outcome, so it must no longer be undone.
+    /// Makes the grant of a lock or slot with this idempotency key final. A grant is normally undone if its client has
+    /// disconnected, but this client has retried and is now told that it holds the lock.
     pub(in crate::kv) fn confirm_grant(&mut self, idempotency_key: &str) {
         self.lines.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
     }
@@ -167,8 +167,8 @@ impl Store {
         self.due_queues = postponed;
     }
 
-    /// Grants to the waiters of one queue, in order. Returns `false` if a waiter must wait for the next
-    /// entry, because an entry writes a key only once.
+    /// Gives the free lock or slots of one queue to its waiters, in order. Returns `false` if this entry has already
+    /// written a waiter's key. An entry writes a key only once, so that waiter must wait for the next entry.
     fn advance_queue(&mut self, index: Index, name: &QueueName) -> bool {
         let Some(first) = self.lines.first_in(name) else { return true };
         let mut vacancies = self.vacancies(&first.acquisition);

@@ -14,7 +14,7 @@ pub struct Renewal {
     pub ttl_ms: Option<u64>,
 }
 
-/// What a [`Renewal`] renews. It never gives a time to live to a key that has none, except by writing it.
+/// The keys that a [`Renewal`] applies to. A permanent key stays permanent, unless the target is `Value`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum RenewalTarget {
     /// One key, which must exist.
@@ -29,7 +29,8 @@ pub enum RenewalTarget {
         /// The prefix. It is not empty.
         prefix: String,
     },
-    /// A key that is written with this value, unless a renewal has the same result.
+    /// One key that must have this value. It is written like a put, unless it has the value already and a renewal would
+    /// give the same result.
     Value {
         /// The key.
         key: String,
@@ -55,8 +56,8 @@ pub struct Acquisition {
     pub ttl_ms: Option<u64>,
     /// The key must not exist. Always set for a lock.
     pub if_absent: bool,
-    /// The size of the semaphore: the key must exist already, or fewer than this many keys must have its
-    /// [`slot_prefix`]. `None`: the key is a lock.
+    /// The size of the semaphore, or `None` for a plain lock. The write gets a slot if its key exists already, or if
+    /// fewer than this many keys share its [`slot_prefix`].
     pub slots: Option<u32>,
     /// How long the client waits. Always set for a lock. The state machine does not count this time: the
     /// client's node leaves the queue when it is up.

@@ -4,8 +4,8 @@
 use crate::kv::command::Command;
 use crate::raft::types::Index;
 
-/// Marks an element of an `Expire` command as a stored outcome, when it is added to the revision. No key has
-/// so high a revision.
+/// The number that is added to a revision in an `Expire` command to say that the element is a stored outcome, and not a
+/// key. No real revision is this high.
 const OUTCOME_OFFSET: u64 = 1 << 62;
 
 /// What one element of an `Expire` command removes, with its revision.

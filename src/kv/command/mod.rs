@@ -118,7 +118,8 @@ pub enum Command {
     Token(Box<TokenChange>),
     /// Do nothing. The leader raises the cluster's format level for this command.
     Upgrade,
-    /// Give keys a lease. Most renewals need no entry: see `replica/renewal`.
+    /// Extend the time to live of keys, and give them a lease. With a lease, the leader handles most further renewals
+    /// in memory, without a log entry: see `replica/renewal`.
     Renew(Box<Renewal>),
     /// Delete renewed keys, whose deadlines only the leader knows. Only the leader proposes this.
     ExpireLeases {
@@ -140,17 +141,17 @@ pub enum Command {
     DropWaiters {
         /// The node.
         origin: NodeId,
-        /// Its process.
+        /// The node's start counter, which identifies the process.
         incarnation: Incarnation,
     },
-    /// Like [`Command::Delete`], but no version keeps a value of the key afterwards.
+    /// Like [`Command::Delete`], but also removes the key's old values from its version history.
     Forget {
         /// The key.
         key: String,
         /// Apply only if this holds.
         condition: Condition,
     },
-    /// Like [`Command::DeletePrefix`], but no version keeps a value of such a key afterwards.
+    /// Like [`Command::DeletePrefix`], but also removes the old values of those keys from their version history.
     ForgetPrefix {
         /// The prefix, of at most `KEY_BYTES_MAX` bytes.
         prefix: String,
@@ -160,7 +161,7 @@ pub enum Command {
         /// The budget in bytes, at most `VERSIONS_BYTES_MAX`. 0 keeps no versions.
         bytes: u64,
     },
-    /// Fit the versions to the memory and the disks of the nodes. Only the leader proposes this.
+    /// Limit the old versions of keys to the memory and disk space that the nodes have. Only the leader proposes this.
     LimitVersions(VersionLimits),
 }
 

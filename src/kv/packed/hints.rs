@@ -59,7 +59,7 @@ impl Hints {
         self.0[row] = [hint, self.0[row][0]];
     }
 
-    /// Makes room for the hints of this many keys. That loses the present ones.
+    /// Grows the table for a map with this many keys. Growing discards the existing hints.
     pub(super) fn grow_for(&mut self, keys: usize) {
         if keys > self.0.len() && (KEYS_MIN..=KEYS_MAX).contains(&keys) {
             self.0 = vec![Default::default(); keys.next_power_of_two()];

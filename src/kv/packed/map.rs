@@ -131,7 +131,7 @@ impl PackedMap {
         in_groups + self.position_in_group(end) - self.position_in_group(first)
     }
 
-    /// The number of keys that begin with `prefix`, if only text follows it. It visits none of them.
+    /// The number of keys that begin with `prefix`, without visiting them. The rest of each key must be UTF-8.
     pub(in crate::kv) fn count_with_prefix(&self, prefix: &[u8]) -> usize {
         // UTF-8 never has this byte.
         self.count_between(prefix, &[prefix, &[u8::MAX]].concat())

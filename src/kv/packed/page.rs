@@ -18,7 +18,8 @@ pub(in crate::kv) const PAGE_RECORDS_MAX: usize = 32;
 /// Most bytes in the key and the body of a record together, so that 16 bits can name each byte of a page.
 pub(in crate::kv) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
 const HEADER_BYTES: usize = 2;
-/// A page that is copied for a longer record gets room for this many more such changes.
+/// When a growing record forces a page to be reallocated, the page gets spare capacity of up to this many times that
+/// growth.
 const SPARE_GROWTHS: usize = 8;
 
 /// A key, and what the map holds for it.
@@ -175,8 +176,8 @@ impl Page {
         self.attached = before | (self.attached ^ before) >> 1;
     }
 
-    /// Takes the attachment of a record that is about to be replaced or removed, and leaves an empty one. A
-    /// clone would have to fetch its counter from memory.
+    /// Moves the long value (attachment) out of a record that is about to be replaced or removed, and leaves an empty
+    /// one. Cloning the `Arc` instead would have to load its reference count from memory.
     pub(in crate::kv) fn take_attachment(&mut self, position: usize) -> Option<Arc<[u8]>> {
         if !self.has_attachment(position) {
             return None;
@@ -260,8 +261,8 @@ impl Page {
         old.start..end
     }
 
-    /// Makes room for this many bytes in all. Growing in place would cut the next gap in the heap down to a size
-    /// that no page can use.
+    /// Makes room for `total_bytes`, by copying the page to a new allocation if necessary. Growing in place would use
+    /// part of the free heap block after the page, and leave a remainder too small for any other page.
     fn reserve(&mut self, total_bytes: usize, spare_bytes: usize) {
         if total_bytes > self.bytes.capacity() {
             let mut bytes = Vec::with_capacity(total_bytes + spare_bytes);

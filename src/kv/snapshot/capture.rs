@@ -105,7 +105,8 @@ impl Capture {
         is_complete
     }
 
-    /// Appends the next slice of the long value. All of it at once would be one more copy in memory.
+    /// Appends the next slice of a value that is written in several steps. Appending it whole would put a second copy
+    /// of it in memory.
     fn write_long_value(&mut self, out: &mut Vec<u8>, budget: usize) {
         let Some((value, offset)) = self.long_value.take() else { return };
         let end = value.len().min(offset.saturating_add(budget.max(SNAPSHOT_SLICE_BYTES)));

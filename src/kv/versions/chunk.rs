@@ -17,11 +17,11 @@ use crate::util::cache::{Batch, touch, touch_slice};
 pub(super) const CHUNK_BYTES_MAX: usize = 32 << 10;
 /// Most versions in a chunk. Removing one moves the spans of the later ones.
 const CHUNK_VERSIONS_MAX: usize = 512;
-/// Most bytes in a value that is copied into a chunk. A longer value keeps its own allocation. For a shorter
-/// one, that would pin a page of memory that it does not fill.
+/// Most bytes in a value that is copied into a chunk. A longer value keeps its own allocation. If a short value did so
+/// too, it could keep a mostly empty page of memory from being released.
 const PACKED_VALUE_BYTES_MAX: usize = 4 << 10;
-/// Most bytes in the two writer names of a version that is copied into a chunk. Copies of longer ones would
-/// exceed the version's cost.
+/// Most bytes in a version's two writer names (of the change and of the replaced item) for it to be copied into a
+/// chunk. With longer names, the copy would need more memory than the version is charged for.
 const PACKED_WRITERS_BYTES_MAX: usize = 112;
 /// What a version needs in the indexes besides its key, in bytes.
 const INDEX_BYTES: usize = 72;
@@ -84,7 +84,8 @@ fn is_long(version: &Version) -> bool {
     writers_bytes > PACKED_WRITERS_BYTES_MAX
 }
 
-/// The part of a version's cost that is left for holes, in bytes.
+/// How many unused bytes a chunk may keep on account of this version: the memory that the version is charged for, less
+/// what it really needs.
 #[inline(always)]
 fn hole_bytes_allowed_by(version: StoredVersion<'_>) -> usize {
     let StoredVersion::Packed(packed) = version else { return LONG_HOLE_BYTES };
@@ -92,7 +93,7 @@ fn hole_bytes_allowed_by(version: StoredVersion<'_>) -> usize {
 }
 
 impl Chunk {
-    /// The versions of neighbouring chunks, without holes. They must fit in one.
+    /// Merges neighbouring chunks into one, without the space of removed versions. The result must fit in a chunk.
     pub(super) fn joined(chunks: &[&Chunk]) -> Chunk {
         let used_bytes = chunks.iter().map(|chunk| chunk.used_bytes).sum();
         let mut bytes = Vec::with_capacity(used_bytes);
@@ -136,7 +137,7 @@ impl Chunk {
             && self.len() + other.len() <= CHUNK_VERSIONS_MAX
     }
 
-    /// Whether a version fits that has this size in a snapshot.
+    /// Whether the chunk has room for `version`, whose size in a snapshot is `snapshot_bytes`.
     pub(super) fn has_room_for(&self, version: &Version, snapshot_bytes: u64) -> bool {
         let has_bytes = self.bytes.len() + snapshot_bytes as usize <= CHUNK_BYTES_MAX;
         self.len() < CHUNK_VERSIONS_MAX && (has_bytes || is_long(version))

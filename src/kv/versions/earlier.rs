@@ -8,13 +8,14 @@ use crate::limits::{KEY_VERSIONS_MAX, VALUE_BYTES_MAX};
 
 const _: () = assert!(KEY_VERSIONS_MAX * 2 * VALUE_BYTES_MAX <= u32::MAX as usize, "their cost has 32 bits");
 
-/// The eviction priority of one key's earlier versions: their cost in the high bits, and the rank of the
-/// oldest in the low bits. The greatest is dropped first: the most costly, and of those the newest. That is
-/// usually the key that was just written, whose memory is still in the CPU cache.
+/// The eviction priority of one key's earlier versions (those before its last replaced value). The high bits hold their
+/// memory cost, and the low bits the position of the oldest. So the key with the highest cost loses a version first,
+/// and a tie goes to the newer position. That is usually the key that was just written, whose memory is still in the
+/// CPU cache.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Earlier(u128);
 
-/// The eviction priorities of all keys that have earlier versions.
+/// The eviction priorities of all keys that have *earlier* versions: those before the key's last replaced value.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct EarlierSet {
     keys: MaxSet<Earlier>,

@@ -11,11 +11,11 @@ use crate::kv::versions::index::{Summaries, Summary};
 use crate::kv::versions::list::{Place, VersionList};
 use crate::raft::types::Index;
 
-/// The divisor that gives creations and earlier versions their shares of the budget. A kind that exceeds its
-/// share is dropped first.
+/// Two kinds of versions are dropped first while they use more than `1 / SHARES` of the budget each: those that record
+/// a key's creation, and those before a key's last replaced value.
 const SHARES: u64 = 8;
 
-/// What the versions may cost, in bytes.
+/// The memory that the old versions of keys may use, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kv) struct Budget {
     pub(in crate::kv) without_repeats: u64,
@@ -26,9 +26,9 @@ pub(in crate::kv) struct Budget {
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Ledger {
     pub(super) list: VersionList,
-    /// For each entry that has lost some of its versions, but not all: how many.
+    /// The number of dropped versions of each log entry that still has some versions left.
     pub(super) dropped: BTreeMap<Index, u64>,
-    /// The cost of all versions but the repeats.
+    /// The memory charged for all versions, except those of writes that changed nothing.
     pub(super) bytes: u64,
     pub(super) repeat_bytes: u64,
     creation_bytes: u64,
@@ -107,7 +107,7 @@ impl Ledger {
         self.remove(place, position, summaries);
     }
 
-    /// Adds the newest version in the place of its key's repeat, which is at `repeat`.
+    /// Adds the newest version, and removes the key's version at `repeat`, which records a write that changed nothing.
     pub(super) fn push_over(&mut self, repeat: Position, version: &mut Version, summaries: &mut Summaries) {
         let first = self.list.get(self.list.place_of(repeat)).kept();
         version.date_back_to(first.expect("a repeat has an item"));
@@ -116,9 +116,9 @@ impl Ledger {
         self.drop_at(repeat, version.position.revision, summaries);
     }
 
-    /// Counts a version as lost for its entry. Call this before the version is dropped. The entry that is
-    /// being applied keeps its count even without a version, because more may follow. The version of an
-    /// unchanged write is no loss: there is nothing to undo.
+    /// Updates the count of dropped versions of the entry `revision`, before its version at `place` is dropped. The
+    /// count is deleted with the entry's last version, unless the entry is still being applied and may add more. The
+    /// version of a write that changed nothing is not counted, because there is nothing to undo.
     pub(super) fn count_loss(&mut self, place: Place, revision: Index, applying: Index) {
         let keeps_count = revision == applying || self.list.has_neighbour_of(place, revision);
         if !keeps_count {

@@ -135,7 +135,7 @@ impl VersionList {
         self.is_of(self.find(Position::first_of(revision)), revision)
     }
 
-    /// Whether the version before or after this place is of this entry.
+    /// Whether the version before or after this place has this revision.
     pub(super) fn has_neighbour_of(&self, place: Place, revision: Index) -> bool {
         self.is_of(self.next(place), revision)
             || self.previous(place).is_some_and(|previous| self.is_of(previous, revision))
@@ -237,8 +237,8 @@ impl VersionList {
         self.limit_holes(place.chunk);
     }
 
-    /// Compacts a chunk if removed versions have left too many holes in it. The chunks at both ends may have
-    /// more holes. The oldest is usually about to be emptied, and the newest has its full size anyway.
+    /// Compacts a chunk if removed versions have left too much unused space in it. The first and the last chunk may
+    /// have more: the first is usually about to be emptied, and the last is allocated at full size anyway.
     fn limit_holes(&mut self, number: usize) {
         let chunk = &self.chunks[number];
         let is_at_end = number == 0 || number + 1 == self.chunks.len();
@@ -294,7 +294,7 @@ mod tests {
         Version { key: step.to_string().into(), position, attribution, size: Some(step), before }
     }
 
-    /// Lets one version lose its value, or removes it.
+    /// Removes one version, or only its value.
     fn lose_one(list: &mut VersionList, plain: &mut Vec<Version>, rng: &mut Rng) {
         let row = rng.range(0, 1 << 20) as usize % plain.len();
         let version = plain.remove(row);

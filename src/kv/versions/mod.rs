@@ -136,13 +136,14 @@ impl Versions {
         self.limits
     }
 
-    /// How many versions of this entry were dropped. 0 if none is left.
+    /// How many versions of this log entry were dropped. The count is deleted with the entry's last version, so the
+    /// result is 0 from then on.
     #[must_use]
     pub fn dropped_of(&self, revision: Index) -> u64 {
         self.ledger.dropped.get(&revision).copied().unwrap_or(0)
     }
 
-    /// What the versions may cost while keys and waiters use this much memory.
+    /// The memory that versions may use while keys and waiters use `used_bytes`.
     pub(super) fn budget(&self, used_bytes: u64) -> Budget {
         let mut with_repeats = budget_for(self.keep_bytes).with_repeats;
         if let Some(memory_bytes) = self.limits.memory_bytes {
@@ -219,8 +220,9 @@ impl Versions {
         }
     }
 
-    /// Adds the newest version. The key loses its oldest one if it has too many. This also drops versions as
-    /// [`Versions::trim`] would, while they belong to the same key, and returns their number.
+    /// Adds the newest version, and drops the key's oldest one if the key has too many. Then it enforces the budget
+    /// like [`Versions::trim`], but stops at the first version of another key. Returns how many versions it dropped for
+    /// the budget.
     pub(super) fn push(&mut self, key: &str, mut version: Version, budget: Budget) -> usize {
         let applying = version.position.revision;
         if !self.admits(&version, budget) {
@@ -250,8 +252,8 @@ impl Versions {
         count
     }
 
-    /// Whether a new version is to be stored. An entry that has filled the budget alone keeps its first
-    /// versions and adds no more, so the rest of a mass deletion is quick.
+    /// Whether a new version is to be stored. Once the versions of a single log entry fill the whole budget, its
+    /// further versions are skipped. That keeps the rest of a mass deletion quick.
     fn admits(&self, version: &Version, budget: Budget) -> bool {
         let bytes = self.ledger.bytes + version.cost();
         if version.is_repeat() {
@@ -275,7 +277,7 @@ impl Versions {
         });
     }
 
-    /// Removes and returns the version that the entry which is being applied has given this key already.
+    /// Removes and returns the key's newest version, if the entry that is being applied has created it.
     pub(super) fn take_back(&mut self, key: &str, applying: Index) -> Option<Version> {
         if self.ledger.list.newest()?.revision != applying {
             return None;
@@ -406,7 +408,7 @@ impl Versions {
         self.fit_in(budget_for(self.keep_bytes))
     }
 
-    /// Whether the section of a snapshot fits its versions.
+    /// Checks a loaded snapshot: each entry that has a count of dropped versions must still have a version.
     pub(super) fn is_consistent(&self) -> bool {
         self.ledger.dropped.keys().all(|revision| self.ledger.list.has_any_of(*revision))
     }

@@ -65,7 +65,8 @@ impl Views {
     }
 
     /// Cancels scans until the old items that are saved for them fit in their limit. Slow clients must not make the
-    /// node keep copies of all data. Listings give way to the backup, because their clients can continue with pages.
+    /// node keep copies of all data. Listings are cancelled before the backup, because their clients can fetch the rest
+    /// page by page.
     fn limit_saved_bytes(&mut self) {
         while self.saves_too_much() {
             // The memory is needed now, so it is freed at once. The limit bounds that work.

@@ -67,7 +67,7 @@ pub trait Directory: Clone + 'static {
         self.list().is_ok_and(|names| !names.iter().any(|other| other == name))
     }
 
-    /// Whether this name now belongs to another file than `file`.
+    /// Whether `name` now refers to a different file than the open `file`.
     #[doc(hidden)]
     fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
         false
@@ -157,14 +157,14 @@ pub trait Helper<D: Directory> {
     /// As [`Helper::poll`].
     fn wait(&mut self) -> io::Result<bool>;
 
-    /// Starts an inspection, which ends before any later batch begins.
+    /// Starts a background check that the node's files still exist. It ends before any later batch begins.
     #[doc(hidden)]
     fn inspect(&mut self, directory: &D, inspection: Inspection<D::Writer>) {
         inspect(directory, inspection);
     }
 }
 
-/// Makes the system calls of an inspection, and sends its findings.
+/// Checks that the files listed in `inspection` still exist, and sends the findings back.
 pub(super) fn inspect<D: Directory>(directory: &D, inspection: Inspection<D::Writer>) {
     let Inspection { needed, mut spares, includes_directory, reply } = inspection;
     let lost = needed.into_iter().find(|file| is_gone(directory, file)).map(|file| file.name);

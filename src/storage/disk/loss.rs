@@ -6,13 +6,14 @@
 
 use std::cell::Cell;
 
-/// Whether files were lost. Both queues of a directory share it.
+/// Records whether another program has deleted files that the running node needs. The directory's two write queues
+/// share this record.
 #[derive(Default, Debug)]
 pub(super) struct Loss {
     /// Whether startup has created all files, so that a missing file counts as lost.
     pub(super) is_possible: Cell<bool>,
-    /// Whether a needed file was found missing. It stays set: a file that comes back may be a copy, while the
-    /// node writes to the deleted one.
+    /// Whether a needed file was found missing. It stays set even if the file reappears: that may be a copy, while the
+    /// node still writes to the deleted original.
     pub(super) has_happened: Cell<bool>,
 }
 

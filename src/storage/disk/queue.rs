@@ -22,8 +22,8 @@ pub(super) struct Queue<D: Directory> {
     /// The file names in the renames and removals of the batch that the helper is executing. `None`: no batch
     /// is running.
     pub(super) in_flight: Option<Vec<String>>,
-    /// The error of a failed batch. Such a batch stays in flight, and fails each later wait. So a caller that
-    /// tolerates an error of its own action, such as a full disk, cannot make the batch count as durable.
+    /// The error of a failed batch, which every later wait returns again. Otherwise a caller that tolerates some
+    /// errors, such as a full disk, could swallow it, and the batch would then count as durable.
     pub(super) failure: Option<(io::ErrorKind, String)>,
     /// Whether a checksum check or a fill has failed since the last `WriteBehind::take_mismatch`.
     pub(super) has_mismatch: bool,

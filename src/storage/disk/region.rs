@@ -83,8 +83,8 @@ pub trait Writer {
     /// When a system call fails.
     fn check(&self, offset: usize, len: usize, crc: u32) -> io::Result<bool>;
 
-    /// Writes `size` zeros, page by page. After a large write Linux caches the file in large folios. Every
-    /// small append would then be accounted, and on some paths written, as a whole folio.
+    /// Writes `size` zeros, page by page. One large write would make Linux cache the file in large groups of pages
+    /// (folios). Every small append would then count as a write of a whole folio, and sometimes cause one.
     ///
     /// # Errors
     /// When a system call fails.
@@ -203,9 +203,9 @@ impl MappedFile {
     }
 }
 
-/// Maps the file twice, to check that as much address space again is free: memory and log grow until the next
-/// snapshot. Where address space is scarce, a new file should fail, which can wait, and not an allocation,
-/// which ends the process.
+/// Maps the file, and checks with a second, temporary map that as much address space is still free. The heap and the
+/// log need that room to grow until the next snapshot. If address space runs out, it is better to fail here: a new file
+/// can wait, but a failed heap allocation ends the process.
 fn map_with_headroom(file: &File, size: usize) -> io::Result<MmapRaw> {
     let map = MmapOptions::new().len(size).map_raw_read_only(file)?;
     let headroom = MmapOptions::new().len(size).map_raw_read_only(file)?;

@@ -101,7 +101,7 @@ impl<D: Directory> WriteBehind<D> {
         names.map_err(io_error("list the files in", queue.directory.path("")))
     }
 
-    /// Whether no file has this name, and no queued change of this queue explains that.
+    /// Whether the file is missing, although this queue has no pending rename or removal of it.
     pub(crate) fn lacks(&self, name: &str) -> bool {
         let queue = self.0.borrow();
         !queue.affects(name) && queue.directory.lacks(name)
@@ -137,7 +137,8 @@ impl<D: Directory> WriteBehind<D> {
         self.0.borrow().loss.has_happened.get()
     }
 
-    /// Creates a file of zeros: see [`Directory::create`]. After a loss of files, the disk seems to be full.
+    /// Creates a file of zeros: see [`Directory::create`]. Once another program has deleted files of the node, this
+    /// fails as if the disk were full.
     pub(crate) fn create(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
         self.expect_now(&[NeededFile::named(HARD_STATE_NAME)]);
         let created = if self.has_lost_files() {
@@ -148,7 +149,8 @@ impl<D: Directory> WriteBehind<D> {
         created.map_err(io_error("create", self.path(name)))
     }
 
-    /// Opens a spare file of `size`, or a replacement if it was deleted: its space may have been promised.
+    /// Opens a file that was preallocated for a future segment. If it was deleted, a replacement of `size` is created,
+    /// because entries may already have been accepted that need its space.
     pub(crate) fn open_spare(&self, name: &str, size: usize) -> Result<OpenFile<D>, StorageError> {
         match self.open_unread(name) {
             Err(_) if self.lacks(name) => {}

@@ -340,7 +340,8 @@ impl<D: Directory> Log<D> {
         Ok(std::mem::replace(&mut self.segments, vec![segment]))
     }
 
-    /// Removes and returns the segments that hold only entries up to `covered`, except for the margin.
+    /// Removes and returns the segments that hold only entries up to `covered`. `log_margin_bytes` of those entries
+    /// stay, for peers that lag a little.
     fn remove_covered(&mut self, covered: Index) -> Vec<Segment<D>> {
         let mut first_kept = self.segments.len() - 1;
         let mut margin = self.active().bytes_up_to(covered) as u64;
@@ -360,8 +361,8 @@ impl<D: Directory> Log<D> {
         self.remove_first(first_kept)
     }
 
-    /// The position of the first segment from which on all are clean: they have no entry up to `last`, and no
-    /// bytes from a previous use of their file. `None` if the last segment is not clean.
+    /// The position at which the log's final run of clean segments begins. A clean segment has no entry up to `last`,
+    /// and no bytes from a previous use of its file. `None` if the last segment is not clean.
     pub(crate) fn first_clean(&self, last: Index) -> Option<usize> {
         let is_clean =
             |segment: &&Segment<D>| segment.header.base_index > last && segment.header.stale_end == 0;

@@ -32,9 +32,9 @@ pub(crate) const RECORD_PREFIX_BYTES: usize = 16;
 pub(crate) struct Salt(pub(crate) u64);
 
 impl Salt {
-    /// The salt of segment `seq`. Segment numbers are never reused, so it is unique in the directory even if
-    /// the random half is poor: no record from a file's previous use can pass as current. The random half
-    /// keeps client values from passing as records.
+    /// The checksum salt of segment `seq`: half segment number, half random. Segment numbers are never reused, so old
+    /// records in a reused file fail their checksums even if the random numbers repeat. The random half keeps a client
+    /// from crafting a value that looks like a valid record.
     pub(crate) fn new(seq: u64, random: u64) -> Salt {
         Salt((random << 32) | (seq & u64::from(u32::MAX)))
     }

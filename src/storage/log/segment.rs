@@ -70,12 +70,12 @@ pub(crate) struct SegmentHeader {
     pub(crate) stale_end: u32,
 }
 
-/// The bytes after the last record that are from the current use of the file.
+/// What was written to a segment after its last valid record. Old content of a reused file does not count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Leftover {
-    /// Bytes from the end of the records to the last byte known to be from the current use.
+    /// Bytes from the end of the valid records to the last byte that is known to have been written to this segment.
     pub(crate) bytes: usize,
-    /// The largest `synced upto` of the undamaged records among them.
+    /// The highest index that any intact record in these bytes reports as durable.
     pub(crate) synced_upto: Index,
 }
 

@@ -27,8 +27,8 @@ use crate::storage::log::segment::{SEGMENT_HEADER_BYTES, Segment, segment_name, 
 /// At least this many compacted segment files are kept for reuse. With much data, the node keeps as many as
 /// the log needs until the next snapshot.
 pub const REUSED_SEGMENTS_MIN: usize = 3;
-/// Most segment files that are counted for the longer log that old versions of keys cause, when files are
-/// kept for reuse. That log is up to three times as long as the default `snapshot_log_size`.
+/// A cap on the estimate of how many segment files to keep for reuse when a snapshot is mostly old versions of keys.
+/// The log then grows longer between snapshots, up to three times the default `snapshot_log_size`.
 pub const REUSED_FOR_VERSIONS_MAX: usize = 6;
 /// While the disk is full, only one in this many calls that need space tries to allocate it again.
 pub const RESERVE_TRIES_APART: u32 = 100;
@@ -66,11 +66,11 @@ pub(crate) struct SpareFiles<D: Directory> {
     next: u64,
     /// The larger file, if there is one.
     large: Option<LargeFile>,
-    /// Whether new segments avoid files with old content. Set during an erasure, which would otherwise need
-    /// another snapshot.
+    /// Whether new segments avoid files with old content. Set while forgotten values are erased from the disk: such a
+    /// file may contain them, and it could leave the log only after another snapshot.
     pub(crate) avoids_used: bool,
-    /// Whether the disk counts as full without a second spare file. A follower cannot refuse the leader's
-    /// entries, so it must report a full disk while its reserve is still unused.
+    /// Whether the disk counts as full as soon as there is no space for a second spare file. A follower cannot refuse
+    /// the leader's entries, so it must report a full disk while it still has one file for them.
     pub(crate) keeps_second: bool,
     /// Set while the disk is believed to be full.
     no_space: Option<NoSpace>,
@@ -180,9 +180,9 @@ impl<D: Directory> SpareFiles<D> {
         self.files.push_back(SpareFile { name: spare_name(number), stage });
     }
 
-    /// Takes the files of segments that a snapshot of `snapshot_bytes` has replaced, oldest first, and
-    /// removes those that are not needed. The next snapshot is due when the log has grown to a fraction of
-    /// that size, and the log keeps growing while it is written. That determines how many files to keep.
+    /// Keeps the files of compacted segments (`old`, oldest first) for reuse, and removes the surplus. It keeps enough
+    /// for the log to grow until the next snapshot is complete, which it estimates from `snapshot_bytes`, the size of
+    /// the latest snapshot.
     pub(crate) fn retire(&mut self, old: Vec<Segment<D>>, snapshot_bytes: u64) -> Result<(), StorageError> {
         // If the snapshot is mostly versions of keys, the log grows longer. The retired files show that.
         let retired = old.len().saturating_sub(1).min(REUSED_FOR_VERSIONS_MAX);
@@ -232,9 +232,9 @@ impl<D: Directory> SpareFiles<D> {
         Ok(had_more)
     }
 
-    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes`
-    /// bytes left. With 0 `bytes`, ensures that a segment can be started. For growth, one spare file must be
-    /// left afterwards.
+    /// Ensures that entries of `bytes` in total can be appended when the active segment has `free_bytes` bytes left.
+    /// With 0 `bytes`, ensures that a segment can be started. Entries that grow the data must leave one spare file
+    /// unused.
     ///
     /// # Errors
     /// When the disk fails. A full disk is not an error.
@@ -433,8 +433,8 @@ impl<D: Directory> SpareFiles<D> {
         self.files.len() >= FILES_WHEN_NOT_FULL
     }
 
-    /// Creates one more file if the disk has space. If it has not, the disk does not count as full for that: no
-    /// entry needs the file.
+    /// Creates one more spare file if the disk has space. A failure does not mark the disk as full, because no entry
+    /// needs this file.
     pub(crate) fn try_to_add(&mut self) -> Result<(), StorageError> {
         let no_space = self.no_space;
         let is_added = self.ensure_files(self.files.len() + 1)?;
@@ -495,8 +495,9 @@ impl<D: Directory> SpareFiles<D> {
     }
 }
 
-/// An upper bound for the size of the records of entries with `bytes` in total. Small entries come in
-/// batches, and none is smaller than its header. A total above the limit for a batch is a single entry.
+/// An upper bound on the disk space for entries of `bytes` in total, with each record's prefix and padding. That
+/// overhead at most doubles a batch of small entries, because it is no larger than an entry's header. A total above the
+/// limit for a batch is a single entry, so the overhead grows no further.
 fn records_bytes_most(bytes: usize) -> usize {
     bytes + bytes.min(APPEND_ENTRIES_BYTES_MAX) + 2 * ENTRY_HEADER_BYTES
 }

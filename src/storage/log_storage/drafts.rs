@@ -72,8 +72,8 @@ impl<D: Directory> LogStorage<D> {
         self.try_to_begin_draft(last, bytes)
     }
 
-    /// Finishes the draft as far as the helper has come. `expected` is set only for a snapshot from the
-    /// leader.
+    /// Advances the final stages of the unfinished snapshot file, and returns when the helper thread is busy.
+    /// `expected` is set only for a snapshot from the leader, which is finished in one call.
     pub(super) fn finish_draft(
         &mut self,
         expected: Option<SnapshotMeta>,

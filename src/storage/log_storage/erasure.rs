@@ -13,10 +13,11 @@ use crate::raft::storage::{ErasureStage, StorageError};
 use crate::raft::types::Index;
 use crate::storage::disk::directory::Directory;
 
-/// An empty file that says that an erasure is due. Releases that do not know it leave it alone.
+/// The name of an empty file which records that forgotten values must still be erased from the disk. Releases that do
+/// not know the file leave it alone.
 pub(crate) const ERASURE_MARK: &str = "erasure-due";
 
-/// Whether an erasure is due, and whether one is in progress.
+/// The state of the erasure of forgotten values from the disk: whether one is due, and whether one is in progress.
 #[derive(Debug)]
 pub(super) struct Erasure {
     pub(super) is_due: bool,
@@ -40,7 +41,8 @@ impl Erasure {
 }
 
 impl<D: Directory> LogStorage<D> {
-    /// Creates or removes [`ERASURE_MARK`]. Snapshots get their names in the same queue, so none overtakes it.
+    /// Creates or removes [`ERASURE_MARK`]. It uses the queue that also renames finished snapshots, so the mark is
+    /// durable before any later snapshot is.
     pub(super) fn mark_erasure(&mut self, is_due: bool) -> Result<(), StorageError> {
         self.erasure.is_due = is_due;
         if is_due == self.erasure.has_mark {
@@ -88,15 +90,17 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// The last entry of the erasure in progress, unless it has to wait. A file is overwritten only when its
-    /// new name is durable. And while a draft is being renamed, the file reserved for the next snapshot still
-    /// holds the newest one.
+    /// The last entry that the running erasure must remove from the disk. `None` if there is no erasure, or if it must
+    /// wait before it overwrites files. It waits for queued renames, because a file may be overwritten only when its
+    /// new name is durable. It also waits for an unfinished snapshot: until that is renamed, the file reserved for the
+    /// next snapshot may still hold the newest one.
     pub(super) fn erasure_to_advance(&self) -> Option<Index> {
         let last = self.erasure.last?;
         if self.directory.has_name_changes() || self.snapshots.draft.is_some() { None } else { Some(last) }
     }
 
-    /// Does the next step of the erasure. The background helper must be idle, and no spare file may be used.
+    /// Does the next step of erasing the entries up to `last` from the disk. The background helper must be idle, and no
+    /// spare file may still hold old content.
     pub(super) fn advance_erasure(&mut self, last: Index) -> Result<(), StorageError> {
         let is_covered = self.current_erasure_stage() == ErasureStage::Working;
         let snapshot = self.snapshots.meta().unwrap_or_default();
@@ -111,9 +115,9 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// Continues the log in a file without old content, if one is available. The last spare file is the
-    /// reserve of a full disk. It is taken only if the snapshot covers the whole log, because the old
-    /// segments then become spare files at once.
+    /// Continues the log in a spare file without old content, if one is available. The last spare file is normally kept
+    /// for a full disk. It is taken only if the snapshot covers the whole log, because the old segments then become
+    /// spare files at once.
     fn start_clean_segment(&mut self, is_covered: bool) -> Result<(), StorageError> {
         if is_covered && self.log.spare.has_any() {
             self.write_hard_state()?;

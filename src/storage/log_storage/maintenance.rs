@@ -160,8 +160,8 @@ impl<D: Directory> LogStorage<D> {
         needed
     }
 
-    /// Lets each helper thread check that the files which it renames still exist. The directory's path may
-    /// lead to another disk by now, so the log's helper is not the one that checks the path.
+    /// Asks each helper thread to check that the files which it manages still exist. The background helper also checks
+    /// the directory's path: that may lead to another disk by now, which must not delay the log's helper.
     fn inspect(&mut self) {
         self.directory.inspect_files(self.needed_files(), self.log.spare.names());
         self.background.inspect_directory(self.snapshots.needed_files());
@@ -190,9 +190,9 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// Removes the files that were set aside, and returns whether there were any. Called when the node has
-    /// caught up, or when a full disk prevents that. The second case is safe too: only a leader sends it
-    /// data, so the cluster works and has every committed entry.
+    /// Removes the damaged or outdated files that were set aside, and returns whether there were any. Called when the
+    /// node has caught up, or when it lacks the disk space to do so. The second case is safe too: the node is receiving
+    /// data from a leader, so the cluster works and has every committed entry.
     pub(super) fn remove_set_aside(&mut self) -> Result<bool, StorageError> {
         let had_some = self.has_set_aside();
         for name in self.set_aside.drain(..) {

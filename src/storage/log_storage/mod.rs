@@ -74,7 +74,7 @@ pub struct LogStorage<D: Directory> {
     received_snapshot_failed: bool,
     /// Files were removed since both helpers were last idle, so a full disk may have space again.
     is_freeing: bool,
-    /// What the last inspection has seen. `None` until the helpers start.
+    /// The result of the last periodic check of the working directory. `None` until the helper threads start.
     inspected: Option<DirectoryState>,
     /// Counters for the metrics.
     usage: StorageUse,

@@ -8,7 +8,7 @@ use crate::storage::disk::directory::Directory;
 use crate::storage::disk::write_behind::OpenFile;
 use crate::storage::snapshot::format::{SNAPSHOT_HEADER_BYTES, SnapshotHeader, content_offset, encode_table};
 
-/// A draft and its file.
+/// An unfinished snapshot, and the file that it is written to.
 #[derive(Debug)]
 pub(crate) struct Draft<D: Directory> {
     pub(crate) file: OpenFile<D>,

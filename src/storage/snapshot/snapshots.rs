@@ -24,7 +24,8 @@ use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapsh
 /// Otherwise it is removed.
 pub const SNAPSHOT_SLACK_BYTES: usize = 1 << 20;
 
-/// The names for the draft or the reserve. The second is needed only while a corrupt draft keeps the first.
+/// The temporary names for the file of the next snapshot. The second is needed only while a file that failed
+/// verification still has the first.
 pub(crate) const SNAPSHOT_TEMPORARIES: [&str; 2] = ["snapshot.tmp", "snapshot-2.tmp"];
 
 /// The snapshot files. The background helper executes all changes to them.
@@ -75,7 +76,7 @@ impl<D: Directory> Snapshots<D> {
         Snapshots { background, newest, draft: None, reserve: None, is_corrupt: false, corrupt_file: None }
     }
 
-    /// Adopts a file from the last process as the reserve, or removes it.
+    /// Adopts a temporary file from the last process as the file for the next snapshot, or removes it.
     pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
         let size = match self.background.open_unread(name) {
             Ok(file) => file.size(),
@@ -105,7 +106,7 @@ impl<D: Directory> Snapshots<D> {
         }
     }
 
-    /// The file of the newest snapshot, if it must exist now.
+    /// The snapshot file that must exist on disk: that of the newest snapshot, except while a successor replaces it.
     pub(crate) fn needed_files(&self) -> Vec<NeededFile<D::Writer>> {
         match &self.newest {
             // While a draft gets its name, the newest snapshot gives up its own.
@@ -128,8 +129,8 @@ impl<D: Directory> Snapshots<D> {
         newest.read(offset, len)
     }
 
-    /// Begins a draft. Returns `false` if there is no space; the reserve is then kept for a smaller snapshot.
-    /// With `must_be_clean`, no bytes of an earlier snapshot stay after the content.
+    /// Begins a draft, the file of a new snapshot. Returns `false` if there is no space; the preallocated file is then
+    /// kept for a smaller snapshot. With `must_be_clean`, no bytes of an earlier snapshot stay after the content.
     pub(crate) fn begin(
         &mut self,
         last: EntryId,
@@ -161,7 +162,8 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
-    /// Drops the current draft, and makes the reserve fit a content of `bytes`. Returns `false` if there is no space.
+    /// Drops the unfinished snapshot, and preallocates a file for a snapshot of `bytes`. Returns `false` if there is no
+    /// space.
     pub(crate) fn reserve_for(&mut self, bytes: u64) -> Result<bool, StorageError> {
         self.release_draft(bytes)?;
         // Another program may have deleted it.
@@ -177,8 +179,8 @@ impl<D: Directory> Snapshots<D> {
         self.reserve_file(snapshot_file_bytes(bytes))
     }
 
-    /// Drops the current draft and makes its file the reserve. Removes the reserve if it is far too large for
-    /// `bytes`, and returns whether it did.
+    /// Drops the unfinished snapshot, and keeps its file for the next one. Removes the kept file if it is far too large
+    /// for `bytes`, and returns whether it did.
     pub(crate) fn release_draft(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if let Some(draft) = self.draft.take() {
             let size = draft.file.size();
@@ -205,7 +207,7 @@ impl<D: Directory> Snapshots<D> {
         name.to_owned()
     }
 
-    /// Creates or extends the reserve to at least `size`. Returns `false` if there is no space.
+    /// Creates or extends the file for the next snapshot to at least `size`. Returns `false` if there is no space.
     fn reserve_file(&mut self, size: usize) -> Result<bool, StorageError> {
         if let Some(reserve) = &self.reserve
             && reserve.size >= size
@@ -256,7 +258,8 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
-    /// Handles the end of the helper's batch: see [`SpareFiles::on_filled`](crate::storage::log::spare).
+    /// Records that the helper thread has overwritten the file for the next snapshot with zeros. If the disk had no
+    /// space for that, the file is removed.
     pub(crate) fn on_filled(&mut self, has_space: bool) -> Result<(), StorageError> {
         let Some(reserve) = self.reserve.take_if(|reserve| reserve.is_filling) else { return Ok(()) };
         if !has_space {
@@ -317,7 +320,7 @@ impl<D: Directory> Snapshots<D> {
         Ok(SnapshotProgress::More)
     }
 
-    /// Makes the file of the newest snapshot the reserve, or removes it. Its successor has `bytes` of
+    /// Keeps the file of the snapshot that is being replaced for reuse, or removes it. The new snapshot has `bytes` of
     /// content, and has been renamed already.
     fn retire_newest(&mut self, bytes: u64) -> Result<(), StorageError> {
         let Some(newest) = &self.newest else { return Ok(()) };
@@ -341,7 +344,7 @@ impl<D: Directory> Snapshots<D> {
         self.corrupt_file = self.draft.take().map(|draft| draft.file.name);
     }
 
-    /// Drops the draft. Its file becomes the reserve if it is useful.
+    /// Drops the unfinished snapshot. Its file is kept for the next snapshot if it is useful.
     pub(crate) fn drop_draft(&mut self) -> Result<(), StorageError> {
         let Some(draft) = self.draft.take() else { return Ok(()) };
         let size = draft.file.size();
@@ -349,7 +352,8 @@ impl<D: Directory> Snapshots<D> {
     }
 }
 
-/// Whether the file for a snapshot cannot be had now, although the disk works.
+/// Whether the error is treated as a lack of space for a snapshot, and not as a disk failure: the disk is full, or the
+/// file is too large or missing.
 fn is_no_space(error: &StorageError) -> bool {
     let StorageError::Io { source, .. } = error else { return false };
     error.is_disk_full() || matches!(source.kind(), ErrorKind::FileTooLarge | ErrorKind::NotFound)
