@@ -58,7 +58,8 @@ fn write_help_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces each line that is only a link into `src/packages` with that file, so that the clients have one copy.
+/// Replaces each line of a help page that is only a link into `src/packages` with that file's code. So the source of
+/// each client library exists only once in the repository.
 fn with_packages(markdown: &str) -> io::Result<String> {
     let mut page = String::new();
     for line in markdown.lines() {

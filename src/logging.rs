@@ -206,19 +206,21 @@ fn priority(level: Level) -> &'static str {
     }
 }
 
-/// Text for standard error that is not a log record. It may quote keys, which must not control a terminal.
+/// Formats text for standard error that is not a log record. The text may quote keys, so control characters are escaped
+/// before they reach a terminal.
 fn message(level: Level, text: &str) -> String {
     let escaped = for_terminal(&hide_credentials(text));
     let prefix = priority(level);
     escaped.split('\n').flat_map(|line| [prefix, line, "\n"]).collect()
 }
 
-/// Writes a warning of a client command, which may wait for its reader. Write errors are ignored.
+/// Writes a client command's warning to standard error, and blocks if that is a full pipe. Write errors are ignored.
 pub fn write_warning(text: &str) {
     let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
-/// Like [`write_warning`], but drops the lines for which standard error has no space. A later call counts them.
+/// Writes a warning like [`write_warning`], but never blocks: lines for which standard error has no space are dropped.
+/// A later call reports how many were dropped.
 pub(crate) fn try_write_warning(text: &str) {
     static WRITER: LazyLock<Mutex<LineWriter<Box<dyn AsFd + Send>>>> =
         LazyLock::new(|| Mutex::new(LineWriter::new(standard_error())));

@@ -32,12 +32,12 @@ use crate::util::credentials::hide_credentials;
 use crate::util::entropy::entropy;
 use crate::util::loopback::is_loopback;
 
-/// Operators know these log lines by the name of the program, not by that of this module.
+/// The target of this module's log lines: the program's name, which operators know, instead of the module's path.
 const LOG_TARGET: &str = "keva";
 
-/// Prints the reason for a failure to standard error. That must not panic if standard error is closed, or
-/// block if it is full: a supervisor waits for the exit to restart the process. Only a log file on a hanging
-/// disk delays the exit.
+/// Runs the program, and prints the reason for a failure to standard error. Printing must not panic if standard error
+/// is closed, or block if it is full, because a supervisor waits for the exit to restart the process. Only a log file
+/// on a hanging disk delays the exit.
 #[must_use]
 pub fn run_program() -> ExitCode {
     let result = run();
@@ -127,8 +127,8 @@ fn start_node(arguments: &NodeArguments) -> Result<(), Failure> {
     }
 }
 
-/// Reads the settings and all files that they name. The flag says that the node in the working directory must
-/// be renamed.
+/// Reads the settings and all files that they name. Also returns whether the node in the working directory must be
+/// renamed.
 fn read_settings(arguments: &NodeArguments, file: &ConfigFile) -> Result<(Settings, bool), Failure> {
     let renamed = settings_with_new_name(arguments, file);
     let is_renamed = renamed.is_some();

@@ -37,8 +37,8 @@ pub struct BodyReader {
 }
 
 impl Routed {
-    /// Asks for a body of up to `bytes_max` bytes. Check the rights that the head shows first, so that a
-    /// client without them need not send its body.
+    /// Asks for the request's body, of up to `bytes_max` bytes. Before calling this, check the rights that can be
+    /// judged from the head alone, so that a client without them need not send its body.
     pub fn needs_body(
         bytes_max: usize,
         finish: impl FnOnce(Vec<u8>) -> Result<Action, Problem> + 'static,
@@ -117,7 +117,7 @@ pub enum Effect {
     None,
     /// Keys or tokens.
     Write,
-    /// The time to live of keys, usually without the log.
+    /// The time to live of keys. A renewal usually needs no log entry.
     Renewal,
     /// A key, after the request has waited in the queue of a lock.
     Wait,
@@ -134,7 +134,7 @@ pub struct Stream {
     pub head: StreamHead,
     /// The source of the response's body.
     pub source: StreamSource,
-    /// Replaces the form of errors that the request's path selects.
+    /// The format for this stream's errors, if it differs from the usual one for the request's path.
     pub error_form: Option<ErrorForm>,
 }
 
@@ -286,7 +286,7 @@ impl Submission {
         Submission { request, timeout_ms, delivery, subject: Subject::Request }
     }
 
-    /// Whether its responder reads many keys itself, as that of `/v1/services` does.
+    /// Whether building the response reads many keys directly from the store, as it does for `/v1/services`.
     pub(crate) fn reads_store(&self) -> bool {
         self.subject == Subject::Status && matches!(self.request, Request::List { .. })
     }
@@ -339,7 +339,8 @@ impl Subject {
 }
 
 impl Delivery {
-    /// Whether a node that has applied all entries up to `applied` can start without asking the replica.
+    /// Whether this watch or long poll can start without a read barrier, on a node that has applied all entries up to
+    /// `applied`.
     #[must_use]
     pub fn begins_at_once(&self, applied: Index) -> bool {
         match self {

@@ -109,7 +109,7 @@ pub(crate) fn outcome_unknown() -> Problem {
     Problem::new(Status::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// The error when the leader has rejected a retry, because its stored outcome was dropped.
+/// The error for a retried write whose first attempt took effect, but whose result the cluster no longer stores.
 pub(crate) fn answer_gone() -> Problem {
     let detail = "a write with this Idempotency-Key has taken effect, but the cluster no longer has its answer; this \
                   request was not executed, and a retry will not help: read the key";

@@ -22,8 +22,8 @@ pub type Answer = Result<Response, Problem>;
 /// Writes an error in the form that a certain client understands.
 pub type ErrorForm = fn(&Problem) -> Response;
 
-/// What a route may ask the node. Rights are checked for the request alone, so a response that shows more
-/// than its reply must say so in [`Subject`](crate::api::action::Subject).
+/// The node's state, as routes see it. The check of rights covers only the request to the replica. A route whose
+/// response also reveals some of this state must declare that in [`Subject`](crate::api::action::Subject).
 pub trait NodeState {
     /// The logical time, from which remaining TTLs are computed.
     fn time(&self) -> LogicalTime;
@@ -52,7 +52,8 @@ pub trait NodeState {
     /// The whole status. It is too slow to build for each read or write.
     fn view(&self) -> NodeView<'_>;
 
-    /// All keys, unless an entry is partly applied. Only `/v1/services` may use it, and checks the rights itself.
+    /// The store with all keys, or `None` while a log entry is only partly applied. This bypasses the check of rights,
+    /// so only `/v1/services`, which checks them itself, may use it.
     #[doc(hidden)]
     fn settled_store(&self) -> Option<&Store> {
         None
@@ -77,8 +78,8 @@ pub trait Responder: Debug {
         Err(failure(&reply.outcome, node))
     }
 
-    /// Whether [`Responder::resolve`] needs an up-to-date state. A change then waits for a read barrier, as
-    /// it does if it needs a higher format level. A read never waits.
+    /// Whether [`Responder::resolve`] needs the node's state to be up to date. If so, a change first waits for a read
+    /// barrier, like a write that needs a higher format level than the cluster has. A read never waits for this reason.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         false
     }
@@ -89,7 +90,7 @@ pub trait Responder: Debug {
         None
     }
 
-    /// Completes or refuses the request by the node's state, right before it is submitted. Its rights are
+    /// Uses the node's state to fill in or refuse the request, right before it is submitted. The client's rights are
     /// checked afterwards.
     ///
     /// # Errors
@@ -104,7 +105,7 @@ pub trait Responder: Debug {
     }
 }
 
-/// Answers a long poll for one key. When the time is up, it responds to the key's unchanged state.
+/// Answers a long poll for one key. If the wait times out, the response is built from the key's unchanged state.
 pub trait KeyWaiter: Responder {
     /// Whether this state of the key ends the wait.
     fn is_answer(&self, item: Option<&Item>) -> bool;

@@ -12,8 +12,8 @@ pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
 /// Most bytes of trailers after one body. They do not count as body, so they need their own limit.
 pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
-/// The initial buffer size. A client that announces a large body but does not send it must not use much
-/// memory.
+/// The initial size of a body's buffer. It is small, so that a client cannot use up memory by announcing a large body
+/// without sending it.
 const RESERVE_BYTES: usize = 2 << 10;
 
 /// Decodes one body incrementally.

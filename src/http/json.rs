@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use crate::http::time::write_time;
 
-/// Why `write!` into a response cannot fail.
+/// The `expect` message for a `write!` into a response buffer, which cannot fail.
 pub(crate) const WRITE_TO_MEMORY: &str = "writing to memory cannot fail";
 
 /// Writes a string with its quotes.

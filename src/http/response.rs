@@ -230,7 +230,8 @@ fn write_header(name: &str, value: &str, out: &mut Vec<u8>) {
     write_all([name, ": ", value, "\r\n"], out);
 }
 
-/// Avoids `write!`, which took a twelfth of all instructions of a read.
+/// Appends the strings to `out`. This avoids `write!`, which would take a twelfth of all instructions of a read
+/// request.
 #[inline(always)]
 fn write_all<const COUNT: usize>(parts: [&str; COUNT], out: &mut Vec<u8>) {
     for part in parts {

@@ -69,14 +69,15 @@ impl PeerAddress {
         }
     }
 
-    /// Logs lookups only at debug level, up to the first that succeeds. For a name that each search tries
-    /// again.
+    /// Logs lookups only at debug level, up to the first that succeeds. This keeps a name that is tried again and again
+    /// from filling the log.
     pub fn mute_first_lookup(&mut self) {
         self.is_failure_logged = true;
         self.is_muted = true;
     }
 
-    /// All addresses, if they may belong to several hosts. One for IPv4 and one for IPv6 count as one host.
+    /// All addresses of the name, if they may belong to several hosts: there is more than one IPv4 address, or more
+    /// than one IPv6 address.
     #[must_use]
     pub fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
         let ips: BTreeSet<IpAddr> = self.addresses.iter().map(SocketAddr::ip).collect();
@@ -101,7 +102,7 @@ impl PeerAddress {
         self.is_name
     }
 
-    /// The host as other hosts know it. The number of an interface has a meaning only on this one.
+    /// The host without the `%interface` suffix of a link-local address. That suffix means nothing to other hosts.
     pub(crate) fn host_without_interface(&self) -> &str {
         self.host.split_once('%').map_or(&self.host, |(address, _)| address)
     }
@@ -330,7 +331,8 @@ mod tests {
         assert_eq!(address.of_several_hosts(), None);
     }
 
-    /// Addresses that only change their order do not restart the attempts. If they did, some might never be tried.
+    /// A lookup that returns the same addresses in another order does not restart the attempts from the first address.
+    /// If it did, some addresses might never be tried.
     #[test]
     fn a_rotated_answer_is_no_change() {
         let first = socket("10.0.0.1:370");

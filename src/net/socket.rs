@@ -18,8 +18,8 @@ use crate::net::source::Source;
 use crate::os::sockets::limit_unacknowledged_time;
 use crate::util::socket_error::connection_error_or;
 
-/// Keepalive probes are sent at intervals of the silence timeout divided by this, starting after half of the
-/// timeout.
+/// The silence timeout divided by this number is the interval between TCP keepalive probes. The first probe is sent
+/// after half of the timeout.
 const PROBES: u32 = 10;
 
 /// Opens connections to other hosts.
@@ -61,7 +61,7 @@ pub trait Socket: Read + Debug {
         true
     }
 
-    /// The address of the other side. Without a network, that is this host.
+    /// The IP address of the other side. A socket that uses no real network reports this host.
     fn remote_ip(&self) -> IpAddr {
         Ipv4Addr::LOCALHOST.into()
     }
@@ -261,7 +261,8 @@ mod tests {
 
     use super::*;
 
-    /// Linux accepts options on a refused connection. So the test uses a keepalive time that is too long for it.
+    /// A failure to set a socket option must not hide that the connection was refused. Linux accepts options on a
+    /// refused connection, so the test forces the failure with a keepalive time above Linux's maximum.
     #[test]
     fn a_refused_option_does_not_hide_a_refused_connection() {
         let registry = Rc::new(mio::Poll::new().unwrap().registry().try_clone().unwrap());

@@ -134,9 +134,9 @@ impl Session {
         result.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Reports bytes as written only when their ciphertext has been sent. The caller then notices a client
-    /// that stops reading, and does not close too early. It passes unreported bytes again, and they are not
-    /// encrypted twice.
+    /// Encrypts and sends bytes, but reports them as written only when their ciphertext has been sent. So the caller
+    /// notices a client that stops reading, and does not close too early. When the caller retries with the same bytes,
+    /// they are not encrypted twice.
     fn write(&mut self, socket: &mut dyn Socket, bytes: &[u8]) -> io::Result<usize> {
         if self.unreported == 0 {
             let len = bytes.len().min(TLS_WRITE_BYTES_MAX);
@@ -358,7 +358,7 @@ mod tests {
         }
     }
 
-    /// A node drops a socket after an idle timeout, for example.
+    /// A socket that is simply dropped, for example after an idle timeout, still ends its TLS session cleanly.
     #[test]
     fn dropping_the_socket_sends_close_notify() {
         let secret = Secret::random();

@@ -6,8 +6,8 @@ use crate::limits::ADDRESS_TIMEOUT_MS;
 use crate::net::resolver::{PeerAddress, host_of};
 use crate::util::time::Millis;
 
-/// Replaces [`ADDRESS_TIMEOUT_MS`] for a peer that has connected to this node and so is known to be up, in
-/// milliseconds.
+/// Milliseconds for which one address of a peer is tried before the next, if the peer has connected to this node and so
+/// is known to be up. The usual timeout is [`ADDRESS_TIMEOUT_MS`].
 pub const CALLER_TIMEOUT_MS: u64 = 500;
 
 /// How this node has learned an address.
@@ -86,7 +86,7 @@ impl Addresses {
         self.find(host, port).is_some()
     }
 
-    /// The host at which the peer was expected and the one in use, unless the primary address is in use.
+    /// The peer's expected host, and the host that is dialled instead. `None` if the primary address is in use.
     pub(super) fn moved(&self) -> Option<[&str; 2]> {
         let expected = match self.current {
             AddressKind::Primary => return None,
@@ -139,7 +139,7 @@ impl Addresses {
         }
     }
 
-    /// Starts with the reported address, if there is one.
+    /// Makes the next attempt use the address that the peer, another node or the log has reported, if there is one.
     pub(super) fn prefer_reported(&mut self) {
         if self.reported.is_some() {
             self.current = AddressKind::Reported;

@@ -37,7 +37,8 @@ impl Peers {
         self.replace_links(now, |peer| !peer.is_wanted() || has_just_joined);
     }
 
-    /// Sets what this node's greetings say about its files. After a change, it greets all peers again.
+    /// Sets whether this node's files were deleted or replaced while it ran. Peers learn that from greetings, so a
+    /// change makes the node greet all of them again.
     pub(crate) fn set_file_faults(&mut self, now: Millis, faults: FileFaults) {
         if self.file_faults != faults {
             self.file_faults = faults;
@@ -108,8 +109,8 @@ impl Peers {
         }
     }
 
-    /// Finds or adds the peer for a node that has sent a hello, so that it is dialled back. Fails if there
-    /// are too many guests.
+    /// Finds or adds the peer for a node that has sent a hello, so that it is dialled back. Fails if the table already
+    /// has too many peers that are not members.
     pub(super) fn admit(&mut self, now: Millis, member: &Member) -> Result<(), LinkError> {
         if let Some(peer) = self.find_peer(member.id) {
             peer.is_id_known = true;
@@ -186,8 +187,8 @@ impl Peers {
         }
     }
 
-    /// Records which entry of the `--join` list is this node, after the contact `dialled` has led back to it. If that
-    /// is new, all other peers are greeted again, so that they learn it.
+    /// Records which entry of the `--join` list is this node, after it has reached itself by dialling `dialled`. If the
+    /// entry was not known before, all other peers are greeted again, so that they learn it.
     pub(super) fn claim_position(&mut self, now: Millis, dialled: NodeId) {
         let name = self.peer_mut(dialled).listed_name().to_owned();
         let position = self.configured.iter().position(|other| other.name.eq_ignore_ascii_case(&name));
@@ -248,7 +249,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Closes both links with each selected peer. Peers that are wanted are redialled.
+    /// Closes both links with each selected peer. Members, and addresses that are still being tried, are then
+    /// redialled.
     fn replace_links(&mut self, now: Millis, is_selected: impl Fn(&&Peer) -> bool) {
         let selected: Vec<NodeId> = self.peers.iter().filter(is_selected).map(|peer| peer.id).collect();
         for id in selected {

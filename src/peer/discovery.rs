@@ -53,15 +53,16 @@ pub const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
 /// A node logs a warning after this many consecutive links to a peer closed right after opening. A few do so
 /// during bootstrap, because nodes repeat the handshake when they become members.
 pub const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
-/// Milliseconds between two comparisons of the configured names with the table. It keeps them out of most
-/// turns of a busy node.
+/// Milliseconds between two checks for configured nodes that are missing from the table of peers. The pause saves a
+/// busy node from checking in every turn.
 const COMPARISON_PAUSE_MS: u64 = 100;
 
 impl Peers {
     // ---- searching ------------------------------------------------------------------------------
 
-    /// Starts a search for the unreachable peer `id`. A new node does not search for a host of its `--join` list that
-    /// it has never met. That host has no other address, and a search would only replace the working links.
+    /// Starts a search for the unreachable peer `id` at the configured addresses. A new node skips this for a host of
+    /// its `--join` list that has never answered. That host has no other address, and a search would only replace the
+    /// working links.
     fn search_for(&mut self, now: Millis, id: NodeId) {
         let is_waiting = self.identity.membership.is_none() && self.identity.claim.is_some();
         if is_waiting && self.peer_mut(id).is_contact() {
@@ -70,9 +71,9 @@ impl Peers {
         self.add_contacts(now);
     }
 
-    /// Searches for an unreachable peer at once, by the host names of `--join`. If both hosts have new addresses, only
-    /// a name leads to the peer. The usual search would begin after [`ADDRESS_TIMEOUT_MS`], which is longer than a
-    /// client can keep its lock.
+    /// Searches for an unreachable peer at once, by the host names of `--join`. If both this node and the peer have new
+    /// IP addresses, only a name still leads to the peer. The usual search would begin only after
+    /// [`ADDRESS_TIMEOUT_MS`], and clients would lose their locks in that time.
     fn search_by_names(&mut self, now: Millis) {
         let is_name =
             |other: &Member| is_contact_name(&other.name) && other.address.parse::<IpAddr>().is_err();
@@ -82,9 +83,8 @@ impl Peers {
         }
     }
 
-    /// Adds a contact for each configured node or address that is not in the table, at most once in
-    /// [`ADDRESS_TIMEOUT_MS`]. A member that has moved may be at one of them, or the node there may know its
-    /// address.
+    /// Starts dialling each configured node or address that is not in the table of peers, at most once in
+    /// [`ADDRESS_TIMEOUT_MS`]. A member that has moved may be at one of them, or the node there may know its address.
     fn add_contacts(&mut self, now: Millis) {
         if now < self.next_search_at {
             return;
@@ -116,7 +116,8 @@ impl Peers {
         }
     }
 
-    /// Whether some configured nodes or addresses do not seem to be members. They may form a related cluster.
+    /// Whether some configured nodes or addresses do not seem to be members. `keva recover` may have made a separate
+    /// cluster of them.
     fn has_unmatched_configured(&self) -> bool {
         let address_count = self.configured.iter().filter(|other| is_contact_name(&other.name)).count();
         if address_count > self.peers.len() + 1 {
@@ -180,7 +181,7 @@ impl Peers {
         None
     }
 
-    /// Removes the guests and spent contacts that have no link left.
+    /// Removes the peers that are no longer redialled and have no link left.
     fn remove_unwanted(&mut self, now: Millis) {
         if !self.peers.iter().any(Peer::is_removable) {
             return;
@@ -283,7 +284,8 @@ impl Peers {
         self.redial_later(now, id, &error);
     }
 
-    /// Records the refusal that ended an attempt, or forgets that of a node that is gone.
+    /// Records the reason if an attempt to dial a peer has ended in a refusal. If a search at a configured node's
+    /// address fails in another way, that node is gone, and its earlier refusal is forgotten.
     fn update_refusal(&mut self, id: NodeId, error: &LinkError) {
         // For a contact, refusals are recorded under the name that the configuration file has for its
         // address.
@@ -301,8 +303,8 @@ impl Peers {
         }
     }
 
-    /// Logs a failed attempt, unless the same trouble is in the log already. Its end is logged when a link
-    /// comes up.
+    /// Logs a failed attempt to dial a peer, unless the same problem was logged already. The recovery is logged when a
+    /// link comes up.
     fn log_unreachable(&mut self, now: Millis, id: NodeId, error: &LinkError, line: &str) {
         let has_cluster = self.identity.membership.is_some();
         let peer = self.peers.iter_mut().find(|peer| peer.id == id).expect("a link's peer is in the table");
@@ -421,7 +423,8 @@ impl Peers {
         self.report_if_lost(id);
     }
 
-    /// Reports a lost peer (see the module's documentation), once for each link that was up.
+    /// Reports that a peer's process has ended, if its host refuses new connections and no link from it is left. This
+    /// is reported once for each link that was up.
     fn report_if_lost(&mut self, id: NodeId) {
         let peer = self.peer_mut(id);
         let is_refused = matches!(peer.outgoing, Outgoing::Waiting { is_refused: true, .. });
@@ -433,7 +436,7 @@ impl Peers {
     }
 }
 
-/// The name of the contact for the address of `node`.
+/// The name, `host:port`, under which the address of `node` is dialled until a node answers there.
 fn contact_name(node: &Member) -> String {
     format!("{}:{}", node.address, node.keva_port)
 }

@@ -11,14 +11,15 @@ use crate::peer::greeting::Duplicate;
 use crate::raft::types::NodeId;
 use crate::util::time::Millis;
 
-/// A process counts as stopped after this many milliseconds without an attempt. Several attempts on a slow link fit.
+/// A refused clone of a node counts as stopped after this many milliseconds without an attempt to connect. This is long
+/// enough for several attempts on a slow link.
 const SILENCE_MS_MAX: u64 = 10 * PEER_REDIAL_MS_MAX;
 
-/// The recent refusals of second processes, by node.
+/// For each node ID that two processes use at once, the recent refusals of the second process.
 #[derive(Default, Debug)]
 pub(crate) struct Duplicates(BTreeMap<NodeId, Refusals>);
 
-/// The recent refusals of one node's second process.
+/// The recent refusals of a process that uses the ID of a node which is already connected.
 #[derive(Debug)]
 struct Refusals {
     latest: Duplicate,
@@ -42,8 +43,8 @@ impl Duplicates {
         }
     }
 
-    /// The addresses of the accepted process and of the refused one, if that keeps trying. Most clones exit after
-    /// their first attempt.
+    /// The addresses of the two processes that run as the node `id`: the accepted one, then the refused one. `None`
+    /// unless the refused process keeps trying to connect, because most clones exit after their first attempt.
     pub(crate) fn addresses(&self, now: Millis, id: NodeId) -> Option<[SocketAddr; 2]> {
         let refusals = self.0.get(&id)?;
         let has_tried_again = refusals.last_at - refusals.first_at >= PEER_REDIAL_MS_MAX;

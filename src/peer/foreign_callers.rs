@@ -1,4 +1,5 @@
-//! Nodes of other clusters that dial this one. They have its secret, so clients may be using both clusters.
+//! Tracks nodes of other clusters that dial this node. Such a node knows this cluster's secret, so clients may be using
+//! both clusters.
 
 use std::net::SocketAddr;
 
@@ -9,8 +10,8 @@ use crate::peer::related_clusters::RELATIVES_TIMEOUT_MS;
 use crate::util::time::Millis;
 
 impl Peers {
-    /// Records the sender of a refused hello, if it belongs to another cluster. With a secret, a hello arrives
-    /// only on a sealed link.
+    /// Records the sender of a refused hello, if it belongs to another cluster. If this node has a secret, the sender
+    /// knows it too, because a hello then arrives only on an authenticated link.
     pub(super) fn record_if_foreign(&mut self, now: Millis, hello: &Hello, source: SocketAddr) {
         let name = &hello.member.name;
         let Err(refusal) = self.identity.check_membership(name, hello.membership) else { return };
@@ -24,12 +25,15 @@ impl Peers {
         self.foreign_calls.insert(name.clone(), ForeignCall { at: now, address, refusal });
     }
 
-    /// Forgets the nodes that have stopped calling. They search as often as those of related clusters.
+    /// Forgets the nodes of other clusters that have stopped dialling this node. The timeout is the same as for
+    /// clusters split by `keva recover`, whose nodes redial at the same interval.
     pub(super) fn expire_foreign_calls(&mut self, now: Millis) {
         self.foreign_calls.retain(|_, call| now - call.at < RELATIVES_TIMEOUT_MS);
     }
 
-    /// The recent callers that are not among the configured nodes, each with the reason for its refusal.
+    /// The nodes of other clusters that have recently dialled this node, each with the reason why it was refused.
+    /// Configured nodes are left out. A caller with the name of this node or of a connected peer is listed by its
+    /// address.
     #[doc(hidden)]
     #[must_use]
     pub fn foreign_callers(&self) -> Vec<(&str, Option<&str>)> {

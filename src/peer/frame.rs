@@ -33,7 +33,8 @@ use crate::util::pack::unpack_compact;
 /// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
 const PAYLOAD_PREFIX_BYTES: usize = 8;
-/// Most bytes that are copied together to compute their checksum in one call. The lengths and any short header fit.
+/// Most bytes of a frame's length fields and header that are copied into one buffer, so that a single call computes
+/// their checksum. This is enough for any header in the short form.
 const JOINED_CRC_BYTES_MAX: usize = 64;
 
 /// Why bytes are not a valid frame. The link must be closed, because the start of the next frame is unknown.
@@ -135,7 +136,8 @@ fn encode_header(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) -> us
     out.len() - start
 }
 
-/// Writes the lengths and the checksum of a frame, whose last `shared_len` bytes are elsewhere.
+/// Writes the lengths and the checksum at the start of a frame. The frame's last `shared_len` bytes are not in `frame`,
+/// because they are queued separately without a copy.
 fn fill_prefix(frame: &mut [u8], header_len: usize, shared_len: usize) {
     let len = frame.len() - FRAME_PREFIX_BYTES + shared_len;
     assert!(

@@ -57,14 +57,14 @@ pub struct Hello {
     /// The sender's `--join` list, while it has no cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claim: Option<ListClaim>,
-    /// The sender has set aside files from an earlier run.
+    /// The sender has moved damaged or outdated files from an earlier run out of use.
     pub has_lost_data: bool,
     /// The sender's program version, for display only.
     pub version: String,
 }
 
 impl Hello {
-    /// The part that the bootstrap needs.
+    /// The fields of this greeting that a new node needs to found or join a cluster.
     #[must_use]
     pub fn peer_info(&self) -> PeerInfo {
         PeerInfo {
@@ -78,11 +78,13 @@ impl Hello {
     }
 }
 
-/// The fields that a hello or welcome has beyond those of [`Hello`], which is released and cannot grow.
+/// The newer fields of a hello or welcome. They are separate because [`Hello`] is a public type of a released version,
+/// so no field can be added to it.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Additions {
-    /// The sender stops if `living` shows that it is a clone: see `succession.rs`.
+    /// The sender promises to stop if the field `living` of the reply shows that it is a clone of a running node: see
+    /// `succession.rs`.
     pub(super) yields: bool,
     /// Another process with the receiver's ID that still answers. If it is set, this welcome is a refusal.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,8 +95,8 @@ pub(super) struct Additions {
     /// The path of the sender's working directory now leads to another directory than the one that it writes to.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) replaced_directory: bool,
-    /// Set if this hello is a probe: the two processes that use one ID. A clone never dials its original, which learns
-    /// of it only in this way.
+    /// The two processes that use the receiver's ID. Set only in a hello that checks whether the first of them still
+    /// runs. A clone never dials its original, so this is the only way for the original to learn of the clone.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) duplicate: Option<Duplicate>,
 }
@@ -102,7 +104,7 @@ pub(super) struct Additions {
 /// Two processes that use the ID of one node.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Duplicate {
-    /// The process that has the links.
+    /// The process that was already connected when the second one appeared.
     pub(super) known: ProcessId,
     pub(super) known_address: SocketAddr,
     pub(super) newcomer_address: SocketAddr,
@@ -172,7 +174,7 @@ pub struct Identity {
     pub digest: u64,
     /// This node's `--join` list, while it has no cluster.
     pub claim: Option<ListClaim>,
-    /// This node has set aside files from an earlier run.
+    /// This node has moved damaged or outdated files from an earlier run out of use.
     pub has_lost_data: bool,
     /// A peer must know one of these secrets, if there are any.
     pub secrets: Keyring,
@@ -514,7 +516,8 @@ mod tests {
         );
     }
 
-    /// A node without a cluster needs the version: see `Replica::handle_other_version`.
+    /// A refusal must show its sender's protocol version, because a node without a cluster acts on that: see
+    /// `Replica::handle_other_version`.
     #[test]
     fn a_refusal_shows_the_protocol_version_of_its_sender() {
         let refusal = |protocol: u8| {

@@ -135,7 +135,8 @@ impl Peers {
         self.send_first_greeting(key, Some(peer), refused);
     }
 
-    /// Queues an opening with the secret at this position if this node has secrets, and otherwise the hello.
+    /// Queues the first message on a new link. If this node has secrets, that is the start of the encryption handshake,
+    /// using the secret at index `position`. Otherwise it is the hello.
     pub(super) fn send_first_greeting(&mut self, key: Key, peer: Option<NodeId>, position: usize) {
         let secrets = &self.identity.secrets;
         match secrets.iter().nth(position).or(secrets.iter().next()) {
@@ -219,7 +220,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Answers an accepted hello, and makes its link the one from that peer.
+    /// Answers an accepted hello, and registers its link as the incoming link from that peer.
     fn accept_link(&mut self, now: Millis, key: Key, hello: &Hello) {
         let Member { id, process_id, .. } = hello.member;
         if let Some(older) = self.peer_mut(id).incoming {
@@ -255,7 +256,8 @@ impl Peers {
         };
     }
 
-    /// Refuses a hello from another process whose incarnation is not later than the known one.
+    /// Refuses a hello from an unknown process of a peer, if its incarnation (count of starts) is not higher than that
+    /// of the known process.
     ///
     /// Either the hello is a late one from a process that has ended, or the peer's disk was replaced by an
     /// older copy. Dialling the peer decides this, because only a running process answers. Until then its
@@ -275,9 +277,9 @@ impl Peers {
         ))
     }
 
-    /// A peer that has sent a hello is running, so it is dialled at once, unless a link to this process is
-    /// already connected. A link to an earlier process is closed. A link to another address is kept: with
-    /// address translation, each connection may have its own.
+    /// Dials a peer at once after its hello has shown that it runs, unless a link to that process is already connected.
+    /// A link to an earlier process of the peer is closed. A link is kept even if the hello came from another address:
+    /// with address translation, each connection may show a different one.
     fn redial_after_hello(&mut self, now: Millis, id: NodeId, process_id: ProcessId) {
         let peer = self.peer_mut(id);
         let has_restarted = peer.process_id.is_some_and(|known| is_later(process_id, known));
@@ -332,7 +334,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Fails if `dialled` leads to this node itself, or is a contact that leads to a peer in the table.
+    /// Fails if the node that has answered is this node itself. Also fails if `dialled` was only an address to try (a
+    /// contact), and the node there turns out to be a known peer.
     fn refuse_if_duplicate(
         &mut self,
         now: Millis,
@@ -370,8 +373,8 @@ impl Peers {
         Ok(())
     }
 
-    /// Checks that the node that answered is compatible, and is the one that was dialled. A contact takes its
-    /// name.
+    /// Checks that the node that answered is compatible, and is the one that was dialled. A peer that was known only by
+    /// its address gets that node's name.
     fn check_welcome(&mut self, now: Millis, dialled: NodeId, hello: &Hello) -> Result<(), LinkError> {
         let is_contact = self.peer_mut(dialled).is_contact();
         if let Err(reason) = self.identity.check(hello) {
@@ -431,9 +434,9 @@ impl Peers {
         self.peer_mut(id).version = Some(hello.version);
     }
 
-    /// Checks the incoming link after a process of the peer has answered. If the link from the peer belongs to an
-    /// earlier process, closes it and drops its unread input. Fails if that link belongs to another process that is not
-    /// earlier.
+    /// Compares a peer's incoming link with the process `process_id`, which has just answered on the outgoing link. An
+    /// incoming link from an earlier process is closed, and its unread input is dropped. If the link is from any other
+    /// process than those, this fails.
     fn drop_stale_link(&mut self, now: Millis, id: NodeId, process_id: ProcessId) -> Result<(), LinkError> {
         let Some(incoming) = self.peer_mut(id).incoming else { return Ok(()) };
         if let Some(known) = self.process_id_of(incoming) {

@@ -21,8 +21,9 @@ use crate::util::time::Millis;
 /// Milliseconds within which the TCP connection to a peer must be established. The kernel resends SYN after
 /// 1, 2, 4 and more seconds, so dialling again is faster.
 pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
-/// Replaces [`PEER_SILENCE_MS_MAX`] on send-only links, in milliseconds. There, one lost keepalive probe
-/// would close the link.
+/// The TCP keepalive timeout of outgoing links, in milliseconds, in place of [`PEER_SILENCE_MS_MAX`]. It is long so
+/// that probes are rare: these links also have a short timeout for acknowledgements, so one lost probe would close
+/// them.
 pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Which side opened a link. Messages travel only from the side that dialled to the side that accepted.
@@ -122,7 +123,7 @@ pub(super) struct Link {
     up_since: Option<Millis>,
     /// Received plaintext: greetings, then frames.
     pub(super) input: Buffer,
-    /// When the incomplete frame in `input` began to arrive, or was last reported.
+    /// When the incomplete frame in `input` began to arrive, or when its progress was last reported to the replica.
     pub(super) unreported_since: Option<Millis>,
     /// The state of the link's encryption. An encrypted link is called *sealed*.
     seal: Seal,
@@ -130,11 +131,11 @@ pub(super) struct Link {
     pub(super) output: SendQueue,
     /// The form of the headers that this node sends. The other side's welcome decides it.
     pub(super) header_form: HeaderForm,
-    /// The other side of this outgoing link knows the message with reports. Its welcome decides that.
+    /// The peer on this outgoing link understands `Message::Reports`, according to its welcome.
     pub(super) reads_reports: bool,
-    /// The last reports that were sent or received on this link.
+    /// The nodes' status reports that were last sent or received on this link.
     pub(super) reports: Vec<Report>,
-    /// On a sealed link: bytes that are ready for the socket.
+    /// Encrypted bytes that are ready for the socket. Unused on a plaintext link.
     wire: Buffer,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     pub(super) is_readable: bool,

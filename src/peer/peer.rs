@@ -11,20 +11,20 @@ use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use crate::util::time::Millis;
 
-/// Two silences of a peer count as repeated if they are less than this many milliseconds apart.
+/// Two link timeouts of a peer count as a series if they are less than this many milliseconds apart.
 pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 
 /// Why a peer is in the table. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PeerKind {
-    /// A member of the cluster. Until the membership says otherwise, also a node of the configuration file or
-    /// a contact that has answered. It is always redialled.
+    /// A member of the cluster, which is always redialled. Nodes of the configuration file, and nodes that have
+    /// answered at an address to join, also count as members until the cluster's membership says otherwise.
     Member,
     /// A node that is not a member, as far as this node knows. It is removed when it has no link left.
     Guest,
     /// Only an address to try: the node behind it is not known yet.
     Contact,
-    /// A contact that is not worth another attempt. It is removed when it has no link left.
+    /// An address to try that is not worth another attempt. It is removed when it has no link left.
     SpentContact,
 }
 
@@ -46,7 +46,7 @@ pub(super) fn is_contact_name(name: &str) -> bool {
     name.contains(':')
 }
 
-/// Whether a committed configuration has listed the node that has this membership.
+/// Whether the node that reports this membership has joined its cluster: a committed configuration has listed it.
 pub(super) fn has_joined(membership: Option<Membership>) -> bool {
     membership.is_some_and(|membership| membership.listed > Index(0))
 }
@@ -63,7 +63,7 @@ pub(super) struct Peer {
     pub(super) addresses: Addresses,
     /// If this contact is one of several addresses of a host name: the name of the contact that it was split from.
     pub(super) split_from: Option<String>,
-    /// If this contact is a name with several hosts: the addresses that have got contacts of their own.
+    /// The addresses that are dialled separately in place of this entry, if its host name resolves to several hosts.
     pub(super) split_into: Vec<SocketAddr>,
     pub(super) outgoing: Outgoing,
     /// The link from the peer, once its hello is accepted.
@@ -73,7 +73,8 @@ pub(super) struct Peer {
     pub(super) membership: Option<Membership>,
     /// The peer's process, from its last greeting.
     pub(super) process_id: Option<ProcessId>,
-    /// The last new process whose predecessor did not answer a probe.
+    /// The peer's latest process that has passed the check for clones, because the process before it no longer
+    /// answered.
     pub(super) successor: Option<ProcessId>,
     /// What has happened to the peer's files, from its last greeting.
     pub(super) file_faults: FileFaults,
@@ -132,23 +133,25 @@ impl Peer {
         matches!(self.kind, PeerKind::Member | PeerKind::Contact)
     }
 
-    /// Switches between member and guest, or between contact and spent contact.
+    /// Sets whether the peer is kept and redialled when it has no link. That switches its kind between `Member` and
+    /// `Guest`, or between `Contact` and `SpentContact`.
     pub(super) fn set_wanted(&mut self, is_wanted: bool) {
         self.kind = PeerKind::of(&self.name, is_wanted);
     }
 
-    /// Renames the peer. With the name of a node, a contact becomes a member and a spent contact becomes a guest.
+    /// Renames the peer. When a node's name replaces a bare address, the kind changes from `Contact` to `Member`, or
+    /// from `SpentContact` to `Guest`.
     pub(super) fn set_name(&mut self, name: &str) {
         self.kind = PeerKind::of(name, self.is_wanted());
         self.name = name.to_owned();
     }
 
-    /// Whether the peer is wanted but has no link to this node.
+    /// Whether this node keeps dialling the peer, but has no incoming link from it.
     pub(super) fn is_missing(&self) -> bool {
         self.is_wanted() && self.incoming.is_none()
     }
 
-    /// Whether the peer is not wanted and has no link left.
+    /// Whether the peer can leave the table: it is no longer redialled, and has no link left.
     pub(super) fn is_removable(&self) -> bool {
         !self.is_wanted() && self.incoming.is_none() && self.outgoing_link().is_none()
     }
@@ -158,8 +161,8 @@ impl Peer {
         if let Outgoing::Link(key) = self.outgoing { Some(key) } else { None }
     }
 
-    /// Takes the name and address that the log or another node reports, unless a later incarnation is already
-    /// known.
+    /// Adopts the peer's name and address as the log or another node reports them, unless a later start of the peer is
+    /// already known.
     pub(super) fn update_from(&mut self, member: &Member) {
         let incarnation = member.process_id.incarnation;
         let is_later_reported = self.reported_incarnation > incarnation;
@@ -222,9 +225,8 @@ impl Silences {
         self.last = now;
     }
 
-    /// How long the next link may wait for an acknowledgement, in milliseconds. The timeout grows from the
-    /// second silence on: with constant packet loss, a link with a short timeout could never carry a long
-    /// message.
+    /// How long the next link may wait for a TCP acknowledgement, in milliseconds. The timeout grows once two recent
+    /// links have timed out: with constant packet loss, a link with a short timeout could never carry a long message.
     pub(super) fn timeout_ms(&self, now: Millis, usual_ms: u64) -> u64 {
         let factor = self.recent(now).clamp(1, PEER_SILENCE_FACTOR_MAX);
         (usual_ms * factor).min(PEER_SILENCE_MS_MAX)

@@ -37,8 +37,8 @@ pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// processes pause briefly.
 pub const PEER_SILENCE_MS_MIN: u64 = 500;
 
-/// Milliseconds between two [`PeerEvent::Sending`] for one message. Even the shortest election timeout must
-/// not pass.
+/// Milliseconds between two [`PeerEvent::Sending`] while a long message arrives. This is below the shortest election
+/// timeout, so that a follower starts no election while its leader is still sending.
 const SENDING_REPORT_PAUSE_MS: u64 = ELECTION_TIMEOUT_MS_MIN / 2;
 
 /// What the links report to the replica.
@@ -85,11 +85,11 @@ pub enum PeerEvent {
     Message(Envelope),
 }
 
-/// The last call of a node of another cluster.
+/// The last attempt by a node of another cluster to connect to this node.
 #[derive(Debug)]
 pub(super) struct ForeignCall {
     pub(super) at: Millis,
-    /// Where it came from, with the caller's `keva_port`.
+    /// The IP address that the connection came from, with the caller's `keva_port`.
     pub(super) address: String,
     pub(super) refusal: String,
 }
@@ -117,11 +117,11 @@ pub struct Peers {
     pub(super) peers: Vec<Peer>,
     pub(super) links: Slab<Link>,
     pub(super) probes: Vec<Probe>,
-    /// The other processes with this node's ID that peers have found alive in this turn, each with the membership of
-    /// that peer. Such a process may be the original, and this node its clone.
+    /// Other running processes with this node's ID, as peers have reported them in this turn. Each comes with the
+    /// reporting peer's membership. Such a process may be the original, and this node its clone.
     pub(crate) clones: Vec<(ProcessId, Membership)>,
     pub(crate) duplicates: Duplicates,
-    /// What this node's greetings say about its files.
+    /// Whether this node's files were deleted or replaced while it ran. Its greetings tell the peers.
     pub(super) file_faults: FileFaults,
     /// Links whose sockets may have more to read.
     readable: VecDeque<Key>,
@@ -149,15 +149,16 @@ pub struct Peers {
     pub(super) unknown_sender_warnings: Throttle,
     /// By node name: why that node refused this one, or was refused. Cleared when a link comes up.
     pub(super) refusals: BTreeMap<String, String>,
-    /// The peers that were logged as unreachable: each name with its refusal, or an empty text. See
-    /// `log_unreachable`.
+    /// The peers that were logged as unreachable, so that the line is not repeated. Each name comes with the reason for
+    /// the refusal, or an empty text if there was no refusal.
     pub(super) logged_troubles: BTreeSet<(String, String)>,
     /// By node name: when a node of a related cluster (one that began with the same data) was last seen.
     pub(super) related_nodes: BTreeMap<String, Millis>,
-    /// By node name: the last call from a cluster that is not related.
+    /// By node name: the last attempt to connect by a node of another cluster, unless that cluster began with the same
+    /// data as this one.
     pub(super) foreign_calls: BTreeMap<String, ForeignCall>,
-    /// The role and the full disk with which this node last sent reports. `None`: a link, a member or a report
-    /// has changed since.
+    /// This node's role, and whether its disk was full, when it last sent status reports to its peers. `None`: a link,
+    /// a member or a report has changed since.
     pub(super) reported: Option<(RoleName, bool)>,
     scratch: Vec<u8>,
     /// Bytes received and sent on all links.
@@ -328,7 +329,8 @@ impl Peers {
         }
     }
 
-    /// Bytes have arrived on a link. Reports them if they belong to a frame that takes long to arrive.
+    /// Emits `PeerEvent::Sending` at intervals while a long frame is still arriving on a link, so that the peer does
+    /// not seem silent. Call it after bytes have arrived.
     fn report_long_message(&mut self, now: Millis, key: Key) {
         let Some(link) = self.links.get_mut(key) else { return };
         let LinkStage::Up(peer, _) = link.stage else { return };

@@ -13,11 +13,12 @@ use crate::raft::types::NodeId;
 use crate::replica::recover::leap_from;
 use crate::util::time::Millis;
 
-/// A node of a related cluster counts as gone after this many milliseconds of silence. It is probed every
-/// [`ADDRESS_TIMEOUT_MS`].
+/// A node of a related cluster (one that `keva recover` has split from this one) counts as gone after this many
+/// milliseconds of silence. It is probed every [`ADDRESS_TIMEOUT_MS`].
 pub const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 
-/// Tells the operator what to do about `names`, the nodes of a related cluster.
+/// The message that tells the operator what to do after `keva recover` has made two clusters of one. `names` lists the
+/// nodes of the other cluster.
 #[must_use]
 pub fn two_clusters(names: &str) -> String {
     format!(
@@ -28,15 +29,15 @@ pub fn two_clusters(names: &str) -> String {
     )
 }
 
-/// Whether `theirs` was created from this cluster's data: it says so, and its revisions start after all that
-/// this cluster can have.
+/// Whether `keva recover` created the cluster `theirs` from this cluster's data. Such a cluster names this one as its
+/// predecessor, and its revisions start above any that this cluster can have.
 #[must_use]
 pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
     theirs.before == Some(own.cluster) && theirs.listed >= leap_from(own.listed)
 }
 
 impl Peers {
-    /// The names of the nodes of related clusters that were seen recently.
+    /// The names of the recently seen nodes of other clusters that began with the same data as this one.
     pub fn related_nodes(&self) -> impl Iterator<Item = &str> {
         self.related_nodes.keys().map(String::as_str)
     }
@@ -46,7 +47,8 @@ impl Peers {
         self.related_nodes.retain(|_, heard| now - *heard < RELATIVES_TIMEOUT_MS);
     }
 
-    /// Records the sender of `hello` if it belongs to a related cluster. Returns whether it was recorded.
+    /// Records the sender of `hello` if it belongs to another cluster that began with the same data as this one, as
+    /// happens after `keva recover`. Logs a warning the first time. Returns whether the sender was recorded.
     pub(super) fn record_if_related(&mut self, now: Millis, hello: &Hello) -> bool {
         let Some(own) = self.identity.membership else { return false };
         let Some(theirs) = hello.membership else { return false };
@@ -82,7 +84,7 @@ mod tests {
     use super::*;
     use crate::raft::types::{ClusterId, Index};
 
-    /// A successor must have revisions that only `keva recover` produces.
+    /// A cluster counts as recovered from this one only if its revisions show the jump that `keva recover` makes.
     #[test]
     fn only_recovered_clusters_are_related_or_successors() {
         let own = Membership {

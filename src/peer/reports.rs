@@ -14,7 +14,8 @@ use crate::raft::types::{NodeId, RoleName, Term};
 use crate::util::time::Millis;
 
 impl Peers {
-    /// Queues the reports for each peer that does not have them as they are now. Call it in every turn.
+    /// Sends the status reports of this node and its peers to each member that lacks their latest version. Call it in
+    /// every turn.
     pub fn send_reports(&mut self, now: Millis, role: RoleName, is_full: bool) {
         if self.reported == Some((role, is_full)) {
             return;
@@ -36,14 +37,14 @@ impl Peers {
         }
     }
 
-    /// The report of this node.
+    /// This node's status report: its role, whether its disk is full, and the members that it reaches.
     #[must_use]
     pub fn own_report(&self, role: RoleName, is_full: bool) -> Report {
         let reaches = self.members().filter(|peer| self.is_up(peer)).map(|peer| peer.id).collect();
         Report { id: self.identity.own.id, role, is_full, reaches }
     }
 
-    /// The report of another node: from itself, or else from a node that has a link from it.
+    /// The status report of the node `id`, as received directly from that node, or else as relayed by another member.
     #[must_use]
     pub fn report_of(&self, id: NodeId) -> Option<&Report> {
         let author = self.members().filter(|peer| peer.id == id);

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use crate::net::buffer::Buffer;
 
-/// Bytes of a shared piece that are handed to the link at once. A shorter piece is not worth sharing.
+/// Most bytes of a large value that are copied into a link's send buffer at once. A shorter value is copied whole,
+/// because sharing it between links would gain nothing.
 pub(super) const SEND_SLICE_BYTES: usize = 128 << 10;
 
 /// A queue of bytes: first `front`, then each of `shared`.
@@ -20,7 +21,7 @@ pub(super) struct SendQueue {
 #[derive(Debug)]
 struct SharedPiece {
     bytes: Arc<Vec<u8>>,
-    /// How many of them have moved to the front.
+    /// How many of the shared bytes have already been copied to the queue's `front` buffer.
     taken: usize,
     /// The bytes that were queued after the shared ones.
     after: Buffer,

@@ -14,8 +14,8 @@ use crate::raft::types::{NodeId, ProcessId};
 use crate::util::time::Millis;
 
 impl Peers {
-    /// If the peer at `index` is a contact whose name has several hosts, adds contacts for them and returns
-    /// `true`.
+    /// Splits the contact (an address to try) at `index` into one contact per address, if its host name resolves to
+    /// several hosts. Returns `true` in that case.
     pub(super) fn split_contact(&mut self, now: Millis, index: usize) -> bool {
         let peer = &mut self.peers[index];
         if !peer.is_contact() {
@@ -47,7 +47,7 @@ impl Peers {
         true
     }
 
-    /// Whether the address has a contact, or a link that is up.
+    /// Whether the address is already among those to try, or a link to it is up.
     fn has_peer_at(&self, address: SocketAddr) -> bool {
         self.peers.iter().any(|peer| peer.name == address.to_string() || self.is_up_at(peer, address))
     }

@@ -52,7 +52,7 @@ impl Peers {
         }
     }
 
-    /// The host of `--join` under which this node has found itself.
+    /// The host in the `--join` list that has turned out to be this node itself.
     pub(crate) fn own_contact(&self) -> Option<&str> {
         self.own_contact.as_deref()
     }
@@ -77,7 +77,8 @@ impl Peers {
         self.peers.iter().any(|peer| peer.id == id && peer.file_faults.is_directory_replaced)
     }
 
-    /// When the last link to the peer was lost. Its last message may be much older: followers exchange none.
+    /// When the last link to the peer was lost. The peer's last message may be much older than that, because followers
+    /// send each other no heartbeats.
     pub(crate) fn link_lost_at(&self, id: NodeId) -> Option<Millis> {
         self.peers.iter().find(|peer| peer.id == id)?.link_lost_at
     }

@@ -25,7 +25,8 @@ use crate::peer::peers::{PEER_GREETINGS_MAX, Peers, Probe};
 use crate::raft::types::ProcessId;
 use crate::util::time::Millis;
 
-/// How long a process has to show that it lives, in milliseconds. A restart is delayed by that at most.
+/// How long a peer's known process has to answer after a new process has greeted with the same ID, in milliseconds. A
+/// restarted peer is delayed by at most this long.
 const PROBE_TIMEOUT_MS: u64 = 1_000;
 
 /// The known process of a node, which still has a link when a new process greets with the same ID.
@@ -36,7 +37,8 @@ pub(super) struct Predecessor {
 }
 
 impl Peers {
-    /// The process that must be asked before `hello` is accepted on the link `key`.
+    /// The peer's known process, if `hello` on the link `key` comes from a new process that could be a clone. The hello
+    /// is accepted only if the known process no longer answers.
     pub(super) fn predecessor(&self, key: Key, hello: &Hello) -> Option<Predecessor> {
         let newcomer = hello.member.process_id;
         let peer = self.peers.iter().find(|peer| peer.id == hello.member.id)?;
@@ -56,7 +58,8 @@ impl Peers {
         })
     }
 
-    /// Keeps `hello` until a probe has decided.
+    /// Holds back the `hello` of a peer's new process, and dials the `known` process. If that one still answers, the
+    /// new process is refused.
     pub(super) fn hold(
         &mut self,
         now: Millis,
@@ -90,7 +93,9 @@ impl Peers {
         Ok(())
     }
 
-    /// Handles the answer to a probe, from whichever node. The result always closes its link.
+    /// Handles the answer to a probe, which checks whether a peer's known process still runs. If that process has
+    /// answered, the new process with the same ID is refused. Always returns an error, so that the probe's link is
+    /// closed.
     pub(super) fn handle_probe_welcome(
         &mut self,
         now: Millis,
@@ -126,7 +131,8 @@ impl Peers {
         }
     }
 
-    /// Continues the handshakes of the newcomers whose predecessors have not answered.
+    /// Ends the clone checks in which a peer's known process has not answered, and continues the handshakes of the new
+    /// processes.
     pub(super) fn expire_probes(&mut self, now: Millis) {
         while let Some(position) = self.probes.iter().position(|probe| probe.until <= now) {
             let probe = self.probes.remove(position);
@@ -146,7 +152,7 @@ impl Peers {
         }
     }
 
-    /// One of the greetings that wait for `probe`, with its link.
+    /// Takes one of the greetings that were held back until `probe` ends, with its link.
     fn take_held(&mut self, probe: &Probe) -> Option<(Key, Hello)> {
         let is_of_newcomer =
             |hello: &Hello| hello.member.id == probe.peer && hello.member.process_id == probe.newcomer;

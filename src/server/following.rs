@@ -18,8 +18,8 @@ use crate::server::scans::LISTINGS_MAX;
 use crate::watch::{Outlets, Subscriber, Subscription, WaitOutcome};
 
 impl<S: NodeStorage> Node<S> {
-    /// Submits a read barrier if the hub needs one. A subscriber is told that nothing has changed only after
-    /// a barrier confirms that this node is up to date.
+    /// Submits a read barrier if the hub, which tracks all watches and long polls, needs one. A subscriber is told that
+    /// nothing has changed only after a barrier confirms that this node is up to date.
     pub(super) fn submit_hub_barrier(&mut self) {
         let is_requested = self.hub.take_barrier_request(self.now);
         if is_requested {
@@ -57,7 +57,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Ends a listing of a client that has clearly more of them than this one, if the limit of listings is reached.
+    /// Makes room for the streamed listing `ticket` if the limit of listings is reached. The client with the most
+    /// listings loses one, provided that it has at least two more than the requesting client.
     fn make_room_for_listing(&mut self, ticket: Ticket) {
         if self.scans.listings() < LISTINGS_MAX {
             return;
@@ -108,8 +109,8 @@ impl<S: NodeStorage> Node<S> {
         self.hub.follow_for(subscriber, self.now, ticket, subscription, replica.history(), replica.store());
     }
 
-    /// The rights with which a stream begins. The token may have gained some since the request arrived, and
-    /// the stream must end if it loses them.
+    /// Records and returns the client's rights at the start of a stream. The token may have gained rights since the
+    /// request arrived, and the stream must also end if the token loses those.
     fn pin_grant(&mut self, ticket: Ticket) -> Rc<Grant> {
         let grant = self.grant(ticket);
         self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant =
@@ -224,7 +225,7 @@ impl<S: NodeStorage> Node<S> {
         Reply { ticket, revision: store.applied_index(), outcome: Outcome::Value(store.get(key)) }
     }
 
-    /// Why this node cannot tell whether anything has changed.
+    /// The reason to give a waiting client when this node cannot confirm that its keys are unchanged.
     fn why_unsure(&self) -> NotApplied {
         if self.stop_by.is_some() {
             NotApplied::Stopping

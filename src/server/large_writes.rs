@@ -20,7 +20,8 @@ pub(super) struct LargeWrites {
     waiting: BTreeMap<Ticket, WaitingWrite>,
     queue: FairQueue<Ticket>,
     by_deadline: BTreeSet<(Millis, Ticket)>,
-    /// The work of each write that has left the queue, and waits for a read barrier, in bytes.
+    /// The large writes that have left the queue and now wait for a read barrier, each with its estimated work in
+    /// bytes.
     at_barrier: BTreeMap<Ticket, usize>,
 }
 
@@ -56,8 +57,8 @@ impl LargeWrites {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Admits a request, unless it is a large write that must wait. Then so do the later requests of
-    /// its connection.
+    /// Admits a request, or queues it if it is a large write that cannot start yet. A queued write also holds back the
+    /// later requests of its connection.
     pub(super) fn admit_or_queue(&mut self, ticket: Ticket, action: Action) {
         let Action::Submit(submission) = action else { return self.admit(ticket, action) };
         let work = self.work_of(&submission);
@@ -106,7 +107,8 @@ impl<S: NodeStorage> Node<S> {
         !self.large_writes.queue.is_empty() && self.is_window_open()
     }
 
-    /// Refuses the writes that have waited for their whole timeout, and starts those that fit into the window.
+    /// Refuses the queued writes that have timed out. Then starts others, until the work of the writes in progress
+    /// reaches its limit.
     pub(super) fn advance_large_writes(&mut self) {
         while let Some(&(deadline, ticket)) = self.large_writes.by_deadline.first()
             && deadline <= self.now

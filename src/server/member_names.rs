@@ -18,7 +18,8 @@ use crate::secrets::with_name;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 
-/// Milliseconds between two looks for members that have moved, and for the results of lookups.
+/// Milliseconds between two refreshes of the member list for clients. A refresh picks up new addresses and finished DNS
+/// lookups.
 const PUBLISH_PAUSE_MS: u64 = 1_000;
 
 /// The host names under which clients may reach the members.
@@ -28,7 +29,7 @@ pub(super) struct MemberNames {
     given: Vec<HostName>,
     /// The members' node names, tried as host names. Such a name is used only if it resolves to its member.
     guessed: Vec<HostName>,
-    /// The configuration that was published last, and when it is published again.
+    /// The log index of the last configuration whose members were published to clients.
     published: Index,
     publish_at: Millis,
 }
@@ -56,7 +57,8 @@ impl HostName {
         HostNames::forms_of(self.host.host()).iter().any(|form| form.eq_ignore_ascii_case(&member.name))
     }
 
-    /// Begins a lookup if one is due, and judges by the last result.
+    /// Whether this host name resolves to `member`, according to the latest DNS lookup. Starts a new lookup if one is
+    /// due.
     fn leads_to(&mut self, now: Millis, member: &Member, own: NodeId) -> bool {
         // The links to the peers report what is wrong with a name.
         self.host.mute_first_lookup();
@@ -100,7 +102,8 @@ impl MemberNames {
         name_of(&self.given, id).or_else(|| name_of(&self.guessed, id))
     }
 
-    /// Gives each unused name to its member. Names are looked up only while a member lacks one.
+    /// Assigns each unassigned host name to the member that it refers to. DNS lookups run only while some member has no
+    /// host name.
     fn assign(&mut self, now: Millis, members: &[Member], own: NodeId) {
         for name in self.given.iter_mut().chain(&mut self.guessed) {
             name.member.take_if(|id| members.iter().all(|member| member.id != *id));

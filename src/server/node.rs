@@ -27,8 +27,8 @@ use crate::server::status_tracker::StatusTracker;
 use crate::util::time::Millis;
 use crate::watch::Hub;
 
-/// A node that reaches no leader for this many election timeouts closes its streams when a comment is due. A
-/// normal failover takes up to two.
+/// The timeout of the read barrier that precedes a watch's keepalive comment, in election timeouts. If the node reaches
+/// no leader in that time, it closes its watch streams. A normal failover takes up to two election timeouts.
 pub const WATCH_READ_BARRIER_ELECTIONS: u64 = 3;
 /// With this many waiting requests or uncommitted entries, a node yields the CPU before its next turn. With
 /// fewer, yielding only adds delay: next to a running compiler, it halved a single client's throughput.
@@ -105,7 +105,7 @@ pub struct Node<S: NodeStorage> {
     snapshot_bytes: usize,
     /// When maintenance is due.
     maintenance_at: Millis,
-    /// The timeout of the hub's read barriers.
+    /// The timeout of the read barriers which confirm that watches and long polls have missed no change.
     pub(super) read_barrier_ms: u64,
     step: Step,
     /// The time of the current step.

@@ -25,7 +25,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Starts a request, if it makes sense in the current state and its token still allows it.
+    /// Starts a request, unless the node's current state rules it out or its token no longer allows it.
     pub(super) fn start_request(&mut self, ticket: Ticket, mut action: Action) {
         // The rights are those for the resolved request, and their error comes first.
         let resolved = self.resolve(&mut action);

@@ -10,7 +10,8 @@ use crate::replica::io::{Applied, NodeStorage, NotApplied, OperationResult, Outc
 use crate::server::node::Node;
 use crate::watch::Outlets;
 
-/// A response with fewer bytes of values is built in any case. The budgets of a turn bound those.
+/// A response with fewer bytes of values than this is built without a check for free memory. The limits on the work of
+/// one turn already bound the total of such responses.
 const LARGE_BYTES_MIN: usize = 256 << 10;
 
 /// The values that the response to this outcome copies.
@@ -35,7 +36,8 @@ fn values_of(outcome: &Outcome) -> Vec<&[u8]> {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Whether there is memory for what a transaction would read now. If not, it is better not to run it.
+    /// Whether the response to a transaction would fit in memory, judged by the current values of the keys that it
+    /// reads. Otherwise the transaction should not run, because its client could not be told the outcome.
     pub(super) fn has_room_for_reads(&self, ticket: Ticket, request: &Request) -> bool {
         let Request::Write(write) = request else { return true };
         let Command::Transaction(transaction) = &write.command else { return true };
@@ -46,7 +48,8 @@ impl<S: NodeStorage> Node<S> {
         bytes > TRANSACTION_READ_BYTES_MAX || self.clients.could_fit(ticket, self.bytes_to_find(&values))
     }
 
-    /// Frees memory for the response to this outcome, at the cost of clients that hold more.
+    /// Frees memory for the response to this outcome, by closing connections of clients that use more memory than the
+    /// requesting client. Fails if that would not free enough.
     pub(super) fn make_room_for(&mut self, ticket: Ticket, outcome: &Outcome) -> Result<(), Problem> {
         let bytes = self.bytes_to_find(&values_of(outcome));
         if bytes == 0 {
@@ -66,7 +69,7 @@ impl<S: NodeStorage> Node<S> {
         Err(not_applied(NotApplied::Overloaded))
     }
 
-    /// The size of these values as JSON, or 0 if they certainly fit.
+    /// The bytes of memory to reserve for these values: their size as JSON, or 0 if they are small or certainly fit.
     fn bytes_to_find(&self, values: &[&[u8]]) -> usize {
         /// JSON needs at most this many bytes for each byte of a large value.
         const ESCAPED_BYTES_MAX: usize = 3;

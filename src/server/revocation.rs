@@ -44,19 +44,21 @@ use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
-/// Milliseconds between the read barriers that renew the trust in the applied tokens, so that requests do not
-/// have to wait for one.
+/// Milliseconds between background read barriers. Each confirms that this node has missed no change to the stored
+/// tokens, so that requests need no barrier of their own.
 pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
-/// The trust in this node's copy of the tokens is renewed for this many milliseconds after a client's request.
+/// After a client's request, background read barriers keep confirming this node's copy of the tokens for this many
+/// milliseconds.
 const TOKENS_IN_USE_MS: u64 = 5_000;
 
-/// The ticket for the barriers in the background. Clients' tickets never get this high.
+/// The ticket (request number) of the background read barriers. Clients' tickets never get this high.
 pub(super) const TRUST_TICKET: Ticket = Ticket(u64::MAX);
-/// How long a refusal or a stale read waits while a leader is heard, in milliseconds. A barrier over slow
-/// links fits.
+/// Longest time that a refusal or a stale read waits for its read barrier while the node hears from a leader, in
+/// milliseconds. This is long enough for a barrier over slow links.
 const BARRIER_WAIT_MS_MAX: u64 = 2_000;
 
-/// How far this node can rely on its copy of the stored tokens, and the requests that wait for that.
+/// Tracks whether this node's copy of the stored tokens is known to be up to date, and holds the requests that wait for
+/// a read barrier to confirm it.
 #[derive(Debug, Default)]
 pub(super) struct Revocation {
     trusted_until: Millis,
@@ -64,7 +66,7 @@ pub(super) struct Revocation {
     renewing_since: Option<Millis>,
     /// When the next barrier in the background is due.
     renew_at: Millis,
-    /// Until when barriers in the background are worth their traffic.
+    /// Until this time, background read barriers keep running because a client has recently used a token.
     in_use_until: Millis,
     /// A barrier has failed, and no leader was heard since.
     is_cut_off: bool,
@@ -80,8 +82,9 @@ pub(super) struct RequestAtBarrier {
 }
 
 impl<S: NodeStorage> Node<S> {
-    /// Keeps the trust in the stored tokens renewed for the requests that may follow this one. The status does not
-    /// count: a monitor asks for it day and night, but too rarely to gain from that.
+    /// Notes the use of a revocable token, so that background read barriers keep the tokens confirmed for later
+    /// requests. Status requests do not count: a monitor sends them day and night, but too far apart to benefit from
+    /// those barriers.
     pub(super) fn note_token_use(&mut self, ticket: Ticket, action: &Action) {
         if matches!(action, Action::Submit(_)) && self.clients.waiting[&ticket].revocable().is_some() {
             self.revocation.in_use_until = self.now.after(TOKENS_IN_USE_MS);
@@ -127,7 +130,8 @@ impl<S: NodeStorage> Node<S> {
         Some(self.now.after(wait_ms))
     }
 
-    /// Whether this node interprets or refuses the change by its own state, which must then be up to date.
+    /// Whether this node uses its own state to interpret or refuse the change. If so, a read barrier must first confirm
+    /// that the state is up to date.
     fn depends_on_state(&self, action: &Action) -> bool {
         match action {
             // The cluster may just have been upgraded.
@@ -143,7 +147,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Makes the request wait for a barrier, and with it the later ones of its connection.
+    /// Makes the request wait for a read barrier. The later requests of its connection wait too.
     pub(super) fn wait_for_barrier(&mut self, ticket: Ticket, action: Action, deadline: Millis) {
         self.clients.set_paused(ticket, true);
         let caller = self.caller(ticket, !self.depends_on_state(&action));
@@ -163,7 +167,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Refuses a request that its connection had allowed.
+    /// Refuses a request that passed the check of its rights when it was read, but fails that check now.
     pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
         let token = self.clients.waiting[&ticket].revocable().and_then(Grant::token);
         match self.context.access.refusal(token, problem) {
@@ -172,7 +176,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Answers a denial. `is_current`: a barrier has passed since the request arrived.
+    /// Answers a request that was denied because of its token. The denial is final only if a read barrier has passed
+    /// since the request arrived (`is_current`), and the token's rights are unchanged. Otherwise the client gets 503.
     pub(super) fn settle(&mut self, ticket: Ticket, denial: &Denial, is_current: bool) {
         if !is_current || !self.context.access.upholds(denial) {
             return self.refuse(ticket, tokens_unconfirmed());
@@ -184,8 +189,8 @@ impl<S: NodeStorage> Node<S> {
         self.refuse(ticket, denial.problem.clone());
     }
 
-    /// Handles the reply if it belongs to a barrier of this module, or if its client may no longer see it.
-    /// Otherwise returns it.
+    /// Consumes the replies to this module's read barriers, and withholds a write's outcome whose data the client may
+    /// no longer see. Returns any other reply to the caller.
     pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
         let ticket = reply.ticket;
         if ticket == TRUST_TICKET {
@@ -236,7 +241,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Refuses a change or read whose barrier has failed with `outcome`. A stuck node answers the read.
+    /// Refuses a change or read whose read barrier has failed with `outcome`. As an exception, a node that cannot catch
+    /// up still serves the read.
     fn release_unconfirmed(&mut self, ticket: Ticket, action: Action, outcome: &Outcome) {
         if let Outcome::NotApplied(reason) = outcome
             && let Action::Submit(Submission { request: Request::Write(write), delivery, .. }) = action
@@ -287,7 +293,8 @@ impl<S: NodeStorage> Node<S> {
         self.now < self.revocation.trusted_until
     }
 
-    /// Whether this node has applied all that it can, and will get no more for now.
+    /// Whether this node has applied all entries that it knows to be committed, and can get no more for now: it is cut
+    /// off from the leader, or out of space.
     fn is_stuck(&self) -> bool {
         let raft = self.replica.raft();
         let has_applied_all = self.replica.store().applied_index() == raft.commit_index();
@@ -310,8 +317,9 @@ impl<S: NodeStorage> Node<S> {
         self.replica.store().tokens().iter().next().is_some()
     }
 
-    /// Whether the cluster stores tokens, or there is a sign that this node has missed the first. Only a
-    /// token raises the level to 2, but a higher level says nothing.
+    /// Whether the cluster stores tokens, or may have stored a first one that this node has not applied yet. Format
+    /// level 2 is a sign of that, because only storing a token raises a cluster to exactly 2. A higher level is no such
+    /// sign.
     fn may_store_tokens(&self) -> bool {
         match self.replica.cluster_level().cmp(&TOKENS_LEVEL) {
             Ordering::Less => false,
@@ -320,7 +328,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Renews the trust if that is due. Call it at the start of each turn, before clients' requests are read.
+    /// Confirms again that this node's copy of the stored tokens is up to date, if that is due. Call it at the start of
+    /// each turn, before clients' requests are read.
     pub(super) fn renew_trust(&mut self) {
         if !self.context.access.asks_for_tokens() {
             return;
@@ -349,8 +358,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Prolongs the trust in the tokens through contact with a majority. That works only if the cluster stores no
-    /// tokens, and the trust has not lapsed.
+    /// Extends the time for which this node's tokens count as up to date, using recent contact with a majority in place
+    /// of a read barrier. That works only if the cluster stores no tokens, and that time has not run out yet.
     fn renew_trust_by_contact(&mut self) {
         if !self.trusts_tokens() || self.replica.is_catching_up() {
             return;
@@ -410,8 +419,8 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Checks that a request in progress may continue with its client's current rights. A write keeps its place in a
-    /// queue as long as it has the rights that it needs itself.
+    /// Checks that a request in progress may continue with its client's current rights. A write in the queue of a lock
+    /// needs only the rights for that lock. Any other request fails if its token has lost any right.
     fn check_continuing(&self, ticket: Ticket, pending: &PendingRequest) -> Result<(), Problem> {
         if let Some(Delivery::Once(responder)) = &pending.delivery
             && let Some(acquisition) = responder.awaited()

@@ -15,12 +15,13 @@ use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 use crate::watch::Outlets;
 
-/// Most listings that a node streams at once. Above this, clients get 503. Each is told of every change of a
-/// key.
+/// Most listings that a node streams at once. Above this, clients get 503. Each open listing adds work to writes,
+/// because it is notified of every changed key.
 pub const LISTINGS_MAX: usize = 64;
 /// Most pieces that one turn produces, so that many streams do not delay other requests.
 const PIECES_PER_TURN_MAX: usize = 4;
-/// A key counts for at least this many bytes of a piece, because a short line is as much work as that.
+/// The minimum number of bytes that one key counts towards the size of a stream's piece. Encoding a shorter line takes
+/// about as much work.
 const KEY_BYTES_MIN: usize = 64;
 
 /// The backup and the listings that a node is sending.
@@ -82,7 +83,7 @@ impl Scans {
         self.running.iter().filter(|(_, scan)| scan.id != ScanId::Backup).map(|(ticket, _)| *ticket)
     }
 
-    /// The number of listings that were aborted because their state was no longer there.
+    /// The number of listings that were aborted because the store could no longer keep the revision that they listed.
     #[must_use]
     pub fn aborted_listings(&self) -> u64 {
         self.aborted_listings
@@ -121,7 +122,7 @@ impl Scans {
         Ok(())
     }
 
-    /// Like [`Scans::begin_backup`], for a listing.
+    /// Starts a streamed listing of the current state, as [`Scans::begin_backup`] starts a backup.
     ///
     /// # Errors
     /// [`LISTINGS_MAX`] are being sent, or the node is stopping.
@@ -205,7 +206,7 @@ impl Scans {
         }
     }
 
-    /// Aborts a stream whose state the store no longer has.
+    /// Aborts a backup or listing because the store can no longer provide the keys as they were when it began.
     fn on_cancelled(&mut self, ticket: Ticket, outlets: &mut impl Outlets) {
         let scan = self.running.remove(&ticket).expect("it was running");
         outlets.close(ticket);

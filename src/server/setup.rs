@@ -22,25 +22,26 @@ use crate::server::system::memory::history_bytes;
 use crate::util::hash::fnv1a_64;
 use crate::util::rng::Rng;
 
-/// Milliseconds that a new commit index waits for entries to travel with: see
-/// [`Config`](crate::raft::raft::Config). Under load this saves most commit-only messages, and the turns that
-/// peers spend on them.
+/// Milliseconds for which the leader delays announcing a new commit index, in the hope of sending it along with new
+/// entries: see [`Config`](crate::raft::raft::Config). Under load this saves most commit-only messages, and the turns
+/// that peers spend on them.
 pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
 /// Most keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes 1 to 2
 /// ms.
 pub const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
 pub const DESCRIPTORS_RESERVED: u64 = 128;
-/// Milliseconds that new nodes wait for the other nodes of their file before a majority bootstraps a cluster.
-/// A host that boots later may have the data of an earlier cluster. If all nodes are on one host, an election
-/// timeout is enough.
+/// Milliseconds that a majority of new nodes waits for the remaining nodes of keva.toml before it bootstraps a cluster.
+/// The wait matters because a host that boots later may have the data of an earlier cluster. If all nodes are on one
+/// host, they wait only for an election timeout.
 pub const FOUNDING_PAUSE_MS: u64 = 30_000;
-/// Milliseconds that a new node waits before it bootstraps a cluster, if it is alone in its file and other
-/// hosts can reach it. It may have lost its data, and then its former peers connect to it.
+/// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only node in its keva.toml and other
+/// hosts can reach it. The node may be a member that has lost its data, and the wait lets its former peers connect to
+/// it first.
 pub const LONE_PAUSE_MS: u64 = 2_000;
-/// Election timeouts that the new hosts of a `--join` list wait for a call from an existing cluster, but at
-/// least [`LONE_PAUSE_MS`]. By default this is longer than
-/// [`ADDRESS_TIMEOUT_MS`](crate::limits::ADDRESS_TIMEOUT_MS), so that a caller has tried each address.
+/// How many election timeouts the new nodes of a `--join` list wait before they bootstrap a cluster, so that an
+/// existing cluster can dial them first. They wait at least [`LONE_PAUSE_MS`]. By default the wait exceeds
+/// [`ADDRESS_TIMEOUT_MS`](crate::limits::ADDRESS_TIMEOUT_MS), so that such a cluster has time to try each address.
 pub const LIST_PAUSE_TIMEOUTS: u64 = 5;
 
 /// The parameters that a node starts with.
@@ -54,9 +55,10 @@ pub struct NodeSetup<'a, S> {
     pub storage: S,
     /// This node's ID, from the storage.
     pub id: NodeId,
-    /// The incarnation from the storage, and a number that differs at every start.
+    /// Identifies this run of the node: the count of its starts, from the storage, and a number that differs at every
+    /// start.
     pub process_id: ProcessId,
-    /// Files from an earlier run were set aside.
+    /// Damaged or outdated files from an earlier run were moved out of use.
     pub has_lost_data: bool,
     /// Seeds election timeouts and backoff. It must differ at every start.
     pub seed: u64,

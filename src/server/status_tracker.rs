@@ -11,7 +11,7 @@ use crate::util::time::Millis;
 /// Interval between progress lines at startup, in milliseconds.
 pub const RECOVERY_PROGRESS_MS: u64 = 1_000;
 
-/// The status at the last update.
+/// The replica's status as of the last update, kept so that changes can be detected and logged.
 #[derive(Debug)]
 pub(super) struct StatusTracker {
     /// This node's name.
@@ -95,7 +95,8 @@ impl StatusTracker {
         self.update_role(raft.role(), raft.term(), raft.leader())
     }
 
-    /// Logs that a write was refused for lack of memory. If the write was large, the status does not show a shortage.
+    /// Logs that a write was refused for lack of memory. A large write can be refused while the status shows no
+    /// shortage, so logging the changes of the status is not enough.
     pub(super) fn log_out_of_memory(&mut self, now: Millis) {
         if self.memory_warnings.permits(now) {
             log::warn!(

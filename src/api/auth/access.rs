@@ -111,7 +111,7 @@ impl Access {
         self
     }
 
-    /// Sets what access files say about the nodes' certificates.
+    /// Sets how clients verify the nodes' certificates. This goes into the access files that clients get.
     #[must_use]
     pub fn with_trust(self, trust: Trust) -> Access {
         Access { trust, ..self }
@@ -293,7 +293,7 @@ impl Access {
         Some(Denial { problem: problem.clone(), token, rights: self.rights_of(token) })
     }
 
-    /// Whether the token is still what it was when it was refused.
+    /// Whether a denial still holds: its token has the same rights as when it was refused, or is still unknown.
     #[must_use]
     pub fn upholds(&self, denial: &Denial) -> bool {
         self.rights_of(denial.token) == denial.rights

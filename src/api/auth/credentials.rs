@@ -11,8 +11,8 @@ use crate::secrets::TokenHash;
 /// connection keeps little memory.
 const KEPT_BYTES_MAX: usize = 256;
 
-/// Caches the last credentials of a connection, with the hash of their token. Clients send them in each request.
-/// Without processor instructions for SHA-256, hashing them takes a twentieth of the time of a read.
+/// Caches the last credentials of a connection, with the hash of their token. Clients repeat them in each request, and
+/// hashing them again would take a twentieth of a read's time on a processor without SHA-256 instructions.
 #[derive(Default)]
 pub struct LastToken(Option<(Box<[u8]>, TokenHash)>);
 
@@ -39,8 +39,8 @@ impl fmt::Debug for LastToken {
     }
 }
 
-/// Compares two credentials in a time that does not show where they differ. That matters behind a proxy, where several
-/// clients share a connection.
+/// Compares two credentials in a time that does not show where they differ. Behind a proxy, several clients share a
+/// connection, so the timing could otherwise reveal one client's token to another.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
     let differences = one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other));
     std::hint::black_box(differences) == 0 && one.len() == other.len()

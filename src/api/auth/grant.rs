@@ -26,11 +26,11 @@ pub struct Grant {
     pub(super) token: Option<KnownToken>,
     /// The client may list and change the stored tokens.
     pub(super) is_administrator: bool,
-    /// The token was changed or removed since this grant was made: see `Access::current`.
+    /// The token was changed or removed since these rights were derived from it: see `Access::current`.
     pub(super) is_outdated: Cell<bool>,
 }
 
-/// A token as its source defines it.
+/// A token that the node accepts, as keva.toml, the secret or the replicated state defines it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct KnownToken {
     pub(crate) hash: TokenHash,

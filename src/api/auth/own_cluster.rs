@@ -1,5 +1,5 @@
-//! Refuses a request that is meant for another cluster. A token cannot tell that: a restored copy has the same secret
-//! and the same tokens.
+//! Refuses a request that is meant for another cluster. Checking the token is not enough for that, because a restored
+//! copy of a cluster has the same secret and the same tokens.
 
 use crate::api::auth::grant::Grant;
 use crate::http::head::RequestHead;
@@ -41,7 +41,8 @@ impl ExpectedCluster {
 pub(crate) struct OwnCluster(pub(crate) Option<Membership>);
 
 impl OwnCluster {
-    /// The ID of this cluster, if it neither is `expected` nor was recovered from that.
+    /// This cluster's ID, if it is not the cluster that the client expects. A cluster that was recovered from
+    /// `expected` counts as the expected one.
     fn other_than(self, expected: ClusterId) -> Option<ClusterId> {
         let Membership { cluster, before, .. } = self.0?;
         if cluster == expected || before == Some(expected) { None } else { Some(cluster) }
@@ -56,7 +57,8 @@ impl OwnCluster {
         Err(Problem::new(Status::MISDIRECTED_REQUEST, OTHER_CLUSTER, detail))
     }
 
-    /// Refuses a request that would wait until this node has a cluster, because that may be a new one.
+    /// Refuses a request if this node has no cluster yet. If the request waited instead, it might run in a newly
+    /// founded cluster, and not in the one that its client expects.
     pub(crate) fn check_exists(self) -> Result<(), Problem> {
         if self.0.is_some() {
             return Ok(());
@@ -67,8 +69,8 @@ impl OwnCluster {
     }
 
     /// Refuses a request whose header `Keva-Members` names another cluster. Clients of older releases name their
-    /// cluster only there. A request with a stored token passes, because those clients have no other way to follow a
-    /// restore.
+    /// cluster only there. A request passes anyway if this cluster stores its token: otherwise those clients could not
+    /// continue with a cluster that was restored from a backup.
     pub(crate) fn check_learned(self, head: &RequestHead<'_, '_>, grant: &Grant) -> Result<(), Problem> {
         let value = head.values("keva-members").next().unwrap_or_default();
         let Ok(expected) = String::from_utf8_lossy(value).parse().map(ClusterId) else { return Ok(()) };

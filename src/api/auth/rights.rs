@@ -39,7 +39,8 @@ impl Access {
         }
     }
 
-    /// How to refuse a request that has this token: at once, unless newer stored tokens could allow it.
+    /// Chooses how to refuse a request with this token. If a token change that this node has not applied yet could
+    /// allow the request, the refusal waits for a read barrier. Otherwise it is sent at once.
     #[must_use]
     pub fn refusal(&self, token: Option<TokenHash>, problem: Problem) -> Action {
         if let Some(token) = token
@@ -76,7 +77,7 @@ impl Grant {
         }
     }
 
-    /// Checks the keys that are read after the reply.
+    /// Checks the right to read the keys that a stream or long poll goes on to deliver after the replica's reply.
     fn check_delivery(&self, delivery: &Delivery) -> Result<(), Problem> {
         match delivery {
             Delivery::Once(_) => Ok(()),

@@ -150,8 +150,8 @@ impl Responder for ChangeResponder {
         WriteResponder::default().respond(reply, node)
     }
 
-    /// Always true: checking the change needs the current tokens. The replica, too, may refuse the change by what this
-    /// node knows of the members' format levels.
+    /// Always true: a token change is checked against this node's tokens, so they must be up to date. The same holds
+    /// for the members' format levels, which can make the replica refuse the change.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }

@@ -19,7 +19,8 @@ use crate::watch::{Format, Subscription, WatchKind};
 const FORMATS: [&str; 3] = ["text/event-stream", "application/x-ndjson", "application/ndjson"];
 
 impl Subscription {
-    /// Whether a node that has applied all entries up to `applied` can start without a read barrier.
+    /// Whether this subscription can start without a read barrier, on a node that has applied all entries up to
+    /// `applied`.
     #[must_use]
     pub fn begins_at_once(&self, applied: Index) -> bool {
         // A `since` that this node has not applied yet needs a barrier, even for a stale read.
@@ -70,8 +71,9 @@ fn error_for_event_source(problem: &Problem) -> Response {
     if problem.status == Status::SERVICE_UNAVAILABLE { reconnect_later() } else { problem.to_response() }
 }
 
-/// Like [`error_for_event_source`], without the empty line. In a stream that has had no `id`, that line would clear
-/// the client's last ID (WHATWG HTML, section 9.2.6).
+/// The error response for a browser's `EventSource` that reconnects with `Last-Event-ID`. Unlike
+/// [`error_for_event_source`], it sends no empty line after `retry`. In a stream that has had no `id`, that line would
+/// clear the browser's last event ID (WHATWG HTML, section 9.2.6).
 fn error_for_resuming_event_source(problem: &Problem) -> Response {
     if problem.status == Status::SERVICE_UNAVAILABLE {
         ended_stream("retry: 1000\n")
@@ -80,8 +82,9 @@ fn error_for_resuming_event_source(problem: &Problem) -> Response {
     }
 }
 
-/// The response to an EventSource in place of a temporary error. After an error status it would never
-/// reconnect (WHATWG HTML, section 9.2.3). After the end of a stream it reconnects in `retry` milliseconds.
+/// An event stream that ends at once, sent to a browser's `EventSource` in place of a temporary error. The browser then
+/// reconnects after `retry` milliseconds, whereas after an error status it would never reconnect
+/// (WHATWG HTML, section 9.2.3).
 #[must_use]
 pub fn reconnect_later() -> Response {
     ended_stream("retry: 1000\n\n")
@@ -92,8 +95,8 @@ fn ended_stream(text: &'static str) -> Response {
     Response { is_negotiated: true, ..Response::new(Status::OK, content_type, text) }
 }
 
-/// The revision after which a stream starts. A browser reconnects with the original URL and the ID of the
-/// last event, so the header takes precedence over `since` (WHATWG HTML, section 9.2.4).
+/// The revision after which a stream starts. The header `Last-Event-ID` takes precedence over the parameter `since`,
+/// because a browser reconnects with the original URL, whose `since` is then outdated (WHATWG HTML, section 9.2.4).
 fn stream_start(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<Option<Index>, Problem> {
     let parameter = since(query)?;
     let last_event = head.single("last-event-id")?.unwrap_or_default();

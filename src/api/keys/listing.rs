@@ -161,7 +161,7 @@ fn form(head: &RequestHead<'_, '_>, query: &Query<'_>) -> Result<ListingForm, Pr
     Ok(if is_json { ListingForm::Json } else { ListingForm::Text })
 }
 
-/// The newest revision of the listing that a waiting client has.
+/// The newest revision in a long poll's `If-None-Match`: the version of the listing that the client already has.
 fn known_revision(condition: &Condition) -> Result<Option<Index>, Problem> {
     match &condition.if_none_match {
         None => Ok(None),

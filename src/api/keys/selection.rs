@@ -12,7 +12,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Filter, Folder, SelectedPage, Selection, Values};
 use crate::util::time::LogicalTime;
 
-/// The parameters that only a page of keys takes.
+/// The query parameters that are allowed only when one page of keys is listed.
 pub(super) const SELECTING: &[&str] = &["contains", "folders", "has_ttl", "preview"];
 
 /// What the query selects. `None`: a plain listing.
@@ -38,7 +38,8 @@ pub(super) fn parse(query: &Query<'_>, contains: Option<String>) -> Result<Optio
     Ok(Some(Selection { limit: query.limit()?, filter, values }))
 }
 
-/// Keys and folders in one order, so that pages can be joined.
+/// Builds a page of selected keys as text. Keys and folders are sorted together, so that consecutive pages form one
+/// sorted list.
 pub(super) fn text(page: &SelectedPage) -> Response {
     let mut names: Vec<&str> = page.keys.iter().map(|listed| listed.key).collect();
     names.extend(page.folders.iter().map(|folder| folder.name.as_str()));

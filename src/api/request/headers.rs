@@ -61,7 +61,8 @@ pub(crate) fn prefers_json(head: &RequestHead<'_, '_>) -> bool {
     preferred(head, &["text/plain", "application/json"]) > 0
 }
 
-/// Whether the request has `Keva-Heartbeat: ?1`: its client looks for a silent node every second or so.
+/// Whether the request has `Keva-Heartbeat: ?1`. With that header, a client says that it checks about once a second
+/// whether the node still answers.
 pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
     head.values("keva-heartbeat").any(|value| value == b"?1")
 }

@@ -15,8 +15,8 @@ use crate::metrics::Responses;
 /// The parameters of `/help`.
 pub(super) const PARAMETERS: [&str; 2] = ["search", "timeout"];
 
-/// Most searches per second, for all clients together. A search reads the whole manual on the loop's thread, and needs
-/// no token.
+/// Most searches of the help per second, for all clients together. The limit is needed because a search requires no
+/// token, and blocks the poll loop while it reads the whole manual.
 const SEARCHES_PER_SECOND_MAX: u32 = 8;
 /// Most words in a search. Each word is one more pass over the manual.
 const WORDS_MAX: usize = 10;
@@ -50,7 +50,8 @@ pub(super) fn results(query: &str, is_html: bool) -> Response {
     manual(&format!("help {query}"), query, &as_html(query))
 }
 
-/// The sections that match the query, best first. The name of a page leads to its beginning.
+/// The sections of the help that match the query, best first. A query that is the name of a page finds the beginning of
+/// that page.
 fn find(query: &str) -> Vec<Section> {
     if words(query).len() > WORDS_MAX {
         return Vec::new();

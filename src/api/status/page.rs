@@ -43,7 +43,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const STYLE: &str =
     style_files!("base.css", "table.css", "key.css", "cluster.css", "services.css", "help.css");
 
-/// The files of the script, as one text. Each comes after those that it imports.
+/// The console's JavaScript modules, joined into one text. Each module comes after those that it imports.
 fn modules() -> String {
     joined_modules!(
         "base/dom.js",
@@ -83,8 +83,8 @@ fn modules() -> String {
 /// The console's modules, joined into one script, so that the Content-Security-Policy can allow it by its hash. A
 /// policy that allowed all scripts from this node would also allow every stored value with the type of a script.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| without_imports(&modules()));
-/// Forbids external resources, form submission and framing. Only the style and script above are allowed, by
-/// SHA-256.
+/// The console's Content-Security-Policy. It forbids external resources, form submission and framing, and allows only
+/// the console's own style and script, by their SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = sha256_base64(STYLE.as_bytes());
     let script = sha256_base64(SCRIPT.as_bytes());
@@ -93,7 +93,8 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
          base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 });
-/// The Content-Security-Policy of the help pages. The help has no script, and its search is a form.
+/// The Content-Security-Policy of the help pages. Unlike the console's, it allows no script, but allows form submission
+/// for the search.
 static MANUAL_POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = sha256_base64(STYLE.as_bytes());
     format!(
@@ -113,7 +114,8 @@ pub(crate) fn text(text: &str) -> Response {
     Response { is_negotiated: true, ..Response::new(Status::OK, TEXT, text) }
 }
 
-/// Removes the statements that begin with `import`. The names that they import are in the same scope now.
+/// Removes the `import` statements from the joined JavaScript modules. They are not needed, because all modules share
+/// one scope after joining.
 fn without_imports(modules: &str) -> String {
     let mut script = String::new();
     let mut is_import = false;

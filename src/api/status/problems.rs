@@ -163,8 +163,8 @@ fn recovery_choice(view: &NodeView<'_>, separated: &[&str]) -> String {
     )
 }
 
-/// The command that removes the separated members. It names an endpoint: the default ones may reach the other
-/// cluster.
+/// The command that removes the members on which `keva recover` has created a new cluster. It names an endpoint,
+/// because the default endpoints may reach that new cluster.
 fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
     let contact = view.status.leader.unwrap_or(view.status.id);
     let endpoint = match view.member(contact) {

@@ -18,7 +18,8 @@ use crate::kv::command::Command;
 use crate::replica::io::{NotApplied, Outcome, Reply, Request, Store};
 use crate::util::compressed::{CompressedText, compressed_text};
 
-/// Default timeout of a readiness check, in milliseconds. Probes give up after one second or more.
+/// Default timeout of a readiness check, in milliseconds. It is just below one second, so that the answer arrives
+/// before a readiness probe gives up.
 pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
 
 /// The media types of `/` and the help pages. The default comes first.
@@ -251,7 +252,8 @@ impl Responder for Upgrade {
         Ok(Response::new(Status::OK, JSON, body).at(reply.revision))
     }
 
-    /// Always true: the replica may refuse the upgrade by what this node knows of the members.
+    /// Always true: this node's information on the members must be up to date, because the replica may refuse the
+    /// upgrade based on it.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }

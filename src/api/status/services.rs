@@ -134,7 +134,8 @@ struct NodeCluster<'a> {
     now: u64,
     node_name: &'a str,
     summary: Summary<'a>,
-    /// A cache of the queues, so that each is read once, however many reports name it.
+    /// A cache of the locks' queues, so that each is read only once, even if many processes of a service use the same
+    /// lock.
     queues: RefCell<Queues<'a>>,
 }
 

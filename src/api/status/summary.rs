@@ -13,8 +13,8 @@ pub(crate) struct Summary<'a> {
     /// The number of further node failures that the cluster would survive. `None`: reads and writes do not
     /// work.
     pub(crate) failures_tolerated: Option<usize>,
-    /// Reads and writes work, but one more failure stops them. A single node is not degraded: it never had a
-    /// reserve.
+    /// Reads and writes work, but one more failure stops them. A cluster of one node does not count as degraded,
+    /// because it never could survive a failure.
     pub(crate) is_degraded: bool,
     /// What needs the operator's attention. Empty if all is well.
     pub(crate) problems: Vec<ClusterProblem<'a>>,
@@ -181,7 +181,7 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     notes
 }
 
-/// Says when the spares get a vote.
+/// The note that says when the spares (learners that are up to date) get a vote.
 fn note_on_spares(view: &NodeView<'_>, spares: &[&str]) -> String {
     let names = spares.join(" and ");
     if let Some(absent) = view.voters().find(|voter| !voter.is_up()) {
@@ -193,7 +193,7 @@ fn note_on_spares(view: &NodeView<'_>, spares: &[&str]) -> String {
     }
 }
 
-/// Says how a spare gets the vote of `voter`, which does not answer.
+/// The note that says how a spare (a learner that is up to date) can take over the vote of the unreachable `voter`.
 fn note_on_absent_voter(view: &NodeView<'_>, spares: &[&str], voter: &str) -> String {
     let names = spares.join(" and ");
     if !view.has_majority() {

@@ -77,7 +77,7 @@ impl<'a> NodeView<'a> {
         self.identity(self.status.id).unwrap_or("this node")
     }
 
-    /// How long this node waits for a silent leader, if it follows one.
+    /// How long this node waits for a silent leader before it tries to replace it. `None` if it follows no leader.
     pub(crate) fn patience(&self) -> Option<Patience> {
         self.member(self.status.id)?.patience
     }
@@ -103,7 +103,7 @@ impl<'a> NodeView<'a> {
         answering >= self.quorum()
     }
 
-    /// The learners that answer, and that have no vote only because the number of voters is odd.
+    /// The learners that answer, and that have no vote only because the cluster keeps its number of voters odd.
     pub(crate) fn spares(&self) -> impl Iterator<Item = &Member<'_>> {
         self.members.iter().filter(|member| member.status == MemberStatus::Spare && member.is_up())
     }
@@ -119,7 +119,8 @@ impl<'a> NodeView<'a> {
         members.map(|member| member.identity).collect()
     }
 
-    /// The entries of `named` that are neither members nor relatives.
+    /// The configured nodes and recent callers (`named`) that belong neither to this cluster nor to one that began with
+    /// the same data.
     pub(crate) fn non_members(&self) -> impl Iterator<Item = (&'a str, Option<&'a str>)> {
         self.named.iter().copied().filter(|(name, _)| {
             let is_member = self.members.iter().any(|member| member.identity == *name);
@@ -146,13 +147,13 @@ pub struct Member<'a> {
     /// Whether the member may stay leader. Shown only if it is `false`.
     #[serde(skip_serializing_if = "bool::clone")]
     pub(crate) leads: bool,
-    /// The public name for `status` and `is_lost`.
+    /// The member's state as the API names it, derived from `status` and `is_lost`.
     pub(crate) state: &'static str,
     /// The member's Raft role. This node knows its own role and the leader. While there is a leader, other connected
     /// members are shown as followers. `None` for a member that is not connected.
     pub(crate) role: Option<&'static str>,
     pub(crate) address: &'a str,
-    /// The name after this node's `--join` that leads to `address`.
+    /// The host name in this node's `--join` list that refers to this member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) host_name: Option<&'a str>,
     pub(crate) keva_port: u16,
@@ -210,8 +211,8 @@ pub struct Member<'a> {
 #[derive(Clone, Default, Serialize, Debug)]
 pub(crate) struct Seen<'a> {
     role: Option<&'static str>,
-    /// The number of entries that the member lacks, according to the leader. 0 while it keeps up, so that writes cause
-    /// no reports.
+    /// The number of entries that the member lacks, according to the leader. It stays 0 while the member keeps up, so
+    /// that the nodes need not exchange new status reports after every write.
     behind: Option<u64>,
     disk_full: Option<bool>,
     /// The members to which its link is up.
@@ -290,8 +291,9 @@ impl<'a> Member<'a> {
         self
     }
 
-    /// Adds what the member says about itself. Call it after [`Member::with`]. `leader` is the leader's report:
-    /// a leader without one may be too old to tell who is behind.
+    /// Adds the member's own status report. Call it after [`Member::with`]. `leader` is the leader's status report.
+    /// Without that, the member is not shown as caught up, because the leader may run an old release that does not say
+    /// which members lag.
     #[must_use]
     pub fn with_report(
         mut self,
@@ -322,7 +324,8 @@ impl<'a> Member<'a> {
         self.connected && self.trouble.silent_ms.is_none()
     }
 
-    /// Whether neither reports that it lacks its link to the other. Older releases report nothing.
+    /// Whether the two members are linked in both directions, according to their status reports. A member of an older
+    /// release sends no report, and is assumed to have its link.
     pub(crate) fn is_linked_with(&self, other: &Member<'_>) -> bool {
         self.may_reach(other) && other.may_reach(self)
     }
@@ -378,8 +381,8 @@ fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &
     &node.address
 }
 
-/// Whether both addresses are IPv4, or both IPv6. A leader without a configured address learns that it has moved only
-/// from its peers. An address of the other family does not show a move.
+/// Whether both addresses are IPv4, or both IPv6. This helps to detect that a leader without a configured address has
+/// moved. Reaching it at an address of the other family is no sign of a move, because a host can have both.
 fn is_same_family(one: &str, other: &str) -> bool {
     matches!(
         (one.parse(), other.parse()),

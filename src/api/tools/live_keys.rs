@@ -6,7 +6,8 @@ pub(crate) const TERRAFORM_PREFIX: &str = "terraform/";
 /// Where Patroni keeps its directories by default.
 pub(crate) const PATRONI_PREFIX: &str = "service/";
 
-/// The tools whose live keys a restore cannot recognize by a time to live alone.
+/// The tools that keep live state, such as locks, which `keva restore` must skip but cannot recognize by a time to live
+/// alone.
 pub(crate) static LIVE_KEYS: [Tool; 2] = [
     Tool {
         keys: ToolKeys::Locks(Locks { prefix: TERRAFORM_PREFIX, names: &["lock", "lock-id"] }),
@@ -24,7 +25,7 @@ pub(crate) static LIVE_KEYS: [Tool; 2] = [
     },
 ];
 
-/// What a restore knows of one tool.
+/// Describes which keys of one tool `keva restore` skips, and why.
 pub(crate) struct Tool {
     pub(crate) keys: ToolKeys,
     /// Names these keys in `keva restore --help`.
@@ -39,19 +40,21 @@ pub(crate) enum ToolKeys {
     Directories(Directories),
 }
 
-/// Keys that are always skipped: the prefix, any path, a slash, and one of the names.
+/// A tool's lock keys, which a restore always skips. Such a key consists of the prefix, any path, a slash, and one of
+/// the names.
 pub(crate) struct Locks {
     pub(crate) prefix: &'static str,
     pub(crate) names: &'static [&'static str],
 }
 
-/// Directories that are skipped while they have a live member.
+/// A tool's directories of keys. A restore skips one while a running instance of the tool (a member) keeps a key alive
+/// in it.
 pub(crate) struct Directories {
     /// A directory with this prefix belongs to the tool.
     pub(crate) default_prefix: &'static str,
     /// The part of a directory in which each member keeps a key alive.
     pub(crate) members: &'static str,
-    /// The JSON fields that identify a member of this tool. One is enough. Other programs may have keys for members
-    /// too.
+    /// The JSON fields that identify a member's key as this tool's; one match is enough. The path alone does not,
+    /// because other programs may have keys for their members too.
     pub(crate) member_fields: &'static [&'static str],
 }

@@ -24,7 +24,8 @@ struct Tool {
     /// Whether the path is one of the tool's.
     serves: fn(&str) -> bool,
     route: Route,
-    /// How errors are written for a request of the tool. `None`: as problem details, or not its request.
+    /// Chooses the error format for a request of this tool. Returns `None` for the default (problem details), and for a
+    /// request that is not this tool's.
     error_form: fn(&RequestHead<'_, '_>) -> Option<ErrorForm>,
 }
 
@@ -33,7 +34,7 @@ pub(crate) fn route_for(path: &str) -> Option<Route> {
     TOOLS.iter().find(|tool| (tool.serves)(path)).map(|tool| tool.route)
 }
 
-/// The form of errors that the tool which sent this request needs.
+/// The error format for this request, if it comes from a tool that needs its own.
 pub(crate) fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
     TOOLS.iter().find_map(|tool| (tool.error_form)(head))
 }

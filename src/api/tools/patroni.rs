@@ -46,8 +46,8 @@ const INVALID: u16 = 209;
 const TRY_AGAIN: u16 = 300;
 const WAIT_ENDED: u16 = 400;
 
-/// Whether this module handles the path. Patroni asks for `/version` and `/v3` if its store has the type `etcd3`. The
-/// error tells how to change it.
+/// Whether this module handles the path. That includes `/version` and `/v3`, which Patroni requests if it is configured
+/// for `etcd3`. They get an error that tells the user to configure `etcd` instead.
 pub(super) fn serves(path: &str) -> bool {
     path.starts_with(PATH) || path == "/version" || path.starts_with("/v3")
 }
@@ -143,8 +143,8 @@ fn read(
     Ok(Action::once(request, timeout_ms, Read { key }))
 }
 
-/// Waits until the key is missing, has the revision `from` or a later one, or is renewed. Patroni takes a
-/// wait that outlasts a renewal for a failure of the node.
+/// Waits until the key is missing, has the revision `from` or a later one, or is renewed. A renewal must end the wait,
+/// or Patroni would conclude that the node has failed.
 fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout_ms: Option<u64>) -> Action {
     let consistency = Consistency::Linearizable;
     let request = Request::Read { key: key.clone(), consistency };
@@ -369,7 +369,7 @@ impl Responder for WaitIndex {
     }
 }
 
-/// The response to a recursive read. The client accepts all keys in one flat list.
+/// The response to a recursive read. Patroni does not need nested directories, so all keys are in one flat list.
 fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
     let bytes: usize = page.iter().map(|listed| key_json_bytes_max(&listed)).sum();
     if page.has_more || bytes > WHOLE_RANGE_BYTES_MAX {
@@ -421,13 +421,15 @@ fn escaped_len(byte: u8) -> usize {
     }
 }
 
-/// The addresses that replace those in Patroni's configuration.
+/// Answers Patroni's request for the members' URLs. Patroni then uses those instead of the addresses in its
+/// configuration.
 #[derive(Debug)]
 struct Machines {
     /// The host and port that the client has used.
     used_address: String,
     scheme: &'static str,
-    /// The client sends a token in plaintext, so it must not be sent to other hosts.
+    /// The client sends its token without TLS, which is accepted only from the node's own host. So the response must
+    /// not direct the client to other hosts.
     must_stay_on_host: bool,
 }
 
@@ -478,7 +480,7 @@ pub(super) fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
     if head.target.starts_with(PATH) { Some(etcd_error) } else { None }
 }
 
-/// Gives Keva's own errors the form that the client understands.
+/// Converts one of Keva's own errors to etcd's format, which Patroni understands.
 fn etcd_error(problem: &Problem) -> Response {
     let code = match problem.status.code {
         401 | 403 => NOT_ALLOWED,

@@ -49,7 +49,8 @@ struct StateChange {
     prefix: String,
     /// The ID of the client's lock. Empty if it names none.
     id: String,
-    /// The prefix of another state, if the address may stand for that state's lock.
+    /// The key prefix of the state NAME, if the request's address is `NAME/lock` or `NAME/unlock` and so may mean that
+    /// state's lock.
     parent: Option<String>,
 }
 
@@ -62,7 +63,8 @@ enum Verb {
     Unlock,
     /// An unlock with an ID that the user has typed.
     ForceUnlock,
-    /// An unlock without an ID that may also be meant as a deletion.
+    /// A request without a body that is taken for OpenTofu's `force-unlock`, although it could also be meant to delete
+    /// the state.
     GuessedUnlock,
 }
 
@@ -138,9 +140,9 @@ fn route_change(
     }))
 }
 
-/// The idempotency key of a save. The tools never return to an earlier state under one lock. So an attempt
-/// that arrives after its repetition is recognized by its checksum, and cannot overwrite a newer state of the
-/// same holder.
+/// The idempotency key for saving a state, derived from the state's name, the lock's ID and the body's checksum. The
+/// key keeps a delayed attempt, which arrives after its own retry, from overwriting a newer state. This is safe because
+/// Terraform and OpenTofu never return to an earlier state while they hold one lock.
 fn save_key(change: &StateChange, checksum: Option<&[u8]>) -> Option<String> {
     let StateChange { prefix, id, .. } = change;
     let sum = checksum?;
@@ -151,8 +153,8 @@ fn save_key(change: &StateChange, checksum: Option<&[u8]>) -> Option<String> {
     Some(TokenHash::of(attempt.as_bytes()).to_string())
 }
 
-/// The kind of `force-unlock` that a write with this head is, if it has no body. The tools never delete a
-/// state.
+/// Recognizes a `force-unlock` by its headers, for a write that turns out to have no body. Such a write can look like a
+/// deletion, but Terraform and OpenTofu never delete a state.
 fn forced_unlock(head: &RequestHead<'_, '_>) -> Option<Verb> {
     let header = |name| head.single(name).unwrap_or_default();
     // Terraform sends a checksum even with an empty lock.
@@ -222,7 +224,8 @@ fn transaction(change: &StateChange, body: Vec<u8>) -> Transaction {
 }
 
 impl StateChange {
-    /// Takes the verb and the lock's ID from the body. `verb_if_empty`: see [`forced_unlock`].
+    /// Determines the request's verb and the lock's ID from the body. `verb_if_empty` is the verb for an empty body,
+    /// from [`forced_unlock`].
     fn interpret(&mut self, body: &[u8], verb_if_empty: Option<Verb>) -> Result<(), Problem> {
         let lock = lock_in(body);
         let may_mean_other_verb = matches!(self.verb, Verb::Store | Verb::Delete);
@@ -257,7 +260,8 @@ impl StateChange {
     }
 }
 
-/// The lock, if the body is one. No state has the field `ID`. The ID of a malformed lock is empty.
+/// Parses the body as a lock, if it has the field `ID`, which a Terraform state never has. A malformed lock is returned
+/// with an empty ID.
 fn lock_in(body: &[u8]) -> Option<Lock> {
     if body.len() > TERRAFORM_LOCK_BYTES_MAX {
         return None;
@@ -324,7 +328,7 @@ impl Responder for StateChange {
     }
 }
 
-/// Makes the request one for the parent's lock.
+/// Rewrites a request for `NAME/lock` or `NAME/unlock`, so that it acts on the lock of the state NAME.
 fn redirect(change: &mut StateChange, redirected: &mut Transaction, parent: String, own_lock: String) {
     let body = match redirected.then.first_mut() {
         Some(Operation::Put { value, .. }) => std::mem::take(value),
@@ -340,8 +344,9 @@ fn redirect(change: &mut StateChange, redirected: &mut Transaction, parent: Stri
     }
 }
 
-/// Adds operations to `save` that move the lock from the parent state to this one. An address such as `NAME/lock` was
-/// first taken for the lock of NAME. The first save shows that it names a state of its own.
+/// Adds operations to `save` that move a lock from the state NAME to the state `NAME/lock` (or `NAME/unlock`). When the
+/// client locked that address, Keva assumed that it meant the lock of NAME. Saving a state there shows that the address
+/// is a state of its own.
 fn take_over_lock(change: &StateChange, save: &mut Transaction, parent: String, holder: Vec<u8>) {
     let unlock_parent = StateChange { verb: Verb::Unlock, prefix: parent, ..change.clone() };
     let release = transaction(&unlock_parent, Vec::new());
@@ -412,7 +417,7 @@ pub(super) fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
     if is_save { Some(error_of_save) } else { None }
 }
 
-/// Names the setting in the response to a state that is too large.
+/// The error response for saving a state. If the state is too large, it tells the user to raise `max_value_size`.
 fn error_of_save(problem: &Problem) -> Response {
     if problem.status != Status::CONTENT_TOO_LARGE {
         return problem.to_response();

@@ -28,8 +28,8 @@ enum ClosingRank {
 }
 
 impl Clients {
-    /// Whether another connection can be accepted, even if only as a surplus one. May close connections to make
-    /// that possible.
+    /// Whether another connection can be accepted, at least into the small reserve beyond the connection limit. May
+    /// close connections to make that possible.
     pub fn can_accept(&mut self, now: Millis) -> bool {
         let capacity = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= capacity {
@@ -85,8 +85,9 @@ impl Clients {
         }
     }
 
-    /// Adds a connection that was accepted on `user_port`. At the limit, a connection that is idle or lacks a
-    /// required token is closed for it. If there is none, the new connection is a surplus one.
+    /// Adds a connection that was accepted on `user_port`. At the connection limit, a connection that is idle or lacks
+    /// a required token is closed to make room. If there is none, the new connection goes into the reserve beyond the
+    /// limit.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
         if self.regular_count() >= self.connections_max {
             self.close_least_valuable(now);
@@ -118,7 +119,8 @@ impl Clients {
         }
     }
 
-    /// Decides whether a request may run, if it has come on a surplus connection.
+    /// Decides whether a request may run on a surplus connection: one that was accepted beyond the connection limit.
+    /// Requests on other connections always pass.
     pub(crate) fn admit_surplus(&mut self, ticket: Ticket, action: &Action) -> Result<(), Problem> {
         if self.surplus.is_empty() {
             return Ok(());
@@ -144,7 +146,9 @@ impl Clients {
         if owners.len() + own > CLIENTS_REFUSED_MAX { Err(too_many_connections()) } else { Ok(()) }
     }
 
-    /// Makes a surplus connection a regular one, if there is room, or if another client has clearly more of those.
+    /// Turns a connection that was accepted beyond the limit into a regular one. If there is no room, the client with
+    /// the most regular connections loses one. Fails unless that client has at least two more than this connection's
+    /// client.
     fn promote(&mut self, key: Key) -> Result<(), Problem> {
         if self.regular_count() >= self.connections_max {
             let owner = self.table.get(key).expect("it has a request").owner();
@@ -175,7 +179,8 @@ impl Clients {
         place_to_give_up(self.waiting[&ticket].client_id, places)
     }
 
-    /// Closes a surplus connection that waits for its client, of the client that has most of those.
+    /// Closes one connection beyond the limit that only waits for its client to send or read. It is taken from the
+    /// client with the most such connections.
     fn close_slow_surplus(&mut self) {
         let surplus = self.surplus.iter().filter_map(|key| Some((*key, self.table.get(*key)?)));
         let slow =
@@ -188,8 +193,8 @@ impl Clients {
     }
 }
 
-/// Chooses what to evict for `newcomer`: the last of the `places` of the client that has most. `None` if that client
-/// would then have fewer than `newcomer`.
+/// Chooses the connection or request to evict in favour of the client `newcomer`. Finds the client that owns the most
+/// `places`, and returns its last one in sort order. `None` if that client would be left with fewer than `newcomer`.
 fn place_to_give_up<T: Ord>(newcomer: ClientId, places: impl Iterator<Item = (ClientId, T)>) -> Option<T> {
     let mut by_client: BTreeMap<ClientId, Vec<T>> = BTreeMap::new();
     for (client, place) in places {

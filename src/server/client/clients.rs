@@ -32,8 +32,9 @@ pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
 /// When there are too many connections, one that has been idle for this many milliseconds may be closed.
 pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 
-/// While this many more requests than connections are in progress, each connection runs its requests one by one.
-/// So pipelining cannot fill the replica's queues, nor put more than a few turns of work before other requests.
+/// Limits HTTP pipelining. Once the requests in progress outnumber the connections by this many, each connection runs
+/// one request at a time. So pipelining cannot fill the replica's queues, or delay other requests by more than a few
+/// turns.
 const PIPELINED_IN_PROGRESS_MAX: usize = 2_048;
 /// Most responses with the node's status or metrics in one turn.
 const DESCRIPTIONS_PER_TURN_MAX: usize = 64;
@@ -79,12 +80,12 @@ pub struct Clients {
     pub(super) memory_bytes_max: usize,
     /// When the memory of all connections is counted again.
     pub(super) recount_at: Millis,
-    /// While memory is short: each client's connections with a large body. The first sends it, and the others are
-    /// parked. `stall_timeout` bounds their wait.
+    /// For each client, the connections that upload a large body while memory is short. Only the first one is read. The
+    /// others wait, for at most `stall_timeout`.
     pub(super) uploads: BTreeMap<ClientId, VecDeque<Key>>,
-    /// The connections above the limit.
+    /// The connections that were accepted beyond the connection limit, each for one short request.
     pub(super) surplus: BTreeSet<Key>,
-    /// How many more descriptions of the node this turn may make.
+    /// How many more responses with the node's status or metrics may be built in this turn.
     descriptions_left: usize,
     pub(super) warnings: Throttle,
     standstill: Standstill,
@@ -228,7 +229,7 @@ impl Clients {
         }
     }
 
-    /// Records what becomes of the replica's reply to a request.
+    /// Records how the replica's reply to a request will be delivered to the client.
     ///
     /// # Panics
     /// If the ticket is unknown. Call this right after taking the request or its reply.
@@ -696,8 +697,8 @@ mod tests {
         }
     }
 
-    /// A connection that only watches should take at most 2 KiB. This checks its socket and its pending
-    /// request, which must leave the rest for its share of the hub.
+    /// A connection that only watches should take at most 2 KiB. Its socket and its pending request must be small
+    /// enough to leave room for its subscription.
     #[test]
     fn an_idle_connection_is_small() {
         let socket = size_of::<ClientSocket>();

@@ -29,7 +29,7 @@ pub struct Call {
     pub id: CallId,
     /// What to do.
     pub action: Action,
-    /// The client's rights when the head was read. `None`: the request is refused for its head.
+    /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
     pub grant: Option<Rc<Grant>>,
 }
 
@@ -58,11 +58,11 @@ pub struct ClientConnection {
     input_ended: bool,
     /// The client has closed its side, but some of its data may still be unread.
     end_announced: bool,
-    /// The connection is over the limit for their number, and gets only one response. Even a refusal waits for
-    /// the request, because many clients treat an earlier response as a broken connection.
+    /// The connection was accepted beyond the connection limit, and gets only one response. Even a refusal is sent only
+    /// after the request has arrived, because many clients treat an earlier response as a broken connection.
     pub(crate) is_surplus: bool,
-    /// The connection serves only health checks. Only [`ClientConnection::surplus`] sets this: a running node decides
-    /// for each request instead.
+    /// The connection serves only health checks. Only the constructor [`ClientConnection::surplus`] sets this. A
+    /// running node leaves it unset, and decides for each request whether to serve it.
     pub(crate) serves_only_probes: bool,
     /// Backpressure while memory is short: a request is read only after the previous response has been sent.
     pub(super) is_frugal: bool,
@@ -210,8 +210,8 @@ impl ClientConnection {
         }
     }
 
-    /// Unsent bytes before the stream's next piece. `None`: the stream cannot take a piece right now, or no
-    /// response with [`Body::Stream`](crate::http::response::Body::Stream) has started.
+    /// The number of bytes that are queued ahead of the next piece of a streamed response. `None`: the stream cannot
+    /// take a piece right now, or no response with [`Body::Stream`](crate::http::response::Body::Stream) has started.
     #[must_use]
     pub fn stream_unsent_bytes(&self) -> Option<usize> {
         if self.is_finished() {
@@ -228,8 +228,8 @@ impl ClientConnection {
         self.outbox.send_piece(now, piece);
     }
 
-    /// Sends the list of members, if this connection is a watch that follows it and the list has changed. Returns
-    /// whether it was sent.
+    /// Sends the member list if it has changed, and this connection is a watch that has asked for such updates. Returns
+    /// whether the list was sent.
     pub(super) fn announce_members(&mut self, now: Millis) -> bool {
         self.outbox.announce_members(now, &self.context)
     }
@@ -424,7 +424,8 @@ impl ClientConnection {
         self.inbox.waiter.take()
     }
 
-    /// Whether it may be closed as soon as it is idle.
+    /// Whether the connection may be closed to make room as soon as it is idle, because its last request was only a
+    /// heartbeat.
     pub(super) fn is_expendable(&self) -> bool {
         self.inbox.is_expendable
     }
@@ -452,7 +453,7 @@ impl ClientConnection {
         self.inbox.has_body() || !self.output().is_empty()
     }
 
-    /// How many bytes of that body, or of its current chunk, are still to come.
+    /// How many bytes of the request body being read, or of its current chunk, are still to come.
     pub(super) fn body_bytes_left(&self) -> usize {
         self.inbox.body().map_or(0, BodyDecoder::left)
     }

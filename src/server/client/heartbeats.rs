@@ -55,7 +55,8 @@ pub(super) struct Heartbeats {
     /// One timer for each request that has promised heartbeats. A heartbeat does not move the timer, so it may fire too
     /// early.
     timers: BTreeSet<(Millis, Ticket)>,
-    /// Silence before this time does not count, because this node stood still.
+    /// When this node last resumed after a stall or suspension. A client's silence before then does not count, because
+    /// the node was not reading.
     pub(super) awake_since: Millis,
 }
 

@@ -32,7 +32,7 @@ pub const DRAIN_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) action: Action,
-    /// The client's rights when the head was read. `None`: the request is refused for its head.
+    /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
     pub(crate) grant: Option<Rc<Grant>>,
     pub(crate) form: ResponseForm,
 }
@@ -88,7 +88,8 @@ pub(crate) struct Inbox {
     pub(crate) token_owner: Option<ClientId>,
     /// The header `Keva-Waiter` of the latest request that was admitted.
     pub(crate) waiter: Option<WaiterHeader>,
-    /// The latest admitted request was a frequent check or renewal. It is cheap to retry on a new connection.
+    /// The connection may be closed to make room as soon as it is idle. Its latest admitted request was a frequent
+    /// check or renewal, which is cheap to retry on a new connection.
     pub(crate) is_expendable: bool,
     last_token: LastToken,
 }

@@ -16,8 +16,8 @@ use crate::util::time::Millis;
 
 /// Bytes that a connection reads in a turn while memory is short. Most requests fit.
 const FRUGAL_READ_BYTES: usize = 1 << 10;
-/// Milliseconds between two counts of all connections, on a node with little memory. A response that shares a value
-/// holds it alone once the key has changed.
+/// Milliseconds between two recounts of the memory of all connections, on a node with little memory. Even an inactive
+/// connection's total can grow: when a key changes, an unsent response becomes the sole owner of the old value.
 const RECOUNT_PAUSE_MS: u64 = 50;
 
 /// The memory that the connections of one client use.
@@ -29,7 +29,8 @@ struct Holding {
 }
 
 impl Clients {
-    /// Sets the share of the connections. The largest value fits in any case, even as JSON.
+    /// Sets the memory limit for all client connections together. A low limit is raised so that the largest allowed
+    /// value fits, even as JSON.
     pub(crate) fn limit_memory(&mut self, share_bytes: usize) {
         let bytes_min = 3 * self.context.limits.value_bytes_max.max(VALUE_BYTES_DEFAULT);
         self.memory_bytes_max = share_bytes.max(bytes_min).min(CLIENTS_MEMORY_BYTES_MAX);
@@ -39,7 +40,8 @@ impl Clients {
         self.memory_bytes > self.memory_bytes_max / 4
     }
 
-    /// How many bytes a connection may read now. Parks it if it must wait for another upload of its client.
+    /// How many bytes a connection may read now. While memory is short, a client uploads one large body at a time, so
+    /// this suspends a connection that must wait for another upload of the same client.
     pub(super) fn read_allowance(&mut self, key: Key) -> usize {
         if !self.is_memory_short() {
             return usize::MAX;
@@ -63,7 +65,7 @@ impl Clients {
         client.connection.body_bytes_left().max(FRUGAL_READ_BYTES)
     }
 
-    /// Updates the total after a connection has changed.
+    /// Measures one connection's memory again, and updates the total for all connections.
     pub(super) fn count_memory(&mut self, key: Key) {
         let is_short = self.is_memory_short();
         let Some(client) = self.table.get_mut(key) else { return };
@@ -95,8 +97,8 @@ impl Clients {
         }
     }
 
-    /// Lets the next upload of each client begin once the last one has gone to the replica, or all if there is
-    /// memory again.
+    /// Resumes the uploads that were suspended for lack of memory. A client's next upload resumes when its previous one
+    /// has gone to the replica. All uploads resume when memory is no longer short.
     fn advance_uploads(&mut self, now: Millis) {
         let mut all = std::mem::take(&mut self.uploads);
         for uploads in all.values_mut() {
@@ -142,7 +144,8 @@ impl Clients {
         holdings
     }
 
-    /// Whether a response of this size fits, if the clients that hold more than its own then does give way.
+    /// Whether a response of `bytes` could fit within the memory limit of the connections. This assumes that every
+    /// other client can be cut down to what the requesting client would use, including this response.
     pub(crate) fn could_fit(&self, ticket: Ticket, bytes: usize) -> bool {
         if bytes == 0 || self.memory_bytes + bytes <= self.memory_bytes_max {
             return true;
@@ -153,7 +156,8 @@ impl Clients {
         own_bytes + kept_bytes <= self.memory_bytes_max
     }
 
-    /// Closes connections of other clients for a response that [`Clients::could_fit`].
+    /// Closes connections of other clients until a response of `bytes` fits in memory. Check [`Clients::could_fit`]
+    /// first.
     pub(crate) fn make_room(&mut self, now: Millis, ticket: Ticket, bytes: usize) {
         let owner = self.table.get(self.waiting[&ticket].client).expect("it has a request").owner();
         let mut holdings = self.holdings();
@@ -161,7 +165,8 @@ impl Clients {
         self.close_down_to(now, self.memory_bytes_max - bytes, holdings);
     }
 
-    /// Closes the largest connection of the client that uses most, until at most `bytes_max` are in use.
+    /// Closes connections until at most `bytes_max` of memory are in use. Each time, the client that uses the most
+    /// memory loses its largest connection.
     fn close_down_to(&mut self, now: Millis, bytes_max: usize, mut holdings: BTreeMap<ClientId, Holding>) {
         while self.memory_bytes > bytes_max {
             let Some(most) = holdings.values_mut().max_by_key(|holding| holding.bytes) else { return };

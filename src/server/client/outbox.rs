@@ -88,7 +88,8 @@ pub(crate) struct Outbox {
     pace: Option<Pace>,
     /// Set while the last response is a stream that has not ended.
     stream: Option<StreamOptions>,
-    /// The number of the last list of members that this stream was sent. `None` if it does not follow the members.
+    /// The version number of the member list that was last sent on this stream. `None` if the client has not asked for
+    /// member lists.
     announced_members: Option<u64>,
 }
 
@@ -243,7 +244,8 @@ impl Outbox {
         self.stream.is_some_and(|stream| stream.is_endless)
     }
 
-    /// Unsent bytes before the stream's next piece. `None`: no stream is open, or a long piece is being sent.
+    /// The number of bytes that are queued ahead of the next piece of a streamed response. `None` if no piece can be
+    /// added now: either no stream is open, or a piece too large to copy into the output buffer is still being sent.
     pub(crate) fn stream_unsent_bytes(&self) -> Option<usize> {
         if self.stream.is_none() || self.large.is_some() {
             return None;
@@ -281,7 +283,8 @@ impl Outbox {
         self.start_pace(now);
     }
 
-    /// Sends the list of members if this is a watch that lacks it, and there is room. Returns whether it did.
+    /// Sends the current member list on a watch that has asked for it and does not have it yet, unless the output
+    /// buffer is full. Returns whether the list was sent.
     pub(crate) fn announce_members(&mut self, now: Millis, context: &ClientContext) -> bool {
         let Some(announced) = self.announced_members else { return false };
         let members = context.access.members.borrow();
@@ -330,8 +333,9 @@ impl Outbox {
         is_next && self.output().is_empty()
     }
 
-    /// Whether reading should pause: too many requests or bytes are pending, or the last request may get a
-    /// very long response. So a connection waits for at most one such response, in its last slot.
+    /// Whether the node should stop reading requests from this connection: too many requests or bytes are pending, or
+    /// the last request may get a very long response. The latter rule limits a connection to one such response at a
+    /// time.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         // This runs about a dozen times for each request, usually with an empty queue.

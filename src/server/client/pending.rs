@@ -21,7 +21,8 @@ pub struct PendingRequest {
     pub(crate) waited_ms: u64,
     /// What the request changes.
     pub effect: Effect,
-    /// What becomes of the replica's reply. `None`: the replica was not asked, or the stream has started.
+    /// How the replica's reply is delivered to the client. `None`: the replica was not asked, or the stream has
+    /// started.
     pub delivery: Option<Delivery>,
     /// The client's rights: see [`Call::grant`](crate::server::client::Call::grant).
     pub(crate) grant: Option<Rc<Grant>>,
@@ -36,7 +37,7 @@ impl PendingRequest {
         token_name.unwrap_or(&self.address)
     }
 
-    /// The client's rights, if a change to the stored tokens can end them.
+    /// The client's rights, if they can be revoked by a change to the tokens that the cluster stores.
     pub(crate) fn revocable(&self) -> Option<&Grant> {
         self.grant.as_deref().filter(|grant| grant.is_revocable())
     }

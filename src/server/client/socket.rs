@@ -42,7 +42,8 @@ pub(crate) struct ClientSocket {
     pub(crate) is_listed: bool,
     /// The connection is in the table's `streams` queue.
     pub(crate) is_queued: bool,
-    /// The connection waits until it may send a large body: see `memory.rs`.
+    /// Reading is suspended because memory is short, and another connection of the same client is uploading a large
+    /// body: see `memory.rs`.
     pub(crate) is_parked: bool,
     /// The socket may have more to read. Events are edge-triggered, so this is reported only once.
     is_readable: bool,
@@ -62,7 +63,8 @@ enum Order {
     Read,
     /// Writes may run together, because the log keeps them in order.
     Write,
-    /// The request must run alone, because it does not take effect at its position in the log.
+    /// The request must run alone, because the log does not order it with the other writes: it is a renewal, or it
+    /// waits for a lock.
     Alone,
 }
 
@@ -201,7 +203,8 @@ impl ClientSocket {
         (total + self.socket.take_effort(), is_over)
     }
 
-    /// Sets whether the connection must save memory. Requests that it has delayed for that are collected.
+    /// Sets whether the connection saves memory by reading one request at a time. When that ends, the requests that
+    /// were held back are collected.
     pub(crate) fn set_frugal(&mut self, now: Millis, is_frugal: bool) {
         let was_frugal = std::mem::replace(&mut self.connection.is_frugal, is_frugal);
         if was_frugal && !is_frugal {
@@ -288,8 +291,8 @@ impl ClientSocket {
         self.tickets.shrink_to_fit();
     }
 
-    /// Queues a response. If a successful head was sent early, only the body can follow, and an error aborts
-    /// the stream.
+    /// Queues a response. If a `200` head was already sent while the request waited, only the body is queued. An error
+    /// can then no longer be reported, so it aborts the stream.
     pub(crate) fn respond(&mut self, now: Millis, ticket: Ticket, call: CallId, answer: Answer) {
         let has_sent_head = self.stream.is_some_and(|stream| stream.ticket == ticket);
         if !has_sent_head {
@@ -314,7 +317,7 @@ impl ClientSocket {
         self.stream.as_mut().expect("only a stream takes pieces").drain_notice.on_queued();
     }
 
-    /// The stream's ticket, if its writer must be told that the buffer has space.
+    /// The stream's ticket, if the code that produces the stream must be told that the send buffer has space again.
     pub(crate) fn drained_stream(&mut self) -> Option<Ticket> {
         let unsent = self.connection.stream_unsent_bytes()?;
         let stream = self.stream.as_mut()?;

@@ -6,8 +6,8 @@ use crate::limits::STANDSTILL_MS;
 use crate::util::time::Millis;
 use crate::util::uptime::uptime;
 
-/// For this many milliseconds after a standstill, the kernel's queues may still deliver requests that were sent before
-/// it.
+/// For this many milliseconds after a standstill (a time in which the process did not run), the kernel's queues may
+/// still deliver requests that were sent before it.
 pub const STANDSTILL_ECHO_MS: u64 = 1_000;
 
 /// Monotonic time since the node started. Changes of the wall clock do not affect it. It includes time during
@@ -65,7 +65,7 @@ pub struct Standstill {
     standstill_ms: u64,
     /// Until this time, the kernel may still deliver requests that were sent before the standstill ended.
     backlog_until: Millis,
-    /// The last read that may have returned such a request.
+    /// The time of the last read that may have returned a request sent before the standstill ended.
     last_backlog_read_at: Millis,
 }
 

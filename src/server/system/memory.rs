@@ -8,26 +8,29 @@ use crate::replica::io::MemoryUse;
 use crate::server::system::clock::Clock;
 use crate::util::time::Millis;
 
-/// After returning free memory to the system, the node pauses for this multiple of the time that it took,
-/// within 1 to 10 seconds. So trimming normally uses at most 0.5 % of the time.
+/// The pause between two trims, which return free memory to the system, as a multiple of the last trim's duration. The
+/// pause is clamped to 1 to 10 seconds. So trimming normally uses at most 0.5 % of the time.
 pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
-/// Free memory is returned early when the data has shrunk by this many bytes. Returning the memory of a
-/// million keys at once takes 100 ms.
+/// Free memory is returned to the system ahead of schedule when the data has shrunk by this many bytes. That keeps each
+/// step short: returning the memory of a million keys at once blocks the node for 100 ms.
 pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
-/// The pause between two early trims, as a multiple of the time that the first one took.
+/// The shortest pause before free memory is returned to the system ahead of schedule, as a multiple of how long that
+/// took the last time.
 pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
-/// Memory is tight if the data leave less than this many bytes of the limit.
+/// Memory counts as tight when the size of all keys and values is within this many bytes of the memory limit.
 const TIGHT_BYTES: u64 = 128 << 20;
-/// Milliseconds between two measurements while clients could use all that the data leave.
+/// Milliseconds between two measurements of the process's memory, while so little is free that clients' requests could
+/// use it up.
 const MEASURE_PAUSE_MS: u64 = 20;
-/// Clients cannot use more than this many bytes, whatever the limit is.
+/// With this many bytes of the memory limit left beside keys and values, frequent measurements are unnecessary, because
+/// clients' requests cannot use that much.
 const PLENTY_BYTES: u64 = 512 << 20;
-/// Milliseconds between two looks at the limits of the system, which can change at any time.
+/// Milliseconds between two readings of the system's memory limits, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;
 
-/// The size of the history: `history_size`, as far as the reserve covers it. Deleting keys does not shrink
-/// it.
+/// The bytes of recent changes that are kept for watches: `history_size`, capped at a fraction of the memory limit. The
+/// cap is needed because deleting keys does not free this memory.
 pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
     let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
     let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
@@ -35,13 +38,13 @@ pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
     limits.history_bytes.min(share_bytes)
 }
 
-/// Decides when to trim and measure the memory.
+/// Decides when to measure the process's memory, and when to trim it: to return free memory to the system.
 #[derive(Debug)]
 pub(crate) struct Memory {
     /// The settings, as the operator gave them.
     settings: LimitSettings,
     read_system_limit: fn() -> u64,
-    /// The lowest limit of the system, and when to read it again.
+    /// The lowest of the memory limits that the operating system sets, in bytes.
     system_limit: u64,
     system_due_at: Millis,
     due_at: Millis,

@@ -84,7 +84,8 @@ impl Signals {
     }
 }
 
-/// Process 1 of a container inherits every orphaned process.
+/// Reaps the child processes that have exited. As process 1 of a container, the node inherits every orphaned process,
+/// and those would otherwise remain as zombies.
 fn reap_orphans() {
     while let Ok(Some(_)) = wait(WaitOptions::NOHANG) {}
 }
