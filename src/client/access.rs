@@ -67,7 +67,7 @@ impl Call<'_> {
         Ok(TokenList { json: reply.body, ..list })
     }
 
-    /// Stores a token in the cluster. The name must be valid, so that it needs no encoding.
+    /// Stores a token in the cluster. The caller must have validated the name, because it goes into the URL unencoded.
     pub(crate) fn put_token(&mut self, name: &str, token: &NewToken<'_>) -> Result<(), Error> {
         let body = serde_json::to_vec(token).expect("strings are JSON");
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
@@ -96,8 +96,8 @@ impl Call<'_> {
         Ok(write)
     }
 
-    /// Whether the current node says that a value of this size is too large. Unlike [`Call::check_write`],
-    /// this never sends the value, and so does not raise the revision.
+    /// Asks the current node whether a value of this size is too large. Only the request's headers are sent. So unlike
+    /// [`Call::check_write`], this check does not raise the cluster's revision.
     pub(crate) fn is_too_large(&mut self, key: &str, value_bytes: usize) -> bool {
         if value_bytes == 0 {
             return false;

@@ -14,7 +14,8 @@ use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERA
 
 /// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
-/// Longest write that is sent as a transaction. JSON escapes a control character of a key as six bytes.
+/// The size of the largest write that is sent as a transaction, in bytes. A larger one is sent as a plain `PUT`. The
+/// limit leaves room for a key of only control characters, each of which takes six bytes in JSON.
 const WRITE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
 
 /// The write of one key.
@@ -53,8 +54,8 @@ impl Size {
     }
 }
 
-/// Whether writes of these sizes fit into one transaction that every node accepts. That limit is higher than the size
-/// of a batch.
+/// Whether writes of these sizes fit into one transaction that every node accepts. Such a transaction can be larger
+/// than `BATCH_BYTES`, the usual size of a batch.
 pub(crate) fn fit_one_transaction(sizes: impl Iterator<Item = Size>) -> bool {
     let mut bytes = transaction(Vec::new(), &[]).body.len();
     let mut elements = 0;

@@ -73,15 +73,15 @@ impl Client {
         &*self.host
     }
 
-    /// How many times the client has switched to another cluster, as a last resort. Revisions from before a switch mean
-    /// nothing in the new cluster.
+    /// How many times the client has given up on its cluster and switched to another, such as one restored from a
+    /// backup. Revisions from before a switch mean nothing in the new cluster.
     #[must_use]
     pub fn cluster_switches(&self) -> u32 {
         self.nodes.cluster_switches()
     }
 
-    /// Whether the last call failed while another cluster was answering. A call with a longer timeout would switch to
-    /// that cluster.
+    /// Whether the client's own cluster failed to serve the last call, while a different cluster answered at one of the
+    /// known addresses, as after a restore. A call with a longer timeout would switch to that cluster.
     pub(crate) fn may_switch_soon(&self) -> bool {
         self.nodes.has_successor()
     }
@@ -157,8 +157,8 @@ impl Client {
         self.nodes.access_path()
     }
 
-    /// Closes the connection before a long pause. If the node closed it during the next request, that request's
-    /// outcome would be unknown.
+    /// Closes the connection. Call this before a long pause: otherwise the node might close the idle connection just as
+    /// the next request is sent, and that request's outcome would be unknown.
     pub(crate) fn disconnect(&mut self) {
         self.nodes.disconnect();
     }

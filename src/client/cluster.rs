@@ -153,8 +153,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Fails if the cluster is too old to record who wrote each key. A listing of `prefix` would not fail there: it
-    /// would silently lack those fields.
+    /// Fails if the cluster is too old to record who wrote each key. This needs its own check, because such a cluster
+    /// still answers a listing of `prefix`, and silently leaves the writers out.
     pub(crate) fn check_writers_are_known(&mut self, prefix: &str) -> Result<(), Error> {
         // This linearizable read ensures that the node has applied any upgrade that completed before the call.
         self.probe(prefix)?;

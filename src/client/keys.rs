@@ -13,8 +13,9 @@ use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
 
-/// A queued write that is granted within this time needs no renewal to confirm that its key still exists. Without this
-/// minimum, a key with a tiny TTL would expire before each confirmation, and be written again and again.
+/// A write that waited in a lock's queue for less than this is trusted to have a key that still exists. After a longer
+/// wait, the client may have to confirm that with a renewal. Without this minimum, a key with a tiny TTL would expire
+/// before each confirmation, and be written again and again.
 const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
 /// No key ever has this revision.
 const UNREACHED_REVISION: u64 = i64::MAX as u64;
@@ -240,8 +241,8 @@ impl Call<'_> {
         }
     }
 
-    /// Whether a queued write was granted so long after `sent_at` that a renewal must confirm that the key still
-    /// exists. The key's TTL may have begun long before the client read the reply.
+    /// Whether the reply to a queued write came so long after `sent_at` that its key may be about to expire, or gone.
+    /// The client cannot tell when in that time the TTL began, so it must then confirm the key with a renewal.
     pub(super) fn is_grant_late(&self, sent_at: BootTime, allowed: Duration) -> bool {
         self.now().since(sent_at) >= CONFIRM_AFTER_MIN.max(allowed)
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 
-/// How long children may keep running after the command, unless they are handling a request to stop.
+/// The default time from the command's exit until its remaining children get SIGKILL. It can be extended while they are
+/// cleaning up after a signal to stop.
 pub const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// A command that still runs this long after SIGINT or SIGQUIT counts as having survived the signal. This is systemd's
 /// default stop timeout.
@@ -243,7 +244,8 @@ impl Shutdown {
         self.grace.unwrap_or(CHILD_GRACE)
     }
 
-    /// Whether the command has exited on request, and its children get extra time for as long as they are cleaning up.
+    /// Whether SIGKILL for the command's children is postponed while they clean up. That is so if the command was asked
+    /// to stop and has exited, unless a fixed deadline for SIGKILL is set, or the user has sent a second signal.
     #[must_use]
     pub fn awaits_cleanup(&self) -> bool {
         self.kill_at.is_none() && self.orphans.is_some_and(|orphans| orphans.may_clean_up)

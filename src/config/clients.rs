@@ -26,8 +26,8 @@ impl Trust {
     }
 }
 
-/// The `host:port` of a member. A node that no peer has seen yet does not know its address, but it is named
-/// after its host.
+/// The `host:port` at which clients reach a member. A node that learns its address from its peers has none until one
+/// has seen it. The node's name is used then, because such a node is named after its host.
 #[must_use]
 pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
     let is_unknown = address.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
@@ -35,8 +35,9 @@ pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
     host_and_port(host, user_port)
 }
 
-/// The addresses of `members` that a client can use. If the address that has `answered` leads to none of them,
-/// it comes first: it may be a proxy, or the only address that is valid outside the nodes' own network.
+/// The addresses of `members` that a client can use. `answered` is the address at which the cluster was reached. If
+/// that is remote and not a member's, it is put first: it may be a proxy, or the only address that is valid outside the
+/// nodes' own network.
 #[must_use]
 pub fn nodes_for_clients(
     answered: &str,
@@ -60,9 +61,9 @@ pub fn nodes_for_clients(
     nodes
 }
 
-/// Puts host names before the members in `nodes`, the list of an access file without pins. Clients compare the
-/// host that they dial with the certificate, which often has only names. The addresses stay, for a certificate
-/// that has only those.
+/// Inserts host names before the members' addresses in `nodes`, the node list of an access file without pinned keys.
+/// Its clients compare the host that they dial with the node's certificate, which often has only names. The addresses
+/// stay in the list, in case the certificate has only addresses.
 ///
 /// `given` are further names, each with its port. They come before the members' own names.
 pub(crate) fn put_names_first(nodes: &mut Vec<String>, given: Vec<String>, is_member: impl Fn(&str) -> bool) {

@@ -13,7 +13,8 @@ use crate::util::text::decode;
 pub struct ConfigFile {
     /// The file's settings, without the secrets, and without what the command line adds.
     pub(super) config: Config,
-    /// The identities of the nodes whose tables set `wait_time`. [`Config`] is public, and cannot get this field.
+    /// The identities of the nodes whose tables set `wait_time`. This is not in [`Config`], because a new field in that
+    /// public struct would break its users.
     with_wait_time: Vec<String>,
 }
 

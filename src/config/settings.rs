@@ -43,8 +43,8 @@ pub struct LimitSettings {
     pub stall_timeout_ms: u64,
     /// `history_size`: bytes of past changes that are kept for watches.
     pub history_bytes: usize,
-    /// `memory_max`: the memory that the process may use, in bytes. `None`: 90 % of the host's or container's
-    /// memory.
+    /// `memory_max`: the memory that the process may use, in bytes. With `None`, the limit is the memory of the host or
+    /// container, of which keys may use at most 90 %.
     pub memory_bytes_max: Option<u64>,
 }
 

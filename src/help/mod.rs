@@ -12,7 +12,7 @@ mod terminal;
 pub use crate::compat::help::{TOPICS, Topic};
 use crate::util::compressed::{CompressedText, compressed_text};
 
-/// One help page in all its forms, as the program has it.
+/// One help page, embedded in the program as plain text, Markdown and HTML.
 #[derive(Debug)]
 pub(crate) struct HelpPage {
     pub(crate) name: &'static str,
@@ -140,7 +140,7 @@ pages! {
     }
 }
 
-/// Names that pages had in an earlier release, each with today's.
+/// The pages that were renamed: each old name with the current one.
 const FORMER_NAMES: [(&str, &str); 2] = [("programs", "apps"), ("tools", "integrations")];
 
 pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {

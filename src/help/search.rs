@@ -62,8 +62,8 @@ impl Section {
         terminal::fit(self.cells, columns)
     }
 
-    /// How well the section matches the query. `None` if the section lacks one of the words, or the `name` as it is
-    /// written.
+    /// How well the section matches the query. `None` if the section lacks one of the words. If the query is an option
+    /// or a setting, such as `wait_time`, it is also passed as `name`, and the section must contain exactly that text.
     fn score(&self, name: &str, query: &[String]) -> Option<usize> {
         let is_source = self.markdown.len() > SECTION_BYTES_MAX;
         let text = if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() };
@@ -84,8 +84,9 @@ impl Section {
     }
 }
 
-/// How often a text in lower case has a form of the word, up to [`OCCURRENCES_MAX`]. A node searches on its only
-/// thread, so the text is not split into words.
+/// How often a text in lower case has a form of the word, up to [`OCCURRENCES_MAX`]. It looks for the word's stem,
+/// which is faster than splitting the text into words. Speed matters, because a node serves no requests while it
+/// searches.
 fn occurrences(text: &str, wanted: &str) -> usize {
     let matches = text.match_indices(stem(wanted)).filter(|(start, _)| {
         let (before, rest) = text.split_at(*start);

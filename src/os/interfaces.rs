@@ -38,13 +38,14 @@ pub trait Network {
 
     fn interface_index(&mut self, name: &str) -> io::Result<Option<u32>>;
 
-    /// Adds a deprecated address of full length, for a lifetime of whole seconds. Fails if it is there already.
+    /// Adds a single IP address (/32 or /128), for a lifetime of whole seconds. The address is marked as deprecated, so
+    /// that it is not the source of new connections. Fails if the interface has it already.
     fn add(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()>;
 
     /// Like [`Network::add`], but replaces the lifetime of an address that is there.
     fn refresh(&mut self, interface_index: u32, address: IpAddr, lifetime: Duration) -> io::Result<()>;
 
-    /// Removes the address of full length. It need not be there.
+    /// Removes a single IP address (/32 or /128). A missing address is no error.
     fn remove(&mut self, interface_index: u32, address: IpAddr) -> io::Result<()>;
 
     /// Tells the neighbours that the address is here. The packet may be lost.

@@ -24,7 +24,8 @@ use crate::os::records::Mark;
 const DEFAULT_PATH: &str = "/usr/local/bin:/bin:/usr/bin";
 /// The highest number of a signal.
 const SIGNAL_MAX: c_int = 64;
-/// How far a descriptor of this process can be above its newest one. Each gets the lowest free number, and there are few.
+/// How many descriptor numbers above the newest one a child checks when it closes its inherited descriptors. A small
+/// range is enough, because this process has few descriptors, and each got the lowest free number.
 const HIGHER_DESCRIPTORS_MAX: c_int = 64;
 /// The exit code of a child whose `exec` has failed.
 const EXIT_NO_EXEC: c_int = 127;
@@ -309,8 +310,9 @@ pub(crate) fn unblock_child_signal() {
     }
 }
 
-/// Closes now what the `exec` would close. The guard process and the kill switches wait for the last copy of their
-/// descriptors to close, so a child that hangs must have none.
+/// Closes the child's close-on-exec descriptors now, because its `exec` may hang on a broken disk. The guard process
+/// and the kill switches, which kill the user's command when `keva` dies, wait for all copies of a descriptor to close.
+/// A copy in a hanging child would keep them from acting.
 fn close_own_descriptors(result_pipe: c_int) {
     for number in 3..result_pipe + HIGHER_DESCRIPTORS_MAX {
         // SAFETY: only the child calls this, and it uses no other descriptor afterwards. A closed number is refused.

@@ -159,8 +159,8 @@ impl AccessFile {
         updated
     }
 
-    /// Whether the user has deleted the pins, as the client of a TLS proxy must. Keva itself writes a CA only
-    /// together with its pin.
+    /// Whether the user has deleted the pinned keys from the file, which is needed to connect through a TLS proxy. A CA
+    /// without any pin shows that, because Keva always writes the two together.
     fn is_for_proxy(&self) -> bool {
         self.pins.is_empty() && !self.notes.authorities.is_empty()
     }
@@ -272,8 +272,8 @@ fn has_default_protocol(bytes: &[u8]) -> bool {
     text.lines().any(|line| line.trim_start().trim_start_matches('-').starts_with("proto-default"))
 }
 
-/// The line with `new` instead of `old`. If the line has `old` in an escaped or encoded form, or more than
-/// once: `fallback`.
+/// Replaces `old` with `new` in the line. Returns `fallback` unless `old` occurs exactly once, for example if the line
+/// has it only in an escaped or encoded form.
 fn substitute(line: &str, old: &str, new: &str, fallback: String) -> String {
     if line.matches(old).count() == 1 { line.replace(old, new) } else { fallback }
 }

@@ -70,8 +70,9 @@ impl AccessNotes {
         self.authorities.iter().find(|authority| authority.pin == *pin)
     }
 
-    /// These notes after an update to `new`, for a file with `pins`. What `new` does not know stays. So does
-    /// a CA that is still valid: each new certificate has other bytes, which would look like a change.
+    /// Merges `new` into these notes, for a file with `pins`. The old nodes stay if `new` lists none. An old CA
+    /// certificate stays while its key is pinned: a regenerated one has other bytes, and would make the file look
+    /// changed.
     pub(super) fn updated(&self, new: &AccessNotes, pins: &[Pin]) -> AccessNotes {
         let nodes = if new.nodes.is_empty() { &self.nodes } else { &new.nodes };
         let authorities = pins.iter().filter_map(|pin| self.authority(pin).or(new.authority(pin)));
@@ -100,7 +101,7 @@ impl AccessNotes {
     }
 }
 
-/// An entry of [`AccessNotes::nodes`].
+/// Formats a node's address and its host name, if any, as an entry of [`AccessNotes::nodes`]: `ADDRESS=NAME`.
 pub(crate) fn with_name(address: &str, name: Option<&str>) -> String {
     match name {
         Some(name) => format!("{address}={name}"),
@@ -108,7 +109,7 @@ pub(crate) fn with_name(address: &str, name: Option<&str>) -> String {
     }
 }
 
-/// The reverse of [`with_name`].
+/// Splits `ADDRESS=NAME` into the address and the optional name: the reverse of [`with_name`].
 pub(crate) fn split_name(node: &str) -> (&str, Option<&str>) {
     match node.split_once('=') {
         Some((address, name)) => (address, Some(name)),

@@ -10,8 +10,8 @@ use crate::secrets::pin::Pin;
 /// The CA of one secret.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Authority {
-    /// The key of the nodes whose certificates it signs. It shows which CAs an access file needs, and which
-    /// are outdated after a rotation.
+    /// The pin (key hash) of the nodes whose certificates this CA signs. An access file keeps a CA only while it has
+    /// this pin, so a CA that is outdated after a rotation of the secret is dropped.
     pub(super) pin: Pin,
     /// The certificate, as DER.
     pub(super) certificate: Vec<u8>,

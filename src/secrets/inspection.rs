@@ -49,8 +49,8 @@ fn state_of_refused(error: &io::Error) -> Option<CertificateState> {
     })
 }
 
-/// Tells whether a verified chain is due for renewal. An intermediate certificate can expire before the server's own.
-/// One that has expired already was not needed.
+/// Tells whether a verified chain is due for renewal. All its certificates are checked, because an intermediate one can
+/// expire before the server's own. Expired ones are ignored: the chain was verified, so it does not depend on them.
 fn state_of_accepted(chain: &[CertificateDer<'_>]) -> CertificateState {
     let now = UnixTime::now().as_secs();
     let periods = chain.iter().filter_map(|bytes| Certificate::parse(bytes)?.validity());

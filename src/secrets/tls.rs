@@ -329,8 +329,8 @@ fn verify_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Resul
     Ok(ServerCertVerified::assertion())
 }
 
-/// Whether a certificate from `openssl req -x509` fails with this error. Dates are checked before these
-/// conditions, and fail with other errors.
+/// Whether the error is one that a self-signed certificate from `openssl req -x509` normally causes: it claims to be a
+/// CA, or lacks a matching alternative name. Tolerating these cannot hide an expiry, because dates are checked first.
 fn is_harmless_if_known(error: &CertificateError) -> bool {
     match error {
         CertificateError::Other(OtherError(cause)) => {

@@ -11,8 +11,8 @@ pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.
 pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
-/// The shortest time for which a host counts as flapping after its last failure. A monitor waits longer before it
-/// alerts.
+/// The shortest time for which a host counts as flapping (failing repeatedly) after its last failure. A monitor waits
+/// longer than this before it alerts, so a short burst of failures causes no alert.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
 /// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
 pub(crate) const LONG_RUN_S: u64 = 60;
@@ -101,8 +101,8 @@ pub struct Candidacy {
 /// them.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Marks {
-    /// The lock value of the process to which the service was moved. Each wait has a new value, so an old mark has no
-    /// effect, and needs no cleanup.
+    /// The lock value of the waiting process to which the operator has moved the service. A process uses a new value
+    /// each time it queues for the lock, so an outdated entry here matches no process, and needs no cleanup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chosen: Option<String>,
     /// When the host was drained. `None` if it is not drained.
@@ -175,7 +175,8 @@ pub struct JobRecord {
     pub limit_s: u64,
     pub first_call_at: u64,
     pub call: JobCall,
-    /// The last call in an earlier period than that of `call`. While the next run lasts, `limit_s` may count from it.
+    /// The last invocation of `keva once` in an earlier period than that of `call`. It is kept because, until the
+    /// current run succeeds, the time limit `limit_s` may still count from it.
     pub earlier_call: Option<JobCall>,
     /// The end of the last successful run.
     pub success: Option<JobCall>,
@@ -208,7 +209,8 @@ pub struct Ping {
 impl Reason {
     pub const SUCCESS: Reason = Reason::Exited { code: 0 };
 
-    /// Whether an end for this reason can count towards flapping. Even exit code 0 does after a short run.
+    /// Whether a run that ends for this reason can count as failed. That includes exit code 0, because a service is not
+    /// expected to exit soon after its start.
     #[must_use]
     pub fn is_failure(self) -> bool {
         !matches!(self, Reason::Signal | Reason::Claimed | Reason::Lost | Reason::Vanished)

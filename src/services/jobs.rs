@@ -49,8 +49,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     }
 }
 
-/// Returns the state of a host that does not run the job now, and adds its problems to the verdict. One missed call
-/// needs no action, because the host may have been off just then.
+/// Returns the state of a host that is not running the job now, and adds its problems to the verdict. Missing one
+/// scheduled `keva once` is not reported as a problem, because the host may have been off just then.
 fn judge_caller(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, now: u64) -> HostState {
     let advice = retirement_advice(&verdict.name, name);
     let Some(job) = &folder.hosts[name].record.job else {
@@ -92,9 +92,9 @@ fn has_later_success(folder: &Folder<'_>, job: &JobRecord) -> bool {
     successes.any(|success| job.run_period.as_ref() < Some(&success.period))
 }
 
-/// The time from which `--late-after` counts: the last success, or a host's first skipped call after it in the same
-/// period. Skipped calls count because a manual test at 09:00 replaces the daily run of 23:00, and the job must not
-/// look late the next morning.
+/// The time from which `--late-after` counts. That is the last success, or the time when a host first skipped the job
+/// because of that success. For example, a manual run at 09:00 makes the daily run at 23:00 skip. Counted from 09:00,
+/// the job would look late the next morning, before its next run is due.
 fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
     let successes = jobs.iter().filter_map(|job| job.success.as_ref());
     let Some(success) = successes.max_by_key(|success| success.at) else {

@@ -79,8 +79,8 @@ impl Overview {
         lines
     }
 
-    /// Formats the verdicts as Prometheus metrics. Each state has a series, so that an alert for "not ok" lasts while
-    /// one bad state follows another.
+    /// Formats the verdicts as Prometheus metrics. Each state, including `ok`, has its own series. So an alert on the
+    /// `ok` series keeps firing when a service goes from one bad state to another.
     #[must_use]
     pub fn metrics(&self) -> String {
         let count = gauge_head("keva_services", "Services in this answer.");

@@ -15,13 +15,13 @@ use crate::client::host::{BootTime, Host};
 use crate::client::lock::lock_key::Deadlines;
 use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};
 
-/// The shortest TTL of a lock with addresses. The shortest lifetime of an address is a second, and the kernel often
-/// takes another one to notice its end.
+/// The shortest TTL of a lock with floating IP addresses. An address must expire before its lock does. Its shortest
+/// lifetime is a second, and the kernel often takes another second to remove it.
 pub const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
 /// How often the state of the interfaces and their addresses are read from the kernel.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How often an address is announced to the local network. The announcements never end, because an earlier holder that
-/// was frozen may have announced the address when it woke.
+/// How often the holder tells the local network that a floating IP address is on this host. The announcements never
+/// end, because an earlier holder that was frozen may announce the address when it wakes, and draw the traffic away.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long before `kill_at` an address is last refreshed if the lock's renewal is overdue. Lifetimes are rounded down
 /// to whole seconds, so this is just early enough for a lifetime of one second.
@@ -327,7 +327,8 @@ impl Step<'_> {
         Ok(())
     }
 
-    /// Gives the address a new lifetime. Returns `false` if the lock leaves no time for one.
+    /// Adds the address to the interface, or refreshes it, with a lifetime that ends by `kill_at`. Returns `false` if
+    /// less than a second is left for that lifetime.
     fn assign(
         &mut self,
         floating: &mut FloatingAddress,
@@ -367,14 +368,14 @@ impl Step<'_> {
     }
 }
 
-/// When an address is refreshed if no renewal comes first.
+/// When to extend the lifetime of an address next, unless a renewal of the lock extends it earlier.
 fn next_refresh(now: BootTime, lifetime: Duration, kill_at: BootTime) -> BootTime {
     let until_last = kill_at.since(now).saturating_sub(LAST_REFRESH_AHEAD);
     if until_last.is_zero() { BootTime::NEVER } else { now + until_last.min(lifetime / 2) }
 }
 
-/// Converts an error of the kernel into a permanent obstacle. A standby cannot tell whether the kernel would refuse
-/// again, so it would take the lock in vain if it queued again.
+/// Converts the kernel's refusal of `action` into an obstacle that the operator must fix. If the obstacle were
+/// temporary, this host would queue for the lock again, and might take it only to be refused again.
 fn failed(action: &str, error: &io::Error) -> Obstacle {
     Obstacle::Permanent(format!("cannot {action}: {error}"))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 
-/// Longest pause after a failure, so that a service is announced soon after it has started.
+/// The longest pause after a failed health check. It is short, so that a starting service is soon seen to be healthy.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Whether a service is still starting, healthy, or unhealthy, according to its health check.
@@ -52,7 +52,7 @@ impl Health {
         self.due_at
     }
 
-    /// Whether a check has succeeded, and only tolerated failures have followed.
+    /// Whether the service counts as healthy: a check has succeeded, and fewer than `failures_max` have failed since.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         self.stage == HealthStage::Passing

@@ -1,4 +1,5 @@
-//! The key of `keva hold`. Its value need not be unique, so only the revision tells whose it is.
+//! The key that `keva hold` keeps alive while its command runs. Other clients may write the same value, so this client
+//! recognizes its own write by the key's revision.
 //!
 //! The first write is unconditional, and so is the first after a deletion. All others require that the key is
 //! absent or this client's own. So among several holders of one key, the one that became healthy last wins.
@@ -140,8 +141,8 @@ impl HeldKey {
         self.finish_write(call)
     }
 
-    /// Sends the unanswered write, unchanged, until it succeeds or its condition fails: only its own reply
-    /// tells its revision.
+    /// Retries the write that has no reply yet, until it succeeds or its condition fails. The client needs that reply
+    /// for the write's revision, by which it later recognizes the key as its own.
     fn finish_write(&mut self, call: &mut Call<'_>) -> Result<(), Error> {
         let Some(write) = &mut self.unanswered else { return Ok(()) };
         let reply = match call.send(write) {

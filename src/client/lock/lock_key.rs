@@ -46,8 +46,8 @@ pub struct LockKey {
     /// The maximum number of simultaneous holders, if the lock is a semaphore (`--slots`).
     pub(crate) slots: Option<u32>,
     pub(crate) ttl: Duration,
-    /// Whether the holder needs no time to stop, as with an address without a command. Renewals are then tried until
-    /// `kill_at`.
+    /// Whether the holder can stop instantly, as when it has only a floating IP address and runs no command. It then
+    /// needs no time for a graceful stop, and tries to renew the lock until the last deadline, `kill_at`.
     pub stops_at_once: bool,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
@@ -72,8 +72,8 @@ pub struct Deadlines {
 
 /// The user of a lock, as [`LockKey::keep_while_needed`] sees it.
 pub trait Holder {
-    /// Waits for up to `time`, including any time in which the host is suspended. Returns the timeout for the release
-    /// once the lock is no longer needed.
+    /// Waits for up to `time`, including any time in which the host is suspended. Returns `None` while the lock is
+    /// still needed, and otherwise how long to try to release it.
     fn pause(&mut self, time: Duration) -> Option<Duration>;
 
     fn on_renewed(&mut self, deadlines: Deadlines);
@@ -207,7 +207,8 @@ impl LockKey {
         }
     }
 
-    /// Writes the key again if it still has this client's value. Every release of Keva can do that.
+    /// Extends the lock by writing its key again, if the key still has this client's value. Unlike a renewal, this
+    /// works with every release of Keva.
     pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
         let mut write = self.while_held(&put).harmless_twice().prepare(call.host());
@@ -246,8 +247,9 @@ fn replaced() -> Error {
     Error::new(ErrorKind::Refused(Refusal::OtherCluster), reason)
 }
 
-/// Sends a write for as long as the call lasts. Other writes are not retried after five minutes, because they
-/// might then be applied twice. A lock's write has a condition that makes this harmless.
+/// Sends the write of a lock's key, and retries it for as long as the call lasts. Other writes are retried for only
+/// five minutes, because the cluster may then forget their idempotency keys and apply them twice. A lock's write has a
+/// condition that makes this harmless.
 pub(super) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Result<Reply, Error> {
     loop {
         let result = call.send(write);

@@ -1,4 +1,5 @@
-//! Whether a lock outlasts the election of another leader. That takes longer on slow disks.
+//! Decides whether a lock's TTL is long enough for its holder to keep it during a leader election. Elections take
+//! longer on slow disks.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ pub struct ElectionMargin {
 }
 
 impl ElectionMargin {
-    /// The time to live that outlasts an election if each sync takes `sync_time`. `None` if the present one does.
+    /// The TTL that the lock needs to survive a leader election, if each disk sync takes `sync_time`. `None` if the
+    /// present TTL is enough, or if the disk is not slow.
     #[must_use]
     pub fn ttl_needed(self, sync_time: Duration) -> Option<Duration> {
         let outage = DETECTION_TIME + ELECTION_SYNCS * sync_time;

@@ -18,8 +18,9 @@ pub struct Preference {
 }
 
 impl Preference {
-    /// Creates the preference as the host `own_name` sees it. The preferred host claims the lock only after `delay` in
-    /// the queue. Otherwise a host that keeps crashing would take the lock from the others at each start.
+    /// Creates the preference as the host `own_name` sees it. The preferred host asks the holder for the lock only
+    /// after it has waited in the queue for `delay`. Otherwise a host that keeps crashing would take the lock from the
+    /// others at each start.
     #[must_use]
     pub fn new(own_name: &str, preferred: &str, delay: Duration) -> Preference {
         Preference {
@@ -34,7 +35,7 @@ impl Preference {
         self.is_this_host
     }
 
-    /// How long this host waits in the queue before it claims the lock. `None` if it never does.
+    /// How long this host waits in the queue before it asks the holder to give up the lock. `None` if it never asks.
     pub(super) fn claim_delay(&self) -> Option<Duration> {
         if self.is_this_host { Some(self.delay) } else { None }
     }
@@ -48,7 +49,7 @@ impl Preference {
         format!("{}+preferred", self.preferred)
     }
 
-    /// Whether a lock value is a claim of the preferred host.
+    /// Whether a waiter's lock value is a claim: the value with which the preferred host asks the holder to give way.
     pub(in crate::client) fn is_claim(&self, value: &str) -> bool {
         value.split(':').next() == Some(&self.claimant())
     }

@@ -1,7 +1,8 @@
 //! When the stop command of a lock (`--stop`) runs, and when the lock may be released.
 //!
-//! A command such as `docker run` only asks a daemon for the service. As long as one of its processes lives, a start
-//! may be under way, and the stop command may succeed before it. So only a run that begins after their exit counts.
+//! A main command such as `docker run` only asks a daemon to start the service. While one of its processes lives, the
+//! service could still start after the stop command has succeeded. So the lock is released only after a run of the stop
+//! command that began when all those processes had exited.
 
 use std::time::Duration;
 

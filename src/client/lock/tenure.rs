@@ -33,16 +33,19 @@ use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
 use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
 
-/// How often a holder looks for a waiter of higher rank. It must poll, because the queue cannot be watched.
+/// How often a holder checks whether it must give way to a waiting host of higher priority, such as the one that
+/// `--prefer` names. It must poll, because the lock's queue cannot be watched.
 pub const RANK_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the first lookup of a waiter of higher rank may delay the addresses and the command.
+/// How long a new holder waits to learn whether it must give way to a host of higher priority. Without an answer by
+/// then, it adds its addresses and starts its command anyway.
 const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
-/// The default of `--grace` for a planned move. systemd gives a service as long to stop.
+/// The default of `--grace` (the time from SIGTERM to SIGKILL) for a planned move of the service to another host. It
+/// equals systemd's default stop timeout.
 const MOVE_GRACE: Duration = Duration::from_secs(90);
 /// The default of `--grace` after a failed check, or the loss of an interface.
 const SICK_GRACE: Duration = Duration::from_secs(10);
-/// How long the release of the lock is awaited even if a signal is pending. That signal may be the one that ended the
-/// command.
+/// How long `keva` waits for the release of the lock although a signal asks it to exit. It must not exit at once,
+/// because that signal may just be the one that ended the command.
 const RELEASE_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// The options of `keva lock` that apply from the grant of the lock to its release.
@@ -121,9 +124,9 @@ pub enum Hindrance {
     /// The stop command has succeeded only after the lock could expire.
     StopTooLate,
     AddressesStay,
-    /// Keva had to stop the command with SIGKILL, and no stop command has cleaned up. Until the lock expires, the
-    /// service manager has time to do so. A kill after the user's own signal does not count: `--grace` is then meant to
-    /// limit how long the move to another host takes.
+    /// Keva had to stop the command with SIGKILL, and no stop command has cleaned up after it. Letting the lock expire
+    /// gives the service manager time to clean up. This does not apply if the user's own signal began the stop, because
+    /// the user then expects another host to take over within `--grace`.
     Killed,
 }
 
@@ -185,7 +188,7 @@ pub struct Tenure {
     stage: TenureStage,
     stop_schedule: StopSchedule,
     look_at: BootTime,
-    /// When the addresses are added at the latest, if the first lookup of a waiter of higher rank has no answer.
+    /// When a new holder begins to serve, even if it has not yet learned whether a host of higher priority waits.
     start_at: BootTime,
     is_outranked: bool,
 }
@@ -373,8 +376,8 @@ impl Tenure {
         self.release(now, facts, outcome)
     }
 
-    /// Releases the lock, unless it must expire (step 6). Even a lost lock is released, or it would get a whole new TTL
-    /// when the outage ends.
+    /// Releases the lock, unless it must be left to expire (step 6). A lock that counts as lost after failed renewals
+    /// is released too: its key may still exist, and would get a whole new TTL when the cluster's outage ends.
     fn release(&mut self, now: BootTime, facts: &TenureFacts, mut outcome: TenureOutcome) -> TenureStep {
         let was_killed = facts.command.is_some_and(|command| command.was_killed());
         if was_killed && !self.options.has_stop_command && outcome.end != TenureEnd::Exited {

@@ -14,15 +14,16 @@ use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Prepared;
 
-/// Timeout for deleting the key when the nodes have just been silent for [`RELEASE_TIMEOUT`].
+/// The timeout for deleting the lock's key after an abandoned wait, if the previous request has just failed. It is
+/// short, because the user may already have waited for [`RELEASE_TIMEOUT`].
 const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The minimum time for which a waiter keeps its place in the queue without a heartbeat; a longer TTL extends it.
-/// Silent waiters thus leave together, instead of getting the lock one by one. `keva put` sends no heartbeats, and is
-/// not dropped for that.
+/// How long a waiter keeps its place in a lock's queue without sending a heartbeat. The lock's TTL applies instead if
+/// it is longer. Without such a limit, dead waiters would get the lock one by one, and each would block it for a TTL.
+/// `keva put` promises no heartbeats, so the limit does not apply to it.
 const SILENCE_MIN: Duration = Duration::from_secs(3);
-/// The maximum number of renewals that confirm a lock whose grant arrived late. The first renewal goes through the log,
-/// so slow disks make it late too. The second needs no disk.
+/// The most renewals with which a client confirms that it still has a lock whose grant arrived late. The first renewal
+/// is written to the log, so on slow disks its reply is late too, and proves as little. The second needs no disk.
 const CONFIRMATIONS_MAX: usize = 2;
 
 /// The progress that [`LockKey::take`] reports to its caller.
@@ -153,8 +154,9 @@ impl LockKey {
         }
     }
 
-    /// Waits a while for the key to go, and then tries to write it. If that fails, the caller tries the queue again:
-    /// once other clients wait in one, the key passes between them and is never gone.
+    /// Tries to take the lock without its queue: waits a while for the key to disappear, and then tries to write it. If
+    /// that fails, the caller must try the queue again. While other clients are queued, the key passes directly from
+    /// one to the next, so this client would never find it free.
     fn race(
         &mut self,
         call: &mut Call<'_>,

@@ -77,8 +77,8 @@ impl Rollout {
         self.report_folder() + &own_name(host)
     }
 
-    /// Deletes the reports that earlier processes of this member have left. If one belongs to a cloned host that still
-    /// runs, that host writes it again.
+    /// Deletes the reports that earlier processes have left under the same host name and path. If a report belongs to a
+    /// running host with the same name, that host writes it again.
     pub fn delete_earlier_reports(
         &self,
         call: &mut Call<'_>,

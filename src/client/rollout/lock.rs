@@ -50,8 +50,9 @@ impl<'a> RolloutLock<'a> {
         require_lock(self.lock.keep_while_needed(self.client, holder)?.is_some())
     }
 
-    /// Confirms that the host still reaches the cluster and holds the lock. It opens a new connection, because a bad
-    /// firewall rule may spare existing ones. It uses a read, because a write can take effect without an answer.
+    /// Confirms that the host still reaches the cluster and holds the lock. It opens a new connection, because the
+    /// change may be a bad firewall rule that blocks only new ones. It reads instead of writing, because a write could
+    /// take effect although its reply never arrives.
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
         self.client.disconnect();
         require_lock(self.lock.look(self.client, self.lock.deadlines().give_up_at)?)
@@ -71,15 +72,16 @@ impl<'a> RolloutLock<'a> {
         require_lock(self.transact(&[self.lock.held_condition(), before], &put)?)
     }
 
-    /// Deletes a stop key that no longer applies. Fails if the rollout lock is lost, because only its holder knows that
-    /// it has judged the stop key by the newest keys.
+    /// Deletes a stop key (the key that halts a rollout) that no longer applies to the current configuration. Fails if
+    /// the rollout lock is lost, because the configuration that this host has read may then be outdated.
     pub(super) fn delete_outdated_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         let conditions = [self.lock.held_condition(), self.stop_condition(stop)];
         require_lock(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
-    /// Deletes this host's stop key, if it still exists, after a trial that has shown no bad change. That result stays
-    /// true even if the rollout lock is lost, so the lock is no condition.
+    /// Deletes the stop key that this host wrote before its trial, so that other hosts may try the change. Call this
+    /// after a trial that found no fault in the change. That result stays true if the rollout lock is lost, so the
+    /// delete does not require the lock.
     pub(super) fn delete_own_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         self.transact(&[self.stop_condition(stop)], &json!({"delete": self.stop_key}))?;
         Ok(())

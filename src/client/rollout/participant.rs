@@ -1,7 +1,7 @@
 //! One host's part in the rollouts of a prefix.
 //!
-//! A bad change may cut the host off, or kill it. So the host cannot be trusted to announce a failure: it writes `stop`
-//! before it touches anything, and deletes it only after it has kept the change.
+//! A bad change may cut the host off, or kill it, so that it cannot announce the failure. So the host writes the *stop
+//! key*, which halts the rollout, before it touches anything. It deletes that key only after it has kept the change.
 
 use std::time::Duration;
 
@@ -43,17 +43,17 @@ pub struct Participant<S> {
     kept: Option<Values>,
     /// The host's last failure. It is cleared when a trial or a health check passes.
     fault: Option<Fault>,
-    /// A value of the stop key that this host must delete if it finds it, because it stands for no bad change. The
-    /// request to write or delete it has failed, so it may still be stored.
+    /// A value that this host may have left in the stop key, because its request to write or delete the key failed.
+    /// That value would halt the rollout although no change was found bad, so the host deletes it if it finds it.
     void_stop: Option<Stop>,
-    /// Values of the stop key that this host wrote for a change that it has not tried yet. They replaced the value from
-    /// a failed trial, so the key must stay. After a failed write there can be two, because the cluster may have the
-    /// old value or the new one.
+    /// Values that this host wrote to the stop key, which halts the rollout, for a trial that did not take place. The
+    /// host may still run that trial. It must not delete the key, because these values replaced that of an earlier,
+    /// failed trial. After a failed write there can be two, because the cluster may have the old value or the new one.
     untried_stops: Vec<Stop>,
     /// The stop key that the host has just failed to write, if the cause may be that the cluster is out of space.
     refused_stop: Option<Stop>,
-    /// The next pause after the cluster has refused the stop key. New keys do not reset it, because the keys may change
-    /// all the time.
+    /// The next backoff after the cluster has refused to store the stop key. A change of the configuration does not
+    /// reset it, because frequent changes would then keep it from growing.
     refused_pause: Duration,
     has_written_stop: bool,
     /// The time until which the program of `keva env` delays its first start, so that it can try the newest keys.
@@ -64,7 +64,8 @@ pub struct Participant<S> {
 /// What a host waits for after it has released the rollout lock. A change of the keys always ends the wait.
 enum Awaited {
     Nothing,
-    /// A passing health check. The host is up to date, but has failed before, so it reports `Current` only then.
+    /// The host waits for a health check to pass. It has the newest configuration, but has failed before, so it reports
+    /// `Current` only after that check.
     Recovery,
     /// The end of the backoff after a failed trial. A sick host also tries again as soon as it is healthy.
     Retry,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The time to live of a host's report. It is longer than that of the rollout lock, so that a host that a change has
-/// cut off can roll back and report why before its report expires.
+/// The time to live of a host's report. It is longer than that of the rollout lock. So if a change cuts a host off from
+/// the cluster, the host has time to roll back and report why, before its report expires.
 pub const REPORT_TTL: Duration = Duration::from_secs(15);
 /// How much of the end of a failed command's output is kept.
 pub const OUTPUT_BYTES_MAX: usize = 2 << 10;

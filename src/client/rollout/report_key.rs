@@ -21,7 +21,8 @@ pub(crate) struct ReportKey {
     /// The newest report, as JSON.
     report: String,
     held_key: HeldKey,
-    /// The cluster has a report of this process. The renewal of a missing key would only use up space in the log.
+    /// Whether the report's key exists, as far as this process knows. A missing key is not renewed, because the request
+    /// would only use up space in the log.
     exists: bool,
 }
 

@@ -10,8 +10,8 @@ use crate::client::watch::Values;
 use crate::secrets::sha256_base64;
 
 const SUSPECTS_MAX: usize = 1_000;
-/// The most bytes of key names that one stop key lists as suspects. They must fit into the transaction that replaces
-/// the stop key, which contains them twice, with two levels of JSON escaping.
+/// The size limit for the stop key's list of the keys that a trial changed, in bytes. The list must fit twice, with two
+/// levels of JSON escaping, into the transaction that replaces the stop key.
 const SUSPECT_BYTES_MAX: usize = 96 << 10;
 
 /// A value of the stop key, which halts a rollout. A host writes the key before it tries a change, and deletes it when
@@ -40,7 +40,8 @@ pub(super) struct Trial {
     pub(super) templates: Option<String>,
 }
 
-/// The permanent keys that a trial has added, changed or deleted. If it fails, the mistake is among them.
+/// The keys without a TTL that a host's trial of a change has added, changed or deleted. If the trial fails, the
+/// mistake is in one of them.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub(super) struct Suspects {
     keys: BTreeSet<String>,

@@ -93,8 +93,8 @@ impl Survey {
         self.hosts.iter().map(|host| &host.member).collect::<BTreeSet<_>>().len()
     }
 
-    /// Finds a member with several reports, as when hosts share a name. Such reports count as one member, because a
-    /// host that has just restarted has two.
+    /// Finds a host name and path that appear in several reports, as when two hosts share a name. The survey counts
+    /// such reports as one host, because a host that has just restarted also has two: its old one and its new one.
     pub(crate) fn find_namesake(&self) -> Option<&Member> {
         let mut seen = BTreeSet::new();
         self.hosts.iter().map(|host| &host.member).find(|member| !seen.insert(*member))

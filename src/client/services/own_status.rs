@@ -10,7 +10,8 @@ use crate::services::{CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse,
 
 /// A command that fails within this time of its start counts as a failed start.
 pub(super) const START_TIME: Duration = Duration::from_secs(10);
-/// The maximum number of ends that are kept for the next write: the failures of a crash loop, and one end by a signal.
+/// How many ended runs the process remembers until it can write them to the cluster. That is enough for the failures
+/// that show a crash loop, and for one stop by a signal.
 const ENDS_MAX: usize = CRASH_LOOP_FAILURES + 1;
 
 /// What a wrapper process knows about its own service: its state, its current run, and how its last runs ended.
@@ -62,7 +63,7 @@ pub(super) struct OwnEnd {
 }
 
 impl OwnEnd {
-    /// Whether this end counts towards flapping.
+    /// Whether the run counts as failed when deciding if the host is flapping (failing repeatedly).
     pub(super) fn is_failure(&self) -> bool {
         let was_long =
             self.run.is_some_and(|run| run.was_active && self.at.since(run.began_at).as_secs() >= LONG_RUN_S);

@@ -13,8 +13,8 @@ use crate::client::services::reading::Reading;
 use crate::client::services::roster::{Roster, RosterHost};
 use crate::services::{End, HostState, Kind, Marks, Report, describe};
 
-/// The maximum number of attempts to clear the mark of a failed move. One fails if a wrapper writes its record
-/// meanwhile.
+/// The most attempts to withdraw a failed move from the record of its target host. An attempt fails if a host of the
+/// service updates its record at the same time.
 const CLEARING_ATTEMPTS_MAX: usize = 10;
 
 /// What the operator wants for a host.
@@ -44,9 +44,9 @@ pub struct Placement {
     host: String,
     /// The host that was active at the beginning.
     origin: Option<String>,
-    /// The last end of a run that `host` had recorded when the operation began. It tells new failures from old ones.
+    /// How the last run on `host` had ended when the operation began. It distinguishes new failures from old ones.
     known_end: Option<End>,
-    /// The marks of `host` as this operation has last set them.
+    /// The operator's settings for `host` (drained, or the target of a move), as this operation last wrote them.
     marks: Option<Marks>,
     active: Option<ActiveRun>,
 }
@@ -136,7 +136,7 @@ impl Placement {
         }
     }
 
-    /// Reads the state of the service, and sets the marks if that is due.
+    /// Reads the state of the service, and writes the move, drain or undrain into the hosts' records if that is due.
     pub fn advance(&mut self, call: &mut Call<'_>) -> Result<Progress, Error> {
         let reading = Reading::take(call, &self.service)?;
         self.follow_active_run(&reading, call.now());
@@ -161,8 +161,8 @@ impl Placement {
         Ok(obstacle.map_or_else(|| Progress::Done(self.whereabouts()), Progress::Waiting))
     }
 
-    /// Takes a failed move back, so that the service does not move later, when the operator no longer watches. Returns
-    /// whether the mark is gone. The marks of a drain stay.
+    /// Withdraws a failed move, so that the service does not move later, when the operator no longer watches. Returns
+    /// whether that succeeded. A failed drain is not withdrawn.
     pub fn abandon(&self, call: &mut Call<'_>) -> Result<bool, Error> {
         if self.goal != Goal::Move {
             return Ok(true);
@@ -201,7 +201,8 @@ impl Placement {
         }
     }
 
-    /// The progress if the host has no record in the service. It may still be a holder that does not report.
+    /// Returns the operation's progress if the host has no record in the service. Such a host may still hold the
+    /// service's lock without reporting it.
     fn judge_unlisted(&self, reading: &Reading) -> Progress {
         if self.goal == Goal::Move {
             return Progress::Failed(format!(
@@ -215,8 +216,8 @@ impl Placement {
         }
     }
 
-    /// Returns why the operation has failed, if it has: another one has changed the marks, or the service has failed on
-    /// the target of the move.
+    /// Returns why the operation has failed, if it has: another move, drain or undrain has overridden it, or the
+    /// service has failed on the target of the move.
     fn find_failure(&self, own: &RosterHost) -> Option<String> {
         let host = &self.host;
         if self.marks.as_ref().is_some_and(|marks| *marks != own.record.marks) {
@@ -229,8 +230,8 @@ impl Placement {
         None
     }
 
-    /// Writes the marks that the goal needs. Returns `false` if a record has changed meanwhile, so that nothing was
-    /// written.
+    /// Writes the move, drain or undrain into the hosts' records. Returns `false`, and writes nothing, if a record has
+    /// changed since it was read.
     fn set_marks(&mut self, call: &mut Call<'_>, reading: &Reading, own: &RosterHost) -> Result<bool, Error> {
         let mut wanted = own.record.marks.clone();
         match self.goal {

@@ -7,7 +7,7 @@ use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
 use crate::services::{Candidacy, Marks, Rank};
 
-/// The options of `keva lock` that decide the ranks.
+/// The options of `keva lock` that decide which host has priority for the lock.
 #[derive(Clone, Debug)]
 pub struct Ranking {
     /// The key of the lock.
@@ -18,7 +18,7 @@ pub struct Ranking {
 }
 
 impl Ranking {
-    /// The fields about ranks for the report of this process.
+    /// The fields of this process's report from which other hosts decide whether to give the lock up for it.
     #[must_use]
     pub fn candidacy(&self) -> Candidacy {
         Candidacy { yields: true, is_preferred: self.is_preferred(), has_program: self.has_program }
@@ -48,7 +48,8 @@ impl Ranking {
         Ok(self.find_higher_rank(&roster, &reported_name(call.host()), value, &queue))
     }
 
-    /// The highest rank of a fit waiter, if it is above the holder's. `host` and `value` describe the holder.
+    /// The highest rank (priority) among the waiters that could take the service over, if it is above the holder's.
+    /// `host` and `value` are the holder's name and lock value.
     fn find_higher_rank(&self, roster: &Roster, host: &str, value: &str, queue: &[String]) -> Option<Rank> {
         let marks = roster.hosts.get(host).map(|host| host.record.marks.clone()).unwrap_or_default();
         let own_rank = Rank::of(&marks, Some(value), self.is_preferred());
@@ -60,7 +61,7 @@ impl Ranking {
         highest.filter(|rank| *rank > own_rank)
     }
 
-    /// The rank of the waiter with this lock value, if its report shows that it is fit.
+    /// The rank (priority) of the waiter with this lock value, if its report shows that it could take the service over.
     fn rank_by_report(&self, roster: &Roster, value: &str) -> Option<Rank> {
         let (_, record, report) =
             roster.processes().find(|(.., report)| report.lock_value() == Some(value))?;
@@ -70,8 +71,9 @@ impl Ranking {
         Some(rank)
     }
 
-    /// The rank of a waiter by its lock value alone: `Preferred` if the value is the preferred host's claim. This
-    /// applies only to an address without a command, whose hosts queue only while their health check passes.
+    /// Ranks a waiter without its report: `Preferred` if its lock value says that it is the host of `--prefer`, and
+    /// that host is not drained. This applies only to a floating IP address without a command. Its hosts queue only
+    /// while their health check passes, so no report has to prove that they are healthy.
     fn rank_by_claim(&self, roster: &Roster, value: &str) -> Option<Rank> {
         let preference = self.preference.as_ref()?;
         let mut preferred = roster.hosts.iter().filter(|(name, _)| preference.names(name));

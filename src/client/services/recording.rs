@@ -8,8 +8,8 @@ use crate::services::{CRASH_LOOP_FAILURES, End, JobCall, JobRecord, OpenRun, Rea
 
 /// The pause between the writes of a host in a crash loop.
 const CRASH_LOOP_PAUSE_S: u64 = 60;
-/// The age of the oldest recorded failure at which a new failure is written without the pause. Otherwise the record
-/// would soon stop showing the crash loop.
+/// A host in a crash loop records few of its failures, to spare the disks. But once its oldest recorded failure has
+/// this age, it records a new one at once. Otherwise the record would soon be too old to show the crash loop.
 const FAILURE_AGE_MAX_S: u64 = 3 * CRASH_LOOP_PAUSE_S;
 
 /// A reading of a node's wall clock. The host's own may be wrong.
@@ -39,7 +39,8 @@ impl Recording<'_> {
         self.status.ends.iter().filter(|end| end.number > self.recorded_ends)
     }
 
-    /// Whether the write is left out, so that a crash loop does not wear the disks.
+    /// Whether to skip this update of the host's record. A host in a crash loop writes rarely, to spare the nodes'
+    /// disks.
     pub(super) fn is_held_back(&self, record: &Record) -> bool {
         let now = self.clock.second;
         if !record.is_in_crash_loop(now) {

@@ -1,8 +1,8 @@
 //! Keeps the record of a host and the report of a process up to date.
 //!
-//! Each round reads both, and then writes or renews. A write changes both at once, or a finished job would look dead.
-//! It requires the revision of the record that it has read, so a late copy has no effect. A report that is out of date
-//! is never renewed.
+//! Each round reads both keys, and then writes or renews them. One transaction changes both, because a job whose report
+//! is gone before its record shows the end would look dead. The transaction requires the record's revision to be
+//! unchanged, so a delayed duplicate has no effect. A report that is out of date is never renewed.
 
 use std::time::Duration;
 
@@ -55,7 +55,8 @@ struct HostKeys {
     record_key: Option<KeyJson>,
     /// The parsed record. `None` if it is missing, invalid, or dated in the future.
     record: Option<Record>,
-    /// The operator's marks. They count even if the record is dated in the future.
+    /// Whether the operator has drained this host, or moved the service to it. Unlike the rest of the record, this is
+    /// kept even if the record has a time in the future.
     marks: Marks,
     has_report: bool,
     /// The names of the reports of this host's other processes.

@@ -15,8 +15,8 @@ use crate::services::{
     counts_failed_start, folder_of, host_of,
 };
 
-/// The time to live of a host's record: the longest possible. It has one only because such keys stay out of the
-/// history.
+/// The time to live of a host's record: the longest possible. The record is not meant to expire. It has a TTL only
+/// because changes of keys with a TTL stay out of the cluster's history.
 pub(super) const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 
 /// A key in the folder of a service, as a listing has it.
@@ -117,8 +117,8 @@ impl Roster {
             .flat_map(|(name, host)| host.reports.iter().map(|report| (name.as_str(), &host.record, report)))
     }
 
-    /// Lets `edit` change the marks of each host, and writes the changes in one transaction. Returns `false`, and writes
-    /// nothing, if any record has changed since it was read.
+    /// Lets `edit` change each host's marks (drained, or the target of a move), and writes the changes in one
+    /// transaction. Returns `false`, and writes nothing, if any record has changed since it was read.
     pub(super) fn edit_marks(
         &self,
         call: &mut Call<'_>,

@@ -112,8 +112,8 @@ impl Connection {
         self.stream.get_ref().as_ref()
     }
 
-    /// Whether the node has sent something, or the connection has ended. It does not wait. A readable socket
-    /// does not tell this, because TLS has messages of its own.
+    /// Whether the node has sent data, or the connection has ended. It does not wait. Polling the socket is not enough,
+    /// because TLS's own messages make it readable too.
     pub(crate) fn has_input(&mut self) -> bool {
         if self.stream.get_mut().set_timeout(Duration::ZERO).is_err() {
             return true;

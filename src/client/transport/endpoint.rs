@@ -117,9 +117,9 @@ impl Endpoint {
         self.trusted.extend(address);
     }
 
-    /// Whether another cluster at this endpoint may have replaced the client's cluster, as after a restore. A cluster
-    /// at the guessed default address counts only if it lists a known host, because test restores often run on that
-    /// port.
+    /// Whether another cluster at this endpoint may have replaced the client's cluster, as after a restore. Test
+    /// restores often run at the default local address. So if the client has only guessed that address, the cluster
+    /// there must also have a member on a host that the client knows.
     pub(super) fn may_be_successor(&self) -> bool {
         self.source != EndpointSource::Guessed || self.lists_known_host
     }
@@ -263,8 +263,8 @@ impl Endpoint {
         self.host == other.host && entry(self) == entry(other)
     }
 
-    /// Resolves this endpoint, which is the host name of the node at `ip`. The addresses are kept only if `ip` is not
-    /// among them, as when the node has moved.
+    /// Resolves this endpoint, which is the host name of the node at `ip`, to find out whether that node has moved. If
+    /// the name still leads to `ip`, its addresses are discarded, so that the node is not tried twice.
     pub(super) fn look_up_alias(&mut self, host: &dyn Host, ip: IpAddr, timeout: Duration) {
         // The nodes may use names that this host does not know.
         let _ = self.look_up(host, timeout);

@@ -57,8 +57,8 @@ impl Exchange<'_> {
     }
 
     /// Whether an `answer-gone` reply (the write was applied, but its outcome is no longer stored) counts as success.
-    /// The caller must not need the outcome. Another attempt must also have been able to take effect, because nodes
-    /// compare only hashes of idempotency keys, which can collide.
+    /// It does if the caller needs no outcome, and another attempt of this write may have been applied. Without such an
+    /// attempt, the reply may be about a different write whose idempotency key has the same hash.
     pub(super) fn is_effect_confirmed_by(&self, reply: &Reply) -> bool {
         self.prepared.request.is_answer_optional
             && reply.is_answer_gone()

@@ -120,8 +120,8 @@ impl FileNodes {
         Some(Duration::from_millis(now - since))
     }
 
-    /// Removes the start of an outage from the cache, because the cluster has replied. The cache is read only if it had
-    /// such a mark when it was loaded, or if `may_have_new_mark` is set.
+    /// Removes the start time of an outage from the cache, because the cluster has replied. To save a read, the cache
+    /// is left alone unless it held such a time when it was loaded, or `may_have_new_mark` is set.
     pub(super) fn clear_silence(&mut self, host: &dyn Host, may_have_new_mark: bool) {
         let had_mark = self.learned.as_mut().is_some_and(|learned| learned.silent_since.take().is_some());
         if had_mark || may_have_new_mark {

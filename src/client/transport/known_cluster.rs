@@ -1,8 +1,9 @@
 //! The cluster that a client belongs to. Each request names it, so that a node of another cluster refuses before it
 //! acts, even if it has the same secret.
 //!
-//! The client knows the ID from the cache of members, or from its first reply. An access file has none, because it
-//! must outlive a restore. As a last resort, a request names no cluster, and the client switches to the one that answers.
+//! The client knows the cluster's ID from its cache of members, or from its first reply. The access file has no ID,
+//! because it must still work after a restore, which creates a new cluster. As a last resort, a request names no
+//! cluster, and the client switches to the one that answers.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -142,8 +143,9 @@ impl KnownCluster {
     }
 
     /// Records that the node at this address belongs to another cluster. Returns whether that cluster has replaced the
-    /// client's, as other clients will conclude too. It has if it answers at the address that last served this client,
-    /// or if it is a possible successor and the client was last served at least `patience` ago.
+    /// client's, as other clients will conclude too. That is so in two cases. Either the address is the one that last
+    /// served this client. Or the endpoint passes `may_be_successor`, and the client has not been served for
+    /// `patience`.
     pub(super) fn on_other_cluster(
         &mut self,
         endpoint: &Endpoint,

@@ -195,8 +195,8 @@ impl Nodes {
         }
     }
 
-    /// Lets another cluster answer, as a last resort, by no longer sending the cluster ID to possible successors.
-    /// Returns whether a node that has refused may accept the request now.
+    /// Lets another cluster answer, as a last resort. Requests no longer carry the expected cluster ID to endpoints
+    /// where a replacement of the cluster may run. Returns whether a node that has refused may accept the request now.
     pub(super) fn accept_other_cluster(&mut self) -> bool {
         if !self.cluster.may_switch() {
             return false;
@@ -280,9 +280,9 @@ impl Nodes {
         warning.or(doubt)
     }
 
-    /// Returns a warning if the client's first reply came from the guessed default address, and lists no host of the
-    /// access file. Without a cached cluster ID, nothing keeps a restored copy on that port from answering every
-    /// command.
+    /// Returns a warning if the client may have reached the wrong cluster: its first reply came from the default local
+    /// address, which it only guessed, and no member there is a host of the access file. The client has no cluster ID
+    /// to compare yet, so a restored copy on that port would otherwise answer every command unnoticed.
     fn doubt_first_reply(&self, members: &str) -> Option<String> {
         let is_first_guess = self.cluster.id().is_none() && self.current().source == EndpointSource::Guessed;
         if !is_first_guess || self.has_host_in(members) || !self.cluster.may_warn() {

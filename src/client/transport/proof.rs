@@ -28,7 +28,8 @@ const UNKNOWN_PARAMETER: &str = "keva-probe";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Proven {
     Nothing,
-    /// Only this one reply counts as Keva's, because a web server may answer other paths with a success.
+    /// The reply counts as Keva's, but later replies from this address must be verified again. The proxy there may pass
+    /// only some paths to Keva, and answer the others itself with a success.
     ThisReply,
     /// All replies from this address count as Keva's.
     Address,

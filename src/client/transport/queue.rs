@@ -65,8 +65,9 @@ fn read_queue(key: &str) -> Request {
 impl Waiter<'_> {
     /// Finds this waiter, by key and `value`, in the queue that [`read_queue`] has requested.
     ///
-    /// The list has no idempotency keys, so another `keva put` of the same value looks like this one. That only
-    /// prolongs the wait for a reply: the overlapping attempt still fetches an outcome that was lost.
+    /// The list has no idempotency keys, so another `keva put` of the same value can be mistaken for this one. The
+    /// client then only waits longer: it sends the write again from time to time, and so still fetches a reply that was
+    /// lost.
     fn find_in(&self, reply: &Reply, value: &[u8]) -> Option<WaiterJson> {
         let line: QueueJson = reply.parse().ok()?;
         let value = str::from_utf8(value).ok();

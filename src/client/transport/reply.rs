@@ -17,7 +17,8 @@ const TEXT_BYTES_MAX: usize = 500;
 /// Error codes for an unknown path, method or parameter. A node of the same version knows all that this
 /// client sends.
 const UNKNOWN: [&str; 3] = ["no-such-path", "method-not-allowed", "unknown-parameter"];
-/// Error codes that depend on the node or on the moment. Another attempt of the same request may have succeeded.
+/// Error codes of refusals that another node, or the same node at another time, might not give. So such a refusal of a
+/// retry does not prove that an earlier attempt, whose reply was lost, has failed too.
 const PASSING: [&str; 5] =
     ["is-needed", "upgrade-needed", "nodes-too-old", "authentication-off", "unknown-parameter"];
 /// Error codes for a token, node or TTL that does not exist. The code is checked because the HTTP status alone may come
@@ -79,9 +80,9 @@ impl Reply {
         self.is_positive() && self.is_foreign()
     }
 
-    /// Whether this reply to `/v1/cluster` shows that a proxy removes Keva's headers: it has Keva's body without them.
-    /// If this reply kept its headers, every other reply from Keva would too. An error body counts as well, because the
-    /// client may lack the right to that path.
+    /// Whether this reply to `/v1/cluster` shows that a proxy removes the `Keva-*` headers: the body is Keva's, but the
+    /// headers are missing. A proxy that kept them here would keep them on every reply. An error from Keva counts too,
+    /// because the client may lack the right to read that path.
     pub(super) fn proves_removed_headers(&self) -> bool {
         let has_kevas_body = serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem();
         has_kevas_body && !self.head.has_keva_header()
@@ -118,8 +119,8 @@ impl Reply {
         self.head.status == 421 && self.has_code("other-cluster")
     }
 
-    /// Whether this reply from a server that is not Keva only shows that no node was reached. False if a proxy has
-    /// refused the token or the request itself, because that is not an outage.
+    /// Whether this reply comes from a proxy or another server, and means only that no Keva node was reached. False if
+    /// a proxy has refused the token or the request itself, because that is not an outage.
     pub(super) fn finds_no_node(&self) -> bool {
         self.is_foreign() && self.refusal() == Refusal::Other
     }
@@ -303,8 +304,8 @@ impl Reply {
 pub enum RetryClass {
     /// Every node would give this reply.
     Final,
-    /// A refusal that depends on the node or on the moment. It is final unless another attempt may have taken effect,
-    /// because it says nothing about that attempt.
+    /// A refusal that another node, or the same node at another time, might not give. It ends the request, unless
+    /// another attempt may have been applied: the refusal does not tell what became of that attempt.
     NotNow,
     /// This node refused the request and will refuse it again. Another node may accept it.
     NotHere,

@@ -154,8 +154,8 @@ impl Request {
         request.flag("renew").parameter("ttl", in_millis(ttl)).heartbeat()
     }
 
-    /// Marks a request that is sent so often that its connection never seems idle. A node at its connection limit may
-    /// close that connection between two requests.
+    /// Marks a request that is repeated so often that its connection never seems idle. The mark allows a node at its
+    /// connection limit to close that connection between two requests, as it would close an idle one.
     pub(crate) fn heartbeat(self) -> Request {
         self.header("Keva-Heartbeat", "?1")
     }

@@ -14,7 +14,7 @@ use crate::client::transport::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
 use crate::client::transport::request::{RETRY_WINDOW, Request, WAIT_MIN};
 use crate::limits::WAIT_MS_MAX;
 
-/// Longest timeout that a node is given. It also bounds the number of open attempts.
+/// The longest timeout that one attempt gives a node. Old attempts thus end, and cannot pile up during a long call.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 /// Shortest timeout that a node is given, and shortest wait before the next node is asked.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ impl RetryPolicy {
         self.at_least_until = deadline.map_or(BootTime::NEVER, |deadline| deadline + self.timeout);
     }
 
-    /// Whether [`RetryPolicy::outlast_outages`] leaves time for another request.
+    /// Whether the extended deadline that [`RetryPolicy::outlast_outages`] has set is more than one timeout away.
     pub(crate) fn outlasts_outages(&self, now: BootTime) -> bool {
         self.at_least_until.since(now) > self.timeout
     }
@@ -392,7 +392,8 @@ impl RetryState {
         is_open && !self.has_own_refusal()
     }
 
-    /// The refusal for lack of space, once as many attempts have got it as there are `nodes`.
+    /// Returns the refusal to report once the cluster counts as out of space. That takes as many out-of-space replies
+    /// as there are `nodes`.
     pub(crate) fn full_refusal(&self, nodes: usize) -> Option<&Reply> {
         if self.full_count < nodes {
             return None;
@@ -400,7 +401,8 @@ impl RetryState {
         self.refusal.as_ref()
     }
 
-    /// Whether an endpoint is unreachable at all its addresses. Few hosts listen at both IPv4 and IPv6.
+    /// Whether some endpoint is unreachable at all its addresses that were tried. One failed address is not enough,
+    /// because a name often has both an IPv4 and an IPv6 address, while its node listens at only one.
     fn has_unreachable_endpoint(&self) -> bool {
         let is_reachable = |endpoint: usize| {
             self.verdicts

@@ -40,8 +40,8 @@ const ALTERNATES_MAX: usize = 4;
 /// How many health checks in a row an alternate node must pass before it gets the request. Two would prove nothing,
 /// because a healthy follower may need twice the leader's time for a check.
 const CHECKS_TO_TAKE_OVER: u32 = 3;
-/// The timeouts of a health check. Each check is also the heartbeat of a queued write, so neither a lost check nor an
-/// election may delay the next one.
+/// The timeouts of a health check. They are short, because each check is also the heartbeat that keeps a waiting write
+/// in a lock's queue. Neither a lost check nor an election may delay the next heartbeat.
 const CHECK_TIMES: AttemptTimes = AttemptTimes {
     connect: CONNECT_TIMEOUT,
     silence: Duration::from_millis(100),

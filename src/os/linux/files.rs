@@ -80,18 +80,18 @@ pub(crate) fn sync_where_possible(file: &File) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Grows a file by allocated bytes. Some file systems answer `Unsupported`.
+/// Grows a file, and allocates disk space for the new bytes. Some file systems answer `Unsupported`.
 pub(crate) fn allocate(file: &File, offset: u64, length: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::empty(), offset, length)?)
 }
 
-/// Like [`allocate`], for the first bytes. The size of the file stays.
+/// Allocates disk space for the first bytes of a file. Unlike [`allocate`], it leaves the file's size unchanged.
 pub(crate) fn reserve(file: &File, length: u64) -> io::Result<()> {
     Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, length)?)
 }
 
-/// Btrfs copies on write, which fails on a full disk. After this, new files in the directory are overwritten in place.
-/// Other file systems neither know nor need the flag.
+/// Turns off copy-on-write for new files in the directory. Otherwise Btrfs needs free space even to overwrite a file,
+/// which fails on a full disk. Other file systems neither know nor need the flag.
 pub(crate) fn avoid_copy_on_write(directory: &File) {
     if let Ok(flags) = ioctl_getflags(directory) {
         let _ = ioctl_setflags(directory, flags | IFlags::NOCOW);
@@ -148,7 +148,8 @@ pub(crate) fn is_mount_root(folder: &File, path: &Path) -> Option<bool> {
     Some(status.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
-/// Opens the pipe or the terminal of standard error again, as a description of its own that does not block.
+/// Opens the pipe or the terminal of standard error again, in non-blocking mode. The new open file description keeps
+/// that mode from affecting other processes.
 pub(crate) fn reopen_standard_error() -> Option<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     open("/proc/self/fd/2", flags, Mode::empty()).ok()

@@ -46,7 +46,8 @@ impl KillSwitch {
         Ok(())
     }
 
-    /// Delays the kill until `command` has ended too. It must print nothing.
+    /// Delays the kill until both this process and `command` have ended. `command` gets the switch's pipe as its
+    /// output, so it must print nothing.
     pub(crate) fn share_with(&self, command: &mut Launch) -> io::Result<()> {
         command.stdout(self.writer.try_clone()?).stderr(self.reader.try_clone()?);
         Ok(())

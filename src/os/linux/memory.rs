@@ -14,8 +14,8 @@ const OWN_PAGES_BYTES_MIN: i32 = 4 << 20;
 #[cfg(target_env = "gnu")]
 const HEAP_KEPT_BYTES_MAX: i32 = 8 << 20;
 
-/// Replaces `OWN_PAGES_BYTES_MIN` and `HEAP_KEPT_BYTES_MAX` while memory is tight. Large values are slower then, and
-/// leave no gaps.
+/// Replaces `OWN_PAGES_BYTES_MIN` and `HEAP_KEPT_BYTES_MAX` while memory is tight. Large values then get their own
+/// pages from the system, which is slower, but does not fragment the heap.
 #[cfg(target_env = "gnu")]
 const TIGHT_BLOCK_BYTES: i32 = 64 << 10;
 

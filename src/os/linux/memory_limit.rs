@@ -71,8 +71,9 @@ impl SystemMemory {
         others.into_iter().flatten().fold(host_bytes(), u64::min)
     }
 
-    /// Whether this is a system container that shows no limit. Its control group is out of sight, and the sandbox
-    /// of a service mounts a new `/proc` over the container's `meminfo`.
+    /// Whether this process may have a memory limit that it cannot see: it runs in a system container, such as LXC, and
+    /// finds only the host's memory size. The container's control group is not visible from inside, and a service's
+    /// sandbox hides the container's `meminfo` under a new `/proc`.
     pub(super) fn may_hide_limit(&self) -> bool {
         self.root.join(CONTAINER_FILE).exists() && self.limit() == host_bytes()
     }

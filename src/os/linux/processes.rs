@@ -9,7 +9,8 @@ use rustix::process::{Pid, Resource, Rlimit, getpid, getrlimit, prlimit, set_chi
 
 use crate::os::records::{Mark, Process};
 
-/// Kills the listed and the marked processes when its input ends.
+/// The shell script that kills the user's command when the script's input ends, as when `keva` dies. It kills the
+/// processes that it was told about, and those that have inherited the command's `Mark`.
 pub(crate) const GUARD_SCRIPT: &str = include_str!("guard.sh");
 /// Whether a daemon stays among the descendants of this process.
 pub(crate) const FINDS_DAEMONS: bool = true;
@@ -83,14 +84,16 @@ fn parent(status: &str) -> Option<Pid> {
     Pid::from_raw(number.trim().parse().ok()?)
 }
 
-/// Whether these words follow the name of its program. This reads the memory of that process, so it can wait for a disk.
+/// Whether the arguments of the process `pid` begin with `words`. This reads the memory of that process, so it can
+/// block on a disk.
 pub(crate) fn has_arguments(pid: Pid, words: &[&str]) -> bool {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let arguments = line.split(|byte| *byte == 0).skip(1).take(words.len());
     arguments.eq(words.iter().map(|word| word.as_bytes()))
 }
 
-/// Whether a service manager that signals all of this process's service reaches that process.
+/// Whether the process `pid` belongs to the same service as this process, so that a service manager's signal to the
+/// whole service reaches it too.
 pub(crate) fn is_in_own_service(pid: Pid) -> bool {
     let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let other = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
@@ -102,8 +105,8 @@ fn is_in_control_group(other: &str, own: &str) -> bool {
     other.lines().zip(own.lines()).all(|(other, own)| Path::new(other).starts_with(own))
 }
 
-/// Marks this process, between its `fork` and its `exec`. The mark is its soft `RLIMIT_LOCKS`, which Linux stores but does
-/// not enforce.
+/// Marks this process with a number that its descendants inherit, so that they can be found later. Call it between
+/// `fork` and `exec`. The number is kept in the soft `RLIMIT_LOCKS`, which Linux stores but does not enforce.
 pub(crate) fn set_mark(mark: Mark) {
     let inherited = getrlimit(Resource::Locks);
     let current = match mark {
@@ -115,7 +118,7 @@ pub(crate) fn set_mark(mark: Mark) {
     let _ = setrlimit(Resource::Locks, Rlimit { current, ..inherited });
 }
 
-/// Gives a process the mark that this one has inherited, or none.
+/// Undoes `set_mark` for the process `pid`: it gets the mark that this process has inherited, or none.
 pub(crate) fn restore_mark(pid: Pid) {
     // It may have just exited.
     let _ = prlimit(Some(pid), Resource::Locks, getrlimit(Resource::Locks));

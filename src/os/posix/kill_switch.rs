@@ -7,8 +7,9 @@ use std::process::{Command, Stdio};
 use crate::os::launch::Launch;
 use crate::os::posix::processes::GUARD_SCRIPT;
 
-/// The script that starts the kill switch's shell. That shell is an orphan, so that it is never taken for a process of
-/// the command. Without the copy of standard input, it would read from `/dev/null`.
+/// The script that starts the kill switch's shell in the background. That shell becomes an orphan, so that it is never
+/// mistaken for a process of the user's command. Standard input is passed through descriptor 3, because a background
+/// job would otherwise read from `/dev/null`.
 const LAUNCHER: &str = "exec 3<&0; parent=none rounds=100; (eval \"$SCRIPT\") <&3 &";
 
 /// Makes a shell kill a process or a process group if this process ends while the value exists, even by `kill -9`.
@@ -42,7 +43,8 @@ impl KillSwitch {
         (&self.orders).write_all(format!("{}\n", target.abs()).as_bytes())
     }
 
-    /// Delays the kill until `command` has ended too. It must print nothing.
+    /// Delays the kill until both this process and `command` have ended. `command` gets the switch's pipe as its
+    /// output, so it must print nothing.
     pub(crate) fn share_with(&self, command: &mut Launch) -> io::Result<()> {
         command.stdout(self.orders.try_clone()?);
         Ok(())

@@ -1,4 +1,5 @@
-//! The processes of this host, as if this one could adopt orphans.
+//! Lists the processes of this host, and tracks the descendants of this process. Unlike Linux, POSIX does not let a
+//! process adopt its orphaned descendants, so this module emulates that.
 //!
 //! An orphan counts as a descendant if it is in the process group of the latest command, or if an earlier list has shown it
 //! among the descendants. So a daemon escapes if it leaves both its group and its parent between two lists.
@@ -15,12 +16,14 @@ use crate::os::posix::clock::uptime;
 use crate::os::posix::process_list::{Row, read_rows};
 use crate::os::records::{Mark, Process, descendants_among};
 
-/// Kills the listed processes when its input ends.
+/// The shell script that kills the user's command when the script's input ends, as when `keva` dies. It kills the
+/// processes that it was told about.
 pub(crate) const GUARD_SCRIPT: &str = include_str!("guard.sh");
 /// Whether a daemon stays among the descendants of this process.
 pub(crate) const FINDS_DAEMONS: bool = false;
 
-/// How long a list is used. The exit of `ps` wakes this process, which would otherwise ask again at once.
+/// How long the process list from `ps` is reused. Without that, `ps` would run in a loop, because its own exit wakes
+/// this process, which then asks for a new list.
 const LIST_AGE_MAX: Duration = Duration::from_millis(100);
 /// How long a list of processes is reused for the frequent checks while a command runs.
 const IDLE_LIST_AGE_MAX: Duration = Duration::from_millis(900);
@@ -134,7 +137,8 @@ pub(crate) fn answer_by(deadline: Duration) {
     lock().deadline = deadline;
 }
 
-/// Kills the descendants that are known without a new list, except `unrelated` and theirs.
+/// Kills the descendants that the last run of `ps` has shown, without running it again. The processes in `unrelated`
+/// and their descendants are spared.
 pub(crate) fn kill_known(unrelated: &[Pid]) {
     let mut rows = lock().descendants.clone();
     rows.retain(|row| !unrelated.contains(&row.pid));
@@ -162,7 +166,7 @@ pub(crate) fn follow(command: Pid) {
     follower.listed_at = None;
 }
 
-/// Whether there are descendants that `wait` does not know.
+/// Whether any tracked descendant still runs. `wait` cannot tell, because orphans are not children of this process.
 pub(crate) fn has_followed_orphans() -> bool {
     let is_following = {
         let follower = lock();
@@ -199,7 +203,7 @@ pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     follower(LIST_AGE_MAX).row(pid).map(|row| row.parent)
 }
 
-/// Whether these words follow the name of its program.
+/// Whether the command line of the process has these words after the program's name.
 pub(crate) fn has_arguments(pid: Pid, words: &[&str]) -> bool {
     follower(LIST_AGE_MAX).row(pid).is_some_and(|row| row.arguments.starts_with(&words.join(" ")))
 }

@@ -13,7 +13,8 @@ const ARP_REQUEST: u16 = 1;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 const ALL_NODES_MAC: [u8; 6] = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
-/// Receivers take it as proof that no router has forwarded the packet.
+/// The IPv6 hop limit of a neighbour advertisement. Receivers take 255 as proof that no router has forwarded the
+/// packet.
 const HOP_LIMIT: u8 = 255;
 const NEIGHBOUR_ADVERTISEMENT: u8 = 136;
 /// The flag of a neighbour advertisement that marks its sender as a router. Without it, neighbours stop using a router

@@ -174,7 +174,7 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Names one address of full length.
+/// Builds the part of a request that identifies one IP address, with the prefix length /32 or /128.
 fn address_message(index: u32, address: IpAddr) -> Vec<u8> {
     let (family, octets) = match address {
         IpAddr::V4(address) => (libc::AF_INET, address.octets().to_vec()),
