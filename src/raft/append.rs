@@ -12,8 +12,9 @@ use crate::raft::storage::{Purpose, Result, Storage};
 use crate::raft::types::{EntryId, Index, NodeId, Term};
 use crate::util::time::{LogicalTime, Millis};
 
-/// Most messages with entries or snapshot chunks that are built for one peer at a time. This happens twice in
-/// a turn, and the peer's replies trigger more turns. A full message can take 3 ms, mostly in page faults.
+/// Most messages with entries or snapshot chunks that one call of `replicate` builds for one peer. The limit keeps the
+/// poll loop responsive: a full message can take 3 ms, mostly in page faults. The rest follows soon, because
+/// `replicate` runs twice in each turn of the loop, and the peer's replies trigger more turns.
 pub const MESSAGES_AT_ONCE_MAX: usize = 2;
 
 /// The advice for the operator when a node's committed entries differ from the leader's.
@@ -502,7 +503,7 @@ impl<S: Storage> Raft<S> {
     }
 }
 
-/// Whether a leader of `term` can have these entries, at least one, directly after `prev`.
+/// Whether the entries could directly follow `prev` in the log of a leader of `term`. There must be at least one.
 fn can_follow(entries: &Entries, prev: EntryId, term: Term) -> bool {
     let first = entries.first();
     let is_adjacent = first.index.prev() == prev.index;

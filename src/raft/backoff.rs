@@ -56,15 +56,15 @@ impl Backoff {
         }
     }
 
-    /// Ends the pause early, because the cause may be gone. If the peer refuses again, the next pause is
-    /// still longer.
+    /// Ends the pause early, because its cause may be gone. The count of refusals is kept, so the backoff continues to
+    /// grow if the peer refuses again.
     pub(super) fn resume(&mut self) {
         self.paused_until = None;
     }
 }
 
 impl Hash for Backoff {
-    /// Omits the fields that affect only timing.
+    /// Hashes the state without the fields that affect only timing.
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.is_paused().hash(hasher);
     }

@@ -23,7 +23,7 @@ use crate::raft::types::{EntryId, NodeId, Patience, Term};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// Lets this node take part in early elections.
+    /// Lets this node take part in early elections, which replace a silent leader before the election timeout.
     #[doc(hidden)]
     pub fn enable_suspicion(&mut self) {
         self.detector = Some(FailureDetector::new(self.config.election_timeout_ms));
@@ -149,9 +149,12 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Whether this node may be the only one that can win the next election once its current role ends. That
-    /// happens after an outage. It also happens if a stalled leader resumes during an early election: the
-    /// candidate deposes that leader, but lacks its newest entries.
+    /// Whether this node should campaign soon after its current role ends, because it may be the only one that can
+    /// win.
+    ///
+    /// That can be the case after an outage. It also happens if a stalled leader resumes while its followers are
+    /// replacing it: the candidate's higher term deposes that leader, but the candidate lacks the leader's newest
+    /// entries.
     pub(super) fn may_be_needed_as_candidate(&self) -> bool {
         match &self.role {
             // A successor has the whole log, and must get the time for its sync.

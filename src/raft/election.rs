@@ -60,8 +60,8 @@ impl<S: Storage> Raft<S> {
         self.storage.reserve(ENTRY_HEADER_BYTES, Purpose::Essential)
     }
 
-    /// Whether this node's vote still waits for the disk. Its election is not decided then, so the node neither
-    /// starts nor supports another one.
+    /// Whether this node has cast a vote that is not yet durable. The election may still depend on that vote, so the
+    /// node neither starts nor supports another one.
     pub(crate) fn is_vote_pending(&self) -> bool {
         let durable = self.durability.hard_state();
         self.vote().is_some() && (durable.term != self.term() || durable.vote != self.vote())
@@ -72,8 +72,9 @@ impl<S: Storage> Raft<S> {
         self.config.is_founding_unanimous && last.index == Index(0)
     }
 
-    /// Whether the rules of founding allow `candidate` to lead. If the first election needs all votes, only the first
-    /// voter may lead. A node that is not ready to found a cluster has no list of founders, and so refuses.
+    /// Whether `candidate`, whose log ends with `last`, may be elected. This restricts only the first election of a
+    /// cluster that needs the votes of all founders: there, only the first voter in the list of founders may lead. A
+    /// node that is not ready to found a cluster has no such list, and so refuses every candidate.
     fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
         if !self.needs_all_votes(last) {
             return true;

@@ -7,8 +7,9 @@ use crate::util::time::Millis;
 
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
 pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
-/// How many of the shortest timeouts the candidate of an early election skips. It has no competitor, so slow
-/// voters are more likely than a split vote.
+/// How many of the shortest retry timeouts a candidate skips in an early election (one that starts before the election
+/// timeout). The voters have agreed on one candidate, so missing votes more likely mean slow voters than a split vote,
+/// and a quick retry would not help.
 const EARLY_ELECTION_SKIPPED_TRIES: u32 = 3;
 
 /// Decides when a node campaigns, and whether its leader counts as alive. It is the protocol's only source of
@@ -21,14 +22,15 @@ pub(super) struct ElectionTimer {
     deadline: Millis,
     /// When the leader was last heard from. Meaningful only for a follower that knows its leader.
     leader_contact: Millis,
-    /// The number of short timeouts so far in fast mode, which is used when there is probably no leader.
-    /// `None` outside that mode.
+    /// How many shortened timeouts the timer has used in fast mode, or `None` outside that mode. Fast mode lets a node
+    /// campaign sooner when there is probably no leader.
     fast_tries: Option<u32>,
     rng: Rng,
 }
 
 impl ElectionTimer {
-    /// A timer in fast mode. It is due at once until it is [reset](ElectionTimer::reset).
+    /// Creates a timer in fast mode, in which timeouts are shortened. It is due at once until it is
+    /// [reset](ElectionTimer::reset).
     pub(super) fn new(timeout_ms: u64, seed: u64, now: Millis) -> Self {
         Self { timeout_ms, deadline: now, leader_contact: now, fast_tries: Some(0), rng: Rng::new(seed) }
     }
@@ -58,12 +60,13 @@ impl ElectionTimer {
         self.deadline = now.after(random_ms);
     }
 
-    /// Restarts or ends fast mode. Takes effect at the next reset.
+    /// Restarts or ends fast mode, in which timeouts start short and then double. Takes effect at the next reset.
     pub(super) fn set_fast(&mut self, is_fast: bool) {
         self.fast_tries = if is_fast { Some(0) } else { None };
     }
 
-    /// Starts fast mode without its shortest timeouts. Takes effect at the next reset.
+    /// Starts fast mode, in which timeouts start short and then double, but skips the shortest ones. Takes effect at
+    /// the next reset.
     pub(super) fn set_fast_for_early_election(&mut self) {
         self.fast_tries = Some(EARLY_ELECTION_SKIPPED_TRIES);
     }
@@ -73,20 +76,20 @@ impl ElectionTimer {
         self.deadline = self.deadline.min(now.after(self.timeout_ms / HEARTBEATS_PER_ELECTION_TIMEOUT));
     }
 
-    /// Makes the timer due at once, and restarts fast mode.
+    /// Makes the timer due at once. The following timeouts start short again (fast mode).
     pub(super) fn fire_now(&mut self) {
         self.deadline = Millis(0);
         self.fast_tries = Some(0);
     }
 
-    /// Records a message from the leader: ends fast mode and restarts the timer.
+    /// Records a message from the leader, and restarts the timer with a timeout of normal length.
     pub(super) fn on_leader_contact(&mut self, now: Millis, is_voter: bool) {
         self.leader_contact = now;
         self.fast_tries = None;
         self.reset(now, is_voter);
     }
 
-    /// Whether the leader was heard from within T.
+    /// Whether the leader was heard from within the election timeout.
     pub(super) fn has_leader_contact(&self, now: Millis) -> bool {
         now - self.leader_contact < self.timeout_ms
     }

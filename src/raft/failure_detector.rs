@@ -19,16 +19,17 @@ use crate::util::time::Millis;
 
 /// The number of ticks in a heartbeat interval. By default, a tick is 25 ms.
 const TICKS_PER_HEARTBEAT: u64 = 12;
-/// The fewest ticks that a heartbeat must be overdue until the leader's silence is unusual. This applies on a steady
-/// link, and means a silence of 425 ms by default.
+/// How many ticks a heartbeat must be overdue before a follower suspects its leader, if the link has had no recent
+/// delays. By default, this means a silence of 425 ms.
 const UNUSUAL_TICKS_MIN: u64 = 5;
-/// A delay is unusual if it is this many times the longest recent one. TCP doubles its pause with each loss in
-/// a row, so two would not be enough.
+/// A heartbeat's delay is unusual if it is this many times the longest recent delay. A factor of two would be reached
+/// by just one more lost packet, because TCP doubles its retransmission timeout with each loss in a row.
 const DELAY_FACTOR: u64 = 3;
 /// Most ticks that are counted in one silence. They cover two election timeouts, after which the election
 /// timers of all voters have fired.
 const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT;
-/// A delay is remembered for one to two periods of this many election timeouts: two to four minutes.
+/// The length of the periods for which the longest heartbeat delay is recorded, in election timeouts. The current and
+/// the previous period count, so by default a delay is remembered for two to four minutes.
 const PERIOD_TIMEOUTS: u64 = 40;
 
 /// A follower's adaptive failure detector. It measures the leader's silence in ticks, and compares it with
@@ -44,8 +45,8 @@ pub(super) struct FailureDetector {
     /// The ticks since `heard_at`.
     ticks: u64,
     next_tick_at: Millis,
-    /// How many ticks of silence make this node suspect the leader. It is fixed at `heard_at`, so that one
-    /// silence raises it only once.
+    /// How many ticks of silence make this node suspect the leader. The value is computed only when the leader is
+    /// heard from, so it cannot rise several times during one silence.
     patience_ticks: u64,
     /// The leader that this node has agreed to replace, and when it was last heard from.
     replaced: Option<(NodeId, Millis)>,
@@ -118,8 +119,9 @@ impl FailureDetector {
         self.replaced = Some((leader, self.heard_at));
     }
 
-    /// Records a message of any term, which may show that a replaced leader had only stalled. Such a leader
-    /// answers the pre-votes when it resumes.
+    /// Records a message of any term. If it comes from the leader that this node has agreed to replace, and within an
+    /// election timeout, that leader had only stalled, and its silence is remembered as a delay. A stalled leader does
+    /// send such a message: it answers the pre-votes when it resumes.
     pub(super) fn on_message(&mut self, now: Millis, from: NodeId) {
         let Some((_, heard_at)) = self.replaced.take_if(|(leader, _)| *leader == from) else { return };
         let silence_ms = now - heard_at;

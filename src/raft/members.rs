@@ -70,12 +70,14 @@ pub struct Member {
     /// it writes.
     #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
-    /// The format level to which the cluster may rise without an operator: always [`LEVEL_FIRST`]. A leader of level 1
-    /// raises the cluster's level to the lowest of these numbers, even if it cannot read the result.
+    /// The format level to which the cluster may rise without an operator: always [`LEVEL_FIRST`]. A higher value
+    /// would be unsafe: a leader that supports only level 1 raises the cluster to the lowest value among the members,
+    /// even if it cannot read that level itself.
     #[serde(rename = "level_max")]
     pub level_automatic: u16,
     /// Whether `keva recover` made a new cluster from this node's data. The other members accept no writes while it
-    /// remains a member: see [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
+    /// remains a member, because clients may be using the new cluster: see
+    /// [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_separate: bool,
 }
@@ -174,8 +176,8 @@ impl Member {
         is_unknown
     }
 
-    /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins
-    /// (see `plan`). A learner next to a sole voter does not count as a spare: it waits for a third node.
+    /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins (see
+    /// `plan`). In a cluster with only one voter, a learner does not count as a spare: it waits for a third node.
     #[must_use]
     pub fn is_spare(&self, members: &[Member]) -> bool {
         let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
@@ -308,7 +310,7 @@ impl Configuration {
         other
     }
 
-    /// Records that the node `id` was removed, if the level allows it.
+    /// Records that the node `id` was removed, if the cluster's format level can store removals.
     pub(super) fn remember_removal(&mut self, id: NodeId) {
         if self.level < REMOVALS_LEVEL {
             return;
@@ -324,8 +326,9 @@ impl Configuration {
         self.removed.contains(&id)
     }
 
-    /// Whether the node `id`, which knows the cluster at `its_level`, may be a former voter. Removals are not
-    /// on record below [`REMOVALS_LEVEL`], and the oldest are forgotten.
+    /// Whether the node `id` may have been removed from the cluster. `its_level` is the cluster's format level as that
+    /// node knows it. Any non-member may have been removed if the list of removals is incomplete: it is not kept below
+    /// [`REMOVALS_LEVEL`], and a full list drops its oldest IDs.
     pub(crate) fn may_have_removed(&self, id: NodeId, its_level: u16) -> bool {
         if self.get(id).is_some() {
             return false;
@@ -335,8 +338,8 @@ impl Configuration {
         !is_record_complete || self.has_removed(id)
     }
 
-    /// This configuration with the members' own updates applied. An update cannot change a vote, and one that
-    /// changes the name is ignored unless the node is the only member.
+    /// This configuration updated with what the members have reported about themselves. An update cannot change a
+    /// vote, and one that changes the name is ignored unless the node is the only member.
     #[must_use]
     pub(super) fn with_updates(&self, updates: &BTreeMap<NodeId, Member>) -> Configuration {
         let mut members = Vec::with_capacity(self.members.len());

@@ -184,8 +184,8 @@ impl<S: Storage> Raft<S> {
         members.iter().filter(move |member| member.is_separate || is_reported(member.id))
     }
 
-    /// The members that have changed address or were separated since the configuration was written, as many
-    /// as fit in a message. Names are left out, because the receiver has them.
+    /// The members that have a newer address than the configuration gives, or whose data `keva recover` has since used
+    /// for a new cluster. Returns as many as fit in a message. Names are left out, because the receiver has them.
     pub(super) fn moved(&self) -> Vec<Member> {
         let has_moved = |member: &&Member| {
             let Some(written) = self.members.latest.get(member.id) else { return false };
@@ -416,16 +416,16 @@ impl<S: Storage> Raft<S> {
         Some(next)
     }
 
-    /// Whether the member has answered a heartbeat that was sent after the roll call began. True for the
-    /// leader itself.
+    /// Whether the member has answered the roll call: the heartbeat round with which the leader checks who is alive
+    /// before it changes the voters. A later round counts too. True for the leader itself.
     fn has_answered_roll_call(&self, id: NodeId) -> bool {
         let Role::Leader(Leader { roll_call: Some(round), progress, .. }) = &self.role else { return false };
         id == self.config.id || progress.get(&id).is_some_and(|peer| peer.round_acked >= *round)
     }
 
-    /// The configuration without the members called `name`. During a replacement there are two, at most one
-    /// of them a voter. Both are removed at once, because the one that remained would cause the other to join
-    /// again.
+    /// The configuration without the members called `name`. While a new node replaces an old one, two members have
+    /// that name, and at most one of them votes. Both are removed at once, because the one that remained would cause
+    /// the other to join again.
     fn without_named(&mut self, name: &str) -> Configuration {
         let mut next = self.members.latest.clone();
         for member in self.members.latest.members() {
@@ -496,7 +496,7 @@ impl<S: Storage> Raft<S> {
     }
 }
 
-/// Describes for the log which members are added, promoted, moved or removed.
+/// Describes in a log message which members are added, promoted, moved or removed.
 fn describe(before: &Configuration, after: &Configuration) -> String {
     let mut changes = Vec::new();
     for member in after.members() {

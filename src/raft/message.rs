@@ -47,8 +47,8 @@ pub enum Message {
         campaign_term: Term,
         /// The sender's last log entry.
         last: EntryId,
-        /// Members that the sender has seen at another address than the configuration gives. Without a
-        /// leader, the configuration cannot be updated.
+        /// Members that the sender has seen at another address than the configuration gives. They are passed on here
+        /// because the configuration cannot be updated without a leader.
         #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         moved: Vec<Member>,
     },
@@ -112,8 +112,8 @@ pub enum Message {
         /// The sender's disk is full.
         #[serde(default)]
         is_full: bool,
-        /// Members that the sender has seen at a new address, as in [`Message::PreVote`]. A member that has
-        /// moved may not know the new leader, and the leader cannot reach it at its old address.
+        /// Members that the sender has seen at a new address, as in [`Message::PreVote`]. The leader may have no other
+        /// way to find such a member: the old address no longer works, and the member may not know the new leader.
         #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "short_list")]
         moved: Vec<Member>,
         /// The largest state that fits in the sender's memory, in bytes. `Raft` neither sets nor reads this
@@ -143,11 +143,11 @@ pub enum Message {
     /// The receiver's disk was rolled back: it is older than a state that the sender has seen, or lacks
     /// entries that it acknowledged. The receiver may have forgotten votes or entries, and must start over.
     RolledBack,
-    /// Names a process of the receiver that the cluster has seen. If the receiver's current process cannot
-    /// follow it, the working directory was rolled back.
+    /// Tells the receiver which of its processes (runs) the cluster has seen. If the receiver's current process is
+    /// neither that one nor a later one, its working directory was replaced by an older copy.
     StartKnown {
-        /// The receiver's process that the sender had on record before any newer one connected to the
-        /// sender's current process. The default value if there was none.
+        /// A process of the receiver that the sender knows of. Normally it is the one that was on record before the
+        /// running sender first saw the receiver restart. The default value if the sender knows of none.
         #[serde(rename = "life")]
         process_id: ProcessId,
     },
@@ -233,8 +233,8 @@ pub enum Message {
         #[serde(with = "serde_bytes")]
         outcome: Vec<u8>,
     },
-    /// Tells a peer that the leader has only renewed a key, because a write had the same value. The message
-    /// may be lost.
+    /// Tells a peer that a write has left a key's value unchanged, so the leader has only renewed the key's time to
+    /// live. The message may be lost.
     Renewed {
         /// The key.
         key: String,
@@ -292,7 +292,7 @@ pub struct Trouble {
     pub is_full: bool,
     /// Whether the member refused what the leader last sent.
     pub refuses: bool,
-    /// Whether the member has no memory for more data. No node accepts more data then.
+    /// Whether the member has no memory for more data. The whole cluster then refuses writes that grow the data.
     pub is_out_of_memory: bool,
 }
 

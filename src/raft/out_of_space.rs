@@ -20,7 +20,7 @@ use crate::raft::types::{Index, NodeId};
 /// What did not fit on the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
 pub(super) enum OutOfSpace {
-    /// This many bytes of entries. 0 stands for a new log file.
+    /// Log entries of this many bytes did not fit. 0 means that a new log file did not fit.
     Entries(usize),
     /// The leader's snapshot. The leader is responsible for retrying.
     Snapshot,
@@ -49,8 +49,8 @@ impl<S: Storage> Raft<S> {
         (self.storage.is_full() || self.out_of_space.is_some()) && !self.storage.has_lost_files()
     }
 
-    /// Whether this node's storage is full for lack of disk space, and not because its files are lost. Lost
-    /// files are reported separately, because a leader drops old versions of keys to relieve a full disk.
+    /// Whether this node's disk is really out of space. A storage whose files were deleted also calls itself full, but
+    /// does not count here: the leader reacts to a full disk by dropping old versions of keys, which would not help.
     pub(crate) fn is_disk_full(&self) -> bool {
         self.storage.is_full() && !self.storage.has_lost_files()
     }
@@ -115,7 +115,8 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Tells the leader of a full disk at once. Large writes can use up the reserve between two heartbeats.
+    /// Tells the leader at once that this node's disk is full. The next heartbeat response could be too late, because
+    /// large writes can use up the reserved disk space before then.
     pub(super) fn maybe_report_full_disk(&mut self) {
         if let Role::Follower(Follower { leader: Some(leader), has_reported_full: false, .. }) = self.role
             && self.is_disk_full()
@@ -125,9 +126,9 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// On the leader: switches a peer that is out of space to the newest snapshot if that is hardly larger than
-    /// the missing entries that it covers, for example after many deletions. Does the same if those entries
-    /// are compacted.
+    /// On the leader: sends the newest snapshot instead of entries to a peer that is out of disk space, in two cases.
+    /// Either the entries that the peer lacks are compacted, or the snapshot is at most slightly larger than they are,
+    /// for example after many deletions. Only the entries that the snapshot covers are counted.
     pub(super) fn maybe_snapshot_full_peer(&mut self, peer: NodeId) -> Result<()> {
         // Without files, it can store no snapshot, but may still have space for the entries.
         if self.has_lost_files(peer) {

@@ -70,8 +70,8 @@ impl<S: Storage> Raft<S> {
         }
     }
 
-    /// Reports that a committed entry answers a client of the peer, so the peer gets the commit index without
-    /// delay.
+    /// Reports that a client of the peer waits for an entry that is now committed, so the peer gets the commit index
+    /// without delay.
     pub fn handle_waiting_client(&mut self, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.has_waiting_client = true;

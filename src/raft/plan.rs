@@ -106,7 +106,8 @@ pub fn next_configuration(
     Some(rest.with(Member { votes: false, ..applicant }))
 }
 
-/// Rule 1: of a learner and a voter with the same name, removes one as soon as it is clear which.
+/// Rule 1: if a learner and a voter have the same name, removes one of them. The learner goes if the voter responds.
+/// The voter goes if it is silent and the learner has caught up.
 fn replacement_step(
     current: &Configuration,
     peer_health: impl Fn(NodeId) -> PeerHealth,

@@ -77,8 +77,9 @@ pub struct Progress {
     pub(super) snapshot_progress_at: Option<Millis>,
     /// Pauses sending, in any mode, after the peer has refused data.
     backoff: Backoff,
-    /// Caches a comparison for a peer that is out of space. For this `next_index` and this snapshot, the
-    /// missing entries are no larger than the snapshot, so the leader keeps sending entries.
+    /// The `next_index` and the snapshot for which the leader last found that the peer's missing entries are no larger
+    /// than the snapshot. For a peer that is out of space, this saves repeating the comparison on every heartbeat
+    /// response.
     pub(super) smaller_than_snapshot: Option<(Index, SnapshotMeta)>,
     /// The leader's last index at `target_set_at`. The peer keeps up if it reaches this index within an
     /// election timeout. Renewed at the first periodic heartbeat after it is reached or overdue.

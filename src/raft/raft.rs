@@ -89,7 +89,7 @@ pub struct Synced {
 #[derive(Clone, Debug)]
 pub struct Raft<S: Storage> {
     pub(super) config: Config,
-    /// Most unacknowledged bytes of entries for one peer, as far as memory allows. Its link may hold them all.
+    /// Most unacknowledged bytes of entries for one peer. This bounds memory, as all may wait in the send buffer.
     pub(crate) in_flight_bytes_max: usize,
     /// The log, the newest snapshot and the hard state.
     pub(super) storage: S,
@@ -313,9 +313,9 @@ impl<S: Storage> Raft<S> {
         Ok(true)
     }
 
-    /// Handles a message from an earlier term, which changes no state. A stale leader or candidate gets a
-    /// reply, from which it learns the current term. Without the reply, a leader could never reach a node
-    /// whose term has run ahead.
+    /// Handles a message from an earlier term, which changes no state. A stale leader or candidate gets a reply, from
+    /// which it learns the current term. Otherwise a node with a higher term than the leader's would ignore that
+    /// leader forever.
     fn handle_stale(&mut self, from: NodeId, message: &Message) {
         if message.is_from_leader() {
             let response = Message::HeartbeatResponse {

@@ -36,8 +36,8 @@ impl<S: Storage> Raft<S> {
         true
     }
 
-    /// On the leader: the read index for a request that `from` has sent in `term`, if that request is enough
-    /// to confirm the leadership.
+    /// On the leader: the read index for a request that `from` has sent in `term`, if no heartbeat round is needed.
+    /// The request itself confirms the leadership if `from` and the leader form a majority.
     #[must_use]
     pub fn read_index_with(&self, from: NodeId, term: Term) -> Option<Index> {
         let is_confirmation = term == self.term() && !self.rolled_back.contains(&from);

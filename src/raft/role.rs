@@ -28,7 +28,8 @@ pub(super) enum Role {
     PreCandidate {
         /// The responses to this node's pre-vote request for the next term.
         pre_votes: Votes,
-        /// The votes of the current term, while this node can still win it. Slow disks deliver them late.
+        /// The real votes from this node's campaign in the current term, while it can still win. They are kept during
+        /// the next pre-vote, because voters with slow disks answer late.
         votes: Option<Votes>,
     },
     /// Holds the votes received so far. The candidate's own vote is added only when it is durable.
@@ -89,11 +90,11 @@ pub(super) struct Leader {
     /// The last entry of `Raft::propose_large`, until it is committed.
     pub(super) large_entry: Entries,
     pub(super) transfer: Option<Transfer>,
-    /// A proposal was refused for lack of space. Smaller ones may still fit, so the disk does not count as
-    /// full.
+    /// Whether a proposal was refused for lack of disk space, which is a reason to transfer leadership. The disk need
+    /// not count as full, because smaller proposals may still fit.
     pub(super) has_refused: bool,
-    /// The earliest time for the next attempt to transfer leadership because of a full disk, or a missing
-    /// vote.
+    /// The earliest time at which this leader next tries to transfer leadership because its disk is full, or because
+    /// it is not a voter.
     pub(super) next_transfer_at: Millis,
 }
 

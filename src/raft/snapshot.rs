@@ -16,8 +16,8 @@ use crate::util::time::Millis;
 /// the state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct IncomingSnapshot {
-    /// The leader's snapshot for which a draft was started. A local snapshot may have replaced that draft
-    /// since, which [`Raft::receiving`] checks.
+    /// The leader's snapshot that this node has begun to write to the storage's draft, its one unfinished snapshot. A
+    /// local snapshot may have replaced that draft since, which [`Raft::receiving`] checks.
     meta: Option<SnapshotMeta>,
     /// The sender of the last chunk, while the response to it waits for the disk.
     respond_to: Option<NodeId>,
@@ -158,7 +158,7 @@ impl<S: Storage> Raft<S> {
         self.install(from, snapshot)
     }
 
-    /// The leader's snapshot, if the storage's draft still belongs to it.
+    /// The leader's snapshot that is being received, unless a local snapshot has replaced the partly written copy.
     fn receiving(&self) -> Option<SnapshotMeta> {
         let draft = self.storage.snapshot_draft()?;
         let snapshot = self.incoming.meta?;
@@ -219,9 +219,9 @@ impl<S: Storage> Raft<S> {
         Ok(())
     }
 
-    /// Whether the storage's draft is a partly received snapshot. A local snapshot would discard that draft,
-    /// so it has to wait. Receiving ends when the snapshot is complete, when the commit index passes it, or
-    /// when a leader sends entries instead.
+    /// Whether this node has received a part of the leader's snapshot. A local snapshot must wait meanwhile, because
+    /// starting one would discard that part. Receiving ends when the snapshot is complete, when the commit index
+    /// passes it, or when a leader sends entries instead.
     #[must_use]
     pub fn is_receiving_snapshot(&self) -> bool {
         self.receiving().is_some()

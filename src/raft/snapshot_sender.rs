@@ -90,8 +90,8 @@ impl SnapshotSender {
         true
     }
 
-    /// Handles a refusal. Returns `false` for a duplicate, since the peer also refuses the chunks that
-    /// were in flight.
+    /// Handles the peer's refusal of the snapshot. Returns `false` if the refusal repeats an earlier one, which
+    /// happens because the peer also refuses each chunk that was still in flight.
     pub(super) fn on_refused(&mut self) -> bool {
         let is_first = self.stage != SenderStage::Probe { sent: false };
         self.probe_again();

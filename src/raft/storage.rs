@@ -61,8 +61,8 @@ pub enum ErasureStage {
     Idle,
     /// The erasure waits for a snapshot that covers this entry.
     NeedsSnapshot(Index),
-    /// The disk has no file for a new segment, except for its reserve. That is enough if a snapshot covers the
-    /// whole log, which ends with this entry.
+    /// The erasure needs a new log segment, but the only unused log files are those reserved for a full disk. It can
+    /// still finish if a snapshot covers the whole log, which ends with this entry.
     LacksFile(Index),
     /// The erasure needs only further calls of [`NodeStorage::prepare`] and [`NodeStorage::maintain`].
     Working,
@@ -128,9 +128,9 @@ pub trait Storage {
     /// When the disk fails.
     fn set_hard_state(&mut self, hard_state: HardState) -> Result<()>;
 
-    /// Records durably that this node has lost data and must restart as a new node. Returns the error that
-    /// ends this process, with `reason` as its text. A sole voter keeps its files instead, and is recorded as
-    /// removed.
+    /// Records durably that this node has lost data and must restart as a new node. Returns the error that ends this
+    /// process, with `reason` as its text. A sole voter may have the only copy of its data, so it keeps its files
+    /// instead, and is recorded as removed.
     fn start_over(&mut self, reason: String) -> StorageError {
         StorageError::StartOver(reason)
     }
@@ -316,8 +316,8 @@ pub trait NodeStorage: Storage {
     #[doc(hidden)]
     fn limit_queue(&mut self, _bytes_max: usize) {}
 
-    /// Records durably whether this node is the sole voter. A sole voter must not start over, because no
-    /// other node is sure to have its data.
+    /// Records durably whether this node is the sole voter. A sole voter must not discard its files and restart as a
+    /// new node, because no other node is sure to have its data.
     ///
     /// # Errors
     /// When the disk fails.
@@ -385,13 +385,13 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Sets whether the disk counts as full unless it has a second preallocated log file. A follower needs
-    /// that one, because the leader keeps sending until it has heard of the full disk.
+    /// Sets whether the storage must keep a second preallocated log file, and report a full disk if it cannot. A
+    /// follower needs that file for the entries that the leader sends before it hears of the full disk.
     #[doc(hidden)]
     fn keep_second_spare(&mut self, _is_wanted: bool) {}
 
-    /// How many bytes of log entries for locks the reserve of a full disk can take in total. 0 once half of the reserve
-    /// is used.
+    /// How many bytes of the reserved disk space may go to log entries for locks, in total, while the disk is full. 0
+    /// once half of the reserve is used.
     #[doc(hidden)]
     fn reserve_for_locks(&self) -> usize {
         usize::MAX
@@ -407,15 +407,16 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Whether the files may still contain values that a client has told the cluster to forget. The storage
-    /// assumes that when a leader's snapshot replaces its log, because that snapshot may cover an entry that
-    /// has forgotten some.
+    /// Whether the files may still contain values that a client has told the cluster to forget (erase permanently).
+    /// Also true after a leader's snapshot has replaced the log, because the skipped entries may include such a
+    /// request.
     #[doc(hidden)]
     fn is_erasure_due(&self) -> bool {
         false
     }
 
-    /// Records whether an erasure is due. That is durable before any later snapshot.
+    /// Records whether deleted values must still be erased from the files. The record becomes durable before any later
+    /// snapshot does.
     ///
     /// # Errors
     /// When the disk fails.
@@ -448,7 +449,7 @@ pub trait NodeStorage: Storage {
         ErasureStage::Idle
     }
 
-    /// The names of the files that were set aside.
+    /// The names of the damaged or outdated files that were moved out of use.
     #[doc(hidden)]
     fn set_aside_files(&self) -> &[String] {
         &[]

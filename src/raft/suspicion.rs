@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use crate::raft::types::{EntryId, NodeId};
 
-/// A suspicion is confirmed after this many ticks.
+/// How many ticks of the failure detector a follower suspects its leader before it grants pre-votes. In that time it
+/// learns which other voters want to campaign.
 const CONFIRMATION_TICKS: u8 = 3;
-/// A competitor in an early election is forgotten after this many ticks without a pre-vote request from it.
+/// A follower forgets a competitor (another voter that asks for pre-votes) after this many ticks without a request
+/// from it.
 const COMPETITOR_TICKS: u8 = 6;
 
 /// A follower's suspicion of its leader.
@@ -22,7 +24,8 @@ pub(super) struct Suspicion {
     pub(super) votes: BTreeMap<NodeId, bool>,
 }
 
-/// Orders the possible candidates. The log comes first, because no node votes for an older one.
+/// The rank by which followers choose one candidate to replace a silent leader. The last log entry is compared first,
+/// because no node votes for a candidate whose log is older than its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash)]
 pub(super) struct Rank {
     pub(super) last: EntryId,

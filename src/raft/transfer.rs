@@ -23,8 +23,9 @@ const TRANSFER_PAUSE_TIMEOUTS: u64 = 4;
 /// The most election timeouts between two attempts of a node with `leads = false` to give up leadership.
 const TRANSFER_PAUSE_TIMEOUTS_MAX: u64 = 64;
 
-/// The latest attempt of a node with `leads = false` to give up leadership. It outlasts the term: a successor
-/// that cannot win deposes this node all the same, and this node may then be elected again.
+/// The latest attempt of a node with `leads = false` to give up leadership. It is kept across terms so that attempts
+/// can back off: even a successor that loses its election ends this node's term, and this node may then be elected
+/// again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Resignation {
     at: Millis,
@@ -123,12 +124,14 @@ impl<S: Storage> Raft<S> {
         member.leads && stays && is_alive && has_space && progress.keeps_up()
     }
 
-    /// When the peer has certainly missed a heartbeat, unless it answers before.
+    /// The time at which the peer counts as having missed a heartbeat: one and a half intervals after its last
+    /// response.
     fn answer_overdue_at(&self, progress: &Progress) -> Millis {
         progress.last_contact.after(self.members.latest().heartbeat_interval_ms() * 3 / 2 + 1)
     }
 
-    /// Whether this member keeps leadership when it gets it.
+    /// Whether this member has `leads = true`, so that it stays leader when elected instead of transferring
+    /// leadership.
     #[must_use]
     pub fn leads(&self, id: NodeId) -> bool {
         self.last_met(id).is_none_or(|member| member.leads)
@@ -207,8 +210,8 @@ impl<S: Storage> Raft<S> {
         log::info!("this node has leads = false: transferring leadership to another voter");
     }
 
-    /// Forgets the last resignation if it has succeeded: an election timeout later, this node follows a `leader`
-    /// that keeps leadership.
+    /// Resets the backoff between this node's attempts to give up leadership, if the last attempt has succeeded. It
+    /// has if, an election timeout later, this node follows a `leader` with `leads = true`.
     pub(super) fn settle_resignation(&mut self, now: Millis, leader: NodeId) {
         let Some(last) = self.resignation else { return };
         if self.leads(leader) && now - last.at >= self.config.election_timeout_ms {

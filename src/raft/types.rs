@@ -187,8 +187,8 @@ impl fmt::Display for EntryId {
 pub(crate) struct Patience {
     /// The silence after which the follower suspects the leader, if a request waits.
     pub(crate) wait_ms: u64,
-    /// Whether the wait was raised by a recent delay that would have been unusual on a steady link. Mere
-    /// jitter does not count.
+    /// Whether the wait is longer because a recent heartbeat was very late: late enough to cause a suspicion on a link
+    /// without earlier delays. Mere jitter does not count.
     pub(crate) is_raised: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Avoids sending a large value back to its *origin*, the follower that forwarded the write.
 //!
-//! The leader cuts such an entry after the head of its payload, which has all that the leader has stamped.
-//! The origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
+//! The leader sends only the beginning of such an entry, which includes the timestamps that the leader has added. The
+//! origin puts the rest back from its waiting write. Raft on both sides sees an ordinary `AppendEntries`.
 //!
 //! - **Safety:** the origin uses only the write with the entry's ID, and only if the result has the length
 //!   and the checksum of the leader's entry.
@@ -30,7 +30,8 @@ const _: () = assert!(PAYLOAD_HEAD_BYTES < LARGE_PAYLOAD_BYTES_MIN);
 /// The leader's state for cutting large values out of the entries that go back to the follower that forwarded them.
 #[derive(Default, Debug)]
 pub(super) struct Abridger {
-    /// For each peer, the entries up to this index are sent whole from now on.
+    /// For each peer, the index up to which entries are no longer shortened. An entry that is sent a second time goes
+    /// whole, because the peer may have been unable to restore its value.
     abridged_up_to: BTreeMap<NodeId, Index>,
 }
 

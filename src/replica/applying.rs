@@ -20,8 +20,8 @@ use crate::replica::token_log::log_token_change;
 use crate::util::cache::Batch;
 use crate::util::time::Millis;
 
-/// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry
-/// takes about as long as copying them.
+/// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry takes about
+/// as long as copying that many bytes.
 pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
 
 /// The payload of a committed command. An error stops the node.
@@ -38,12 +38,12 @@ fn cannot_apply(entry: Entry<'_>, error: &PayloadError) -> StorageError {
     ))
 }
 
-/// What a node must remember of a write while the state machine consumes it.
+/// The facts about a write that are still needed after the state machine has taken ownership of it.
 struct CommandTraits {
     is_token_change: bool,
     /// The client that changes a token, if the format level records it.
     token_writer: Option<Writer>,
-    /// A write that becomes a renewal if its value is unchanged.
+    /// Whether the write only renews the key's time to live if the value is unchanged.
     is_rewrite: bool,
     queue_step: Option<QueueStep>,
     is_for_prefix: bool,
@@ -130,14 +130,15 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// The size above which watchers get a `reset` instead of the changes of an entry. Only the changes of a
-    /// command for a whole prefix can be much larger than the entry's values.
+    /// Most bytes of changes that one entry may record for watchers. Above this, they get a `reset` event instead. A
+    /// command for a whole prefix may get a lower limit, because only its changes can be much larger than the entry's
+    /// values.
     fn changes_bytes_max(&self, traits: &CommandTraits) -> usize {
         let bytes_max = self.history.bytes_max();
         if traits.is_for_prefix { bytes_max.min(self.shares.bytes(Share::Changes) / 2) } else { bytes_max }
     }
 
-    /// The work for the entry that was just applied, which has this size and this outcome, in bytes.
+    /// Estimates how many bytes were written and read to apply the last entry, given its size and its outcome.
     fn work_done(&self, entry_bytes: usize, applied: &Applied) -> usize {
         let changed = self.store.changed().max(self.store.lease_changes().len());
         let written = entry_bytes
@@ -223,7 +224,8 @@ impl<S: NodeStorage> Replica<S> {
         Ok(Some(work))
     }
 
-    /// Passes on the time, the changes and the ended waits of the command of `term` that was just applied.
+    /// Follows up on a command of `term` that was just applied: updates the logical clock, records the changes for
+    /// watches, and answers the clients whose wait for a lock has ended.
     fn after_command(&mut self, now: Millis, term: Term) {
         self.clock.on_applied(term, self.store.logical_time(), now);
         if term == self.raft.term() {

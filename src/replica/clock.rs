@@ -73,7 +73,7 @@ impl Clock {
         self.base.after(now - self.at)
     }
 
-    /// The current time of the leader of `term`, if that leader has sent its time.
+    /// This node's estimate of the logical time on the leader of `term`. `None` until that leader has sent its time.
     pub(crate) fn read_if_heard(&self, term: Term, now: Millis) -> Option<LogicalTime> {
         if self.heard_in == term { Some(self.read(now)) } else { None }
     }
@@ -122,8 +122,8 @@ impl Clock {
         }
     }
 
-    /// Starts this node's own timeline, once it leads `term` and has applied the term's first entry. `time`
-    /// is the time of the state machine.
+    /// Makes this node's clock the source of the cluster's logical time, once it leads `term` and has applied the
+    /// term's first entry. `time` is the time of the state machine.
     ///
     /// # Panics
     /// When the clock already belongs to this term or a later one: a term has one leader, which starts

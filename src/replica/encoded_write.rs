@@ -12,10 +12,11 @@ use crate::kv::store::Store;
 use crate::raft::entry::Entries;
 use crate::util::time::Millis;
 
-/// A payload of at least this many bytes is worth the steps that avoid a copy.
+/// The size in bytes from which a payload counts as large, so that avoiding copies of it is worth the extra work.
 pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
 
-/// A valid write, with what the leader must know of it. So most writes are judged without decoding them again.
+/// A validated, encoded write, with the facts that the leader needs to admit or reject it. They save decoding most
+/// writes again.
 #[derive(Default, Debug)]
 pub(crate) struct EncodedWrite {
     pub(super) payload: PayloadBytes,
@@ -28,7 +29,7 @@ pub(crate) struct EncodedWrite {
     pub(super) arrived_at: Millis,
 }
 
-/// The commands for which the leader has rules of their own.
+/// The kinds of write that the leader's admission control treats differently.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum WriteKind {
     Upgrade,

@@ -1,7 +1,7 @@
 //! Schedules *erasures*, which remove forgotten values from this node's files. The storage does the work.
 //!
-//! An erasure costs a snapshot, and serves all entries before it. A pause and a budget bound what erasures write,
-//! whatever the clients do. Time is counted in rounds of maintenance, which are a second apart.
+//! Each erasure writes one snapshot, and covers all earlier requests to forget values. A pause and a budget bound what
+//! erasures write, whatever the clients do. Time is counted in rounds of maintenance, which are a second apart.
 
 use crate::limits::MAINTENANCE_PAUSE_MS;
 use crate::raft::storage::{ErasureStage, NodeStorage, StorageError};
@@ -15,10 +15,10 @@ const GRACE_ROUNDS: u32 = 5;
 const PAUSE_ROUNDS: u32 = 20;
 /// A forgotten value that is still in the files after this many maintenance rounds causes a warning.
 const LATE_ROUNDS: u32 = 60;
-/// Bytes that erasures may write in a row.
+/// The burst size of the rate limit on disk writes for erasing deleted values, in bytes.
 const BURST_BYTES: u64 = 1 << 30;
-/// Bytes that erasures may write per maintenance round in the long run: 4 GiB a day. With up to 400 KiB of
-/// data and history, no erasure ever waits for this. A restart forgets what was written.
+/// Bytes that erasures may write per maintenance round in the long run: 4 GiB a day. With up to 400 KiB of data and
+/// history, no erasure ever waits for this. A restart resets the count.
 const BYTES_PER_ROUND: u64 = (4 << 30) / (24 * 3_600_000 / MAINTENANCE_PAUSE_MS);
 /// What an erasure writes besides its snapshot, in bytes: headers, and the journal of the file system.
 const OVERHEAD_BYTES: u64 = 256 << 10;
@@ -28,13 +28,15 @@ const OVERHEAD_BYTES: u64 = 256 << 10;
 pub(super) struct Erasures {
     /// The next erasure removes the entries up to this one.
     last: Index,
-    /// The age, in maintenance rounds, of the oldest request to forget for which no erasure has begun.
+    /// How many maintenance rounds the oldest request to erase values has waited, among those whose erasure has not
+    /// begun.
     waiting: Option<u32>,
-    /// The age, in maintenance rounds, of the oldest request to forget that the running erasure serves.
+    /// How many maintenance rounds the oldest request to erase values has waited, among those that the running erasure
+    /// covers.
     running: Option<u32>,
-    /// Stored outcomes before this index were in the state when a value was forgotten. They have checksums of
-    /// their writes, and below format level 4 the values that they read. So one more erasure is needed when
-    /// they have all expired.
+    /// The applied index when a value was last forgotten, if results of earlier writes were still stored for retries.
+    /// Those results may reveal the value: they have checksums of their writes, and below format level 4 the values
+    /// that they read. So one more erasure is needed when they have all expired.
     outcomes_before: Option<Index>,
     /// The last entry of the log in the previous round.
     log_end: Index,
@@ -82,15 +84,16 @@ impl Erasures {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Schedules an erasure, because the entry that was just applied has forgotten values.
+    /// Schedules an erasure of old data from this node's files, because the entry that was just applied has ordered
+    /// values to be forgotten.
     pub(super) fn on_forgotten(&mut self) -> Result<(), StorageError> {
         self.raft.storage_mut().set_erasure_due(true)?;
         self.schedule_erasure_if_due();
         Ok(())
     }
 
-    /// Schedules an erasure if the storage has recorded that one is due. Call it whenever the state was
-    /// loaded from a snapshot, which may cover an entry that has forgotten values.
+    /// Schedules an erasure if the storage has recorded that one is due. Call it whenever the state was loaded from a
+    /// snapshot, which may cover a request to forget values.
     pub(super) fn schedule_erasure_if_due(&mut self) {
         if !self.raft.storage().is_erasure_due() {
             return;
@@ -135,8 +138,9 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().set_erasure_due(is_due)
     }
 
-    /// Postpones the erasure while the log grows and the disk has no file for a new segment. In that state, a
-    /// snapshot is useless if an entry arrives while it is written.
+    /// Postpones the erasure of deleted values until the log stops growing, if the disk has no space for a new log
+    /// segment. New entries then go into the segment that must be erased. That segment can be dropped only if a
+    /// snapshot covers all of it, so one new entry would make the snapshot useless.
     fn wait_for_idle_log(&mut self) {
         let erasures = &mut self.erasures;
         let storage = self.raft.storage();
@@ -147,8 +151,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether the erasure in progress wants a snapshot now. A peer that receives the newest one would have to
-    /// start again, and might never catch up.
+    /// Whether a snapshot should begin now, so that the erasure in progress can drop old entries. None begins while a
+    /// peer is receiving the current snapshot: that peer would have to start again, and might never catch up.
     pub(super) fn is_snapshot_due_for_erasure(&self) -> bool {
         let index = match self.raft.storage().erasure_stage() {
             ErasureStage::NeedsSnapshot(index) | ErasureStage::LacksFile(index) => index,

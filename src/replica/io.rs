@@ -33,8 +33,8 @@ pub struct Ticket(pub u64);
 /// A client's request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Request {
-    /// Change the data. A command of a new format level must follow a [`Request::Barrier`], because this node
-    /// may refuse it by what it knows.
+    /// Change the data. Before a command that needs a new format level, submit a [`Request::Barrier`]. Otherwise this
+    /// node might refuse the command because of outdated state.
     Write(Write),
     /// Read one key.
     Read {
@@ -92,7 +92,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// The request after whose reply a scan of `range` can begin.
+    /// The request to submit before a scan of `range`. Once it is answered, the state is fresh enough for the scan.
     #[must_use]
     pub fn before_scan(range: &KeyRange, consistency: Consistency) -> Request {
         match consistency {
@@ -238,7 +238,7 @@ pub struct TurnOutput {
     pub messages: Vec<Envelope>,
     /// Replies to the requests of clients.
     pub replies: Vec<Reply>,
-    /// The keys that a write with an unchanged value has renewed. A node may miss some.
+    /// The keys whose time to live was renewed by a write that left the value unchanged. A node may miss some.
     pub renewed: Vec<String>,
 }
 
@@ -249,7 +249,8 @@ pub enum MemberStatus {
     Voter,
     /// A member that replicates the log, and gets a vote when it has caught up.
     Learner,
-    /// A learner that gets a vote when another node loses its vote, or together with a second spare.
+    /// A learner that is held back to keep the number of voters odd. It is promoted when a voter is removed, or
+    /// together with a second spare.
     Spare,
     /// A learner that never gets a vote (`votes = false`).
     ReadOnly,
@@ -304,7 +305,8 @@ pub struct ReplicaStatus {
     pub configuration_index: Index,
     /// This node's disk has no space for more data.
     pub is_full: bool,
-    /// The disk has no space for the leader's entries either, so this node does not learn what is committed.
+    /// This node's disk has no space even for the entries that the leader replicates, so its commit index cannot
+    /// advance.
     pub falls_behind: bool,
     /// Why this node has been unable to join for several seconds.
     pub join_error: Option<JoinError>,
@@ -336,7 +338,7 @@ pub struct ReplicaStatus {
     pub peers: Vec<PeerStatus>,
 }
 
-/// How much of the past the cluster keeps.
+/// The size and the limits of the history: the old versions of keys that the cluster keeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HistoryStatus {
     /// The number of versions.
@@ -382,7 +384,8 @@ pub struct WaitCounts {
     pub granted: u64,
     /// The waits that timed out.
     pub timed_out: u64,
-    /// The waits that ended because the client disconnected, or this node could not keep its place.
+    /// The waits that ended because the client disconnected, or this node could not keep the client's place in the
+    /// queue.
     pub abandoned: u64,
 }
 

@@ -22,16 +22,18 @@ use crate::replica::cluster::bootstrap::PeerInfo;
 use crate::replica::io::{Applied, Outcome};
 use crate::replica::replica::Replica;
 
-/// The format levels that peers have reported in their handshakes. The configuration may lag: a leader of
-/// level 1 writes no supported levels.
+/// The format levels that peers have reported in their handshakes. They are tracked here because the configuration may
+/// lack them: a leader that supports only level 1 does not write them.
 #[derive(Debug)]
 pub(super) struct Levels {
     /// The level that this process supports.
     own_max: u16,
-    /// The latest process of each peer, and the level that it supports. Cleared at twice [`MEMBERS_MAX`].
+    /// The latest process of each peer, and the level that it supports. To bound memory, the map is cleared when it
+    /// reaches twice [`MEMBERS_MAX`] entries.
     supported: BTreeMap<NodeId, (ProcessId, u16)>,
-    /// The highest level that a peer has reported for each cluster. A new node may also meet nodes of a cluster
-    /// that it does not join. Cleared at twice [`MEMBERS_MAX`].
+    /// The highest format level that peers have reported, by cluster, because a new node may also meet nodes of a
+    /// cluster that it does not join. To bound memory, the map is cleared when it reaches twice [`MEMBERS_MAX`]
+    /// entries.
     reported: BTreeMap<ClusterId, u16>,
 }
 
@@ -127,7 +129,7 @@ impl<S: NodeStorage> Replica<S> {
         reported.map_or(configuration.level, |level| configuration.level.max(*level))
     }
 
-    /// The cluster's level, as far as this node's log reaches.
+    /// The cluster's format level according to this node's log, which may lag.
     #[must_use]
     pub fn level(&self) -> u16 {
         self.raft.configuration().level

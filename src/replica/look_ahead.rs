@@ -1,8 +1,8 @@
 //! Lets reads and renewals go on while the state machine is stalled, for example by the deletion of a million keys.
 //!
 //! The node reads the committed entries that it has not applied yet, and notes the keys that they may change. Any
-//! other key is now what it will be after these entries. So a request for such a key is answered at once, with the
-//! revision of the last of them.
+//! other key already has the value that it will have after these entries. So a request for such a key is answered at
+//! once, with the revision of the last of them.
 //!
 //! Answers are checked against the applied tokens. So the node does not look beyond a change of the tokens.
 
@@ -35,7 +35,8 @@ impl LookAhead {
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// Looks at further entries, within the budget of a turn. Call it while the state machine is stalled.
+    /// Scans more of the committed but unapplied entries for the keys that they may change, within the budget of a
+    /// turn. Call it while the state machine is stalled.
     pub(super) fn look_further_ahead(&mut self) -> Result<(), StorageError> {
         let applied = self.store.applied_index();
         let ahead = self.look_ahead.get_or_insert_with(|| {

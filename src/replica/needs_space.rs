@@ -12,11 +12,12 @@ use crate::kv::store::Store;
 const NUMBER_BYTES: usize = 20;
 /// Most bytes of key, value and content type of a lock that may use the reserves.
 const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
-/// The longest TTL with which a put-if-absent counts as a lock. Only the much shorter TTL tells such a lock
-/// from the marker of a finished job.
+/// The longest TTL with which a put-if-absent counts as a lock. Clients also use put-if-absent to mark a job as
+/// finished, and only the marker's much longer TTL tells the two apart.
 const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
 
-/// Whether the command takes a lock or a slot that is small and expires. Such a write may use the reserves.
+/// Whether the command takes a lock or a slot that is small and expires. Such a write may use reserved space when the
+/// disk or the memory is full.
 pub(super) fn is_small_lock(command: &Command) -> bool {
     let bytes = match command {
         Command::Acquire(acquisition) if acquisition.ttl_ms.is_some() => {
@@ -74,7 +75,8 @@ pub(super) fn command_grows(store: &Store, command: &Command) -> bool {
     }
 }
 
-/// Whether the write may have to wait in a queue. It does not if it takes its own slot again.
+/// Whether the request for a lock or a slot may have to wait in a queue. A client that acquires a slot which it
+/// already holds never waits.
 fn may_join(store: &Store, acquisition: &Acquisition) -> bool {
     let has_slot = !acquisition.if_absent && store.get(&acquisition.key).is_some();
     acquisition.wait_ms.is_some() && !has_slot
@@ -153,7 +155,8 @@ fn net_branch_growth(store: &Store, operations: &[Operation]) -> u64 {
     after.values().sum::<u64>().saturating_sub(before)
 }
 
-/// The length of a counter's value. A digit that it gains is not worth a refusal.
+/// The length assumed for a counter's value after an increment. An existing counter counts with its current length: it
+/// may gain a digit, but that is too little to refuse the write for.
 fn counter_len(store: &Store, key: &str) -> usize {
     store.get(key).map_or(NUMBER_BYTES, |item| item.value.len())
 }

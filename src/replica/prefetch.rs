@@ -11,8 +11,8 @@ use crate::util::cache::{BATCH_LEN_MAX, BATCH_LEN_MIN, Batch};
 const BATCH_BYTES_MAX: u64 = 64 << 10;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Decodes the next committed entries into the empty `decoded`, the last one first, and loads their keys
-    /// into the CPU cache. Does nothing if that would not pay.
+    /// Decodes the next committed entries into the empty `decoded`, the last one first, and loads their keys into the
+    /// CPU cache. Does nothing if prefetching would not save time.
     pub(super) fn prefetch_writes(&mut self, decoded: &mut Batch<Payload>) {
         let storage = self.raft.storage();
         let applied = self.store.applied_index();

@@ -9,7 +9,7 @@ use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 impl<S: NodeStorage> Replica<S> {
-    /// Sets the time for the attributions of the writes that this node proposes, in seconds since 1970.
+    /// Sets the wall-clock time that is recorded in the writes that this node proposes, in seconds since 1970.
     pub fn set_wall_clock(&mut self, time_s: u64) {
         self.wall_clock_s = time_s;
     }
@@ -123,7 +123,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// While this node's disk is short of space, refuses the next writes up to the first that it could store.
+    /// While this node's disk is short of space, refuses waiting writes in order, and stops at the first one that
+    /// fits.
     fn refuse_until_one_fits(&mut self, now: Millis) -> Result<(), StorageError> {
         while self.raft.falls_behind() || self.raft.storage().is_full() {
             let Some(seq) = self.writes.next_to_offer(now) else { break };

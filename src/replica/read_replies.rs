@@ -17,7 +17,8 @@ pub const READ_BYTES_PER_TURN_MAX: usize = 2 << 20;
 
 /// Bytes that each reply counts for in addition to its content.
 const ANSWER_OVERHEAD_BYTES: usize = 256;
-/// The cost of each version or lock queue that a page may have examined, in bytes of the turn's budget.
+/// How many bytes a listing is charged for each version or lock queue that it may have examined. They count towards
+/// `READ_BYTES_PER_TURN_MAX`.
 const SCANNED_RECORD_BYTES: usize = 32;
 
 /// The outcome of a read of one key, and its size in bytes.
@@ -71,8 +72,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Begins a scan of the current state, which a client reads piece by piece while later entries are
-    /// applied. Call it right after a read was answered: the state is settled then.
+    /// Begins a scan of the current state, which a client reads piece by piece while later entries are applied. Call
+    /// it right after a read was answered: the state is then settled, which means that no entry is partly applied.
     ///
     /// # Panics
     /// When the state is not settled.

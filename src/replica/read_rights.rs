@@ -1,10 +1,12 @@
-//! Since when a client may read keys. A watch must not replay a value that was gone before then.
+//! Tracks since when each client has had its right to read. A watch must not replay a value that was overwritten or
+//! deleted before then.
 //!
-//! For stored tokens, this need not be stored. The changes for watches begin after the snapshot that the node has
-//! loaded, so the node has applied every change of a token that lies among them.
+//! For tokens in the replicated state, this needs no record on disk. A watch can replay only changes after the
+//! snapshot that the node has loaded, and the node has itself applied every change of a token since then.
 //!
-//! Rights from keva.toml are as new as the process, unless the one directly before it had the same. Any process in
-//! between may have had others, and a watch would then reveal the values of that time.
+//! Rights from keva.toml count from the start of this process, or from earlier if the directly preceding process had
+//! the same rights. A match with an older process is not enough: a process in between may have had other rights, and a
+//! watch would then reveal the values of that time.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,8 @@ pub(super) struct ReadRights {
     /// For the stored tokens that this process has seen change: each prefix, with the entry from which on the
     /// token could read it without a break.
     stored: BTreeMap<String, Vec<(String, Index)>>,
-    /// The applied index when the first process with the current keva.toml had caught up.
+    /// The index from which the rights in keva.toml count: the applied index when this node first caught up with the
+    /// cluster under those rights.
     caught_up_at: Option<Index>,
     /// The hash of the access rights in keva.toml: see [`FileRights::digest`]. `None`: the file gives no rights.
     digest: Option<[u8; 32]>,
@@ -71,7 +74,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Notes when this process has first applied an entry of the present leader, and all that is committed.
+    /// Records the applied index when this process first catches up: it has applied all committed entries, including
+    /// one of the current term. The rights in keva.toml count from that index.
     pub(super) fn note_caught_up(&mut self) {
         if self.read_rights.caught_up_at.is_some() || self.raft.leader().is_none() || self.is_catching_up() {
             return;

@@ -26,8 +26,8 @@ use crate::util::time::Millis;
 /// Most unanswered client reads on one node, to bound memory. Above this, clients get 503.
 pub const READS_IN_FLIGHT_MAX: usize = 16 << 10;
 
-/// The value before the first context of a process. It is random, because a response to a query of an earlier
-/// process may still be in transit and must not match.
+/// The starting value for a process's `ReadIndex` request IDs. It is random, because a response to an earlier process
+/// may still be in transit, and must not match a new request.
 pub(crate) fn before_first_context(seed: u64) -> ReadContext {
     ReadContext(Rng::new(seed).next_u64() >> 1)
 }
@@ -55,7 +55,8 @@ pub(crate) struct Reads {
     ready: FairQueue<u64>,
     /// Count requests that are ready. The first one is being counted.
     counting: FairQueue<u64>,
-    /// The highest revision at which a read was answered ahead of the applied state. A stale read is no older.
+    /// The highest revision at which a read was answered before that revision was applied (see `look_ahead.rs`). Later
+    /// stale reads wait for this revision, so that they do not go back in time.
     answered_to: Index,
     /// The last read that [`Reads::take_ahead`] has looked at.
     ahead_cursor: u64,
@@ -153,7 +154,7 @@ impl Reads {
         }
     }
 
-    /// A context that this process has not used yet.
+    /// A `ReadIndex` request ID that this process has not used yet.
     pub(crate) fn next_context(&mut self) -> ReadContext {
         self.last_context = ReadContext(self.last_context.0 + 1);
         self.last_context

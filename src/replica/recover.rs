@@ -18,10 +18,12 @@ use crate::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage,
 use crate::raft::types::{ClusterId, EntryId, HardState, Index, NodeId};
 use crate::replica::restore::{apply_without_command, restore};
 
-/// After a recovery, revisions continue after the next multiple of this.
+/// After a recovery, revisions jump past the next multiple of this number, so that they are above all that the lost
+/// nodes can have issued.
 pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 
-/// What a stopped node has of its cluster.
+/// A summary of a stopped node's data, from which a cluster can be recovered: how far its log reaches, and which
+/// members it knows.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RemainingData {
     /// The last entry.
@@ -41,13 +43,14 @@ pub struct Recovered {
     pub tokens: Vec<String>,
 }
 
-/// The names of the stored tokens. A node that was behind may have some that the cluster had removed.
+/// The names of the access tokens in the state. If the node was lagging, they may include tokens that the cluster had
+/// already removed.
 #[must_use]
 pub fn token_names(state: &Store) -> Vec<String> {
     state.tokens().iter().map(|(_, token)| token.name.clone()).collect()
 }
 
-/// Reads what the node has, without changing anything.
+/// Reads a stopped node's last entry, commit index and members, without changing anything.
 ///
 /// # Errors
 /// When the storage cannot be read, or the node never belonged to a cluster.
@@ -60,7 +63,7 @@ pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     Ok(RemainingData { last: EntryId::new(term, index), commit_index, members })
 }
 
-/// The cluster that the data belongs to. `None` if the files do not say, as those of format version 1.
+/// The cluster that the data belongs to. `None` if the files do not record it, as in format version 1.
 #[must_use]
 pub fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
     members_of(storage).ok().map(|configuration| configuration.cluster)

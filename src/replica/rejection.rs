@@ -47,8 +47,9 @@ impl Rejection {
         Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
     }
 
-    /// Decodes the reason from a placeholder command. A client may send an identical transaction, so the
-    /// result is meaningful only for a waiting write that this entry has overtaken.
+    /// Decodes the reason from a placeholder, the no-op transaction that the leader logs in place of a rejected write.
+    /// A client could send an identical transaction. So use the result only to explain why a waiting write was not
+    /// applied.
     fn from_placeholder(command: &Command) -> Option<Rejection> {
         let Command::Transaction(transaction) = command else { return None };
         let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();
@@ -62,8 +63,8 @@ impl Rejection {
         all.into_iter().find(|rejection| rejection.placeholder() == *command)
     }
 
-    /// Why a waiting write can never take effect, if the applied entry with `payload` says so. `has_same_id`: the
-    /// entry has the ID of the write, and not that of a later one.
+    /// The leader's reason for rejecting a waiting write, if the applied entry with `payload` gives one. `has_same_id`
+    /// is true if the entry has that write's ID, and false if it has the ID of a later write of the same node.
     pub(super) fn of_overtaken(payload: &[u8], has_same_id: bool) -> Option<Rejection> {
         let rejection = Rejection::from_placeholder(&Payload::decode(payload).ok()?.write.command)?;
         // A lack of space also answers the earlier writes of the origin.

@@ -32,7 +32,7 @@ use crate::util::time::{LogicalTime, Millis};
 /// A process's write sequence numbers start at a random value with this many bits, so that they are not
 /// reused after a disk is rolled back.
 pub const WRITE_SEQ_START_BITS: u32 = 40;
-/// The list of replies keeps the memory for this many between turns.
+/// The most capacity that the list of replies keeps between turns of the poll loop.
 const REPLIES_KEPT_MAX: usize = 128;
 
 /// The settings of a replica.
@@ -65,7 +65,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) store: Store,
     /// The last applied entry that has changed keys. Renewals and ticks do not count.
     pub(super) changed_at: Index,
-    /// The commit index at this start. Earlier processes have logged the entries up to it.
+    /// The commit index when this process started. Token changes up to it cause no log message when they are applied
+    /// again, because earlier processes have reported them.
     pub(super) committed_at_start: Index,
     /// The leader's snapshot while it is being loaded. No entry is applied until this snapshot has replaced
     /// `store`.
@@ -74,7 +75,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) history: History,
     /// The logical time by which keys expire.
     pub(super) clock: Clock,
-    /// The wall-clock time for attributions, in seconds since 1970.
+    /// The wall-clock time that is recorded in writes, in seconds since 1970.
     pub(super) wall_clock_s: u64,
     /// This node's own snapshots of `store`.
     pub(super) snapshots: Snapshots,
@@ -104,7 +105,7 @@ pub struct Replica<S: NodeStorage> {
     pub(super) cluster_requests: ClusterRequests,
     /// Replies that the next [`Replica::sync`] returns.
     pub(super) replies: Vec<Reply>,
-    /// The keys that unchanged writes have renewed, for [`TurnOutput::renewed`].
+    /// The keys that were renewed by a write of the same value, for [`TurnOutput::renewed`].
     pub(super) renewed: Vec<String>,
 
     /// The term and leader that the waiting writes and `ReadIndex` requests were sent to. See

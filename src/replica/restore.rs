@@ -92,7 +92,7 @@ impl Restoring {
     }
 }
 
-/// Applies an entry that is no command.
+/// Applies a no-op or a configuration entry.
 pub(super) fn apply_without_command(store: &mut Store, entry: Entry<'_>) -> Result<(), StorageError> {
     if entry.kind() == EntryKind::Configuration {
         store.set_level(configured_level(entry)?);
@@ -106,7 +106,7 @@ fn configured_level(entry: Entry<'_>) -> Result<u16, StorageError> {
     Ok(configuration.level)
 }
 
-/// Logs each quarter of a large snapshot, because an operator may be waiting.
+/// Logs the progress of loading a large snapshot after each quarter, because an operator may be waiting.
 fn report(snapshot: SnapshotMeta, from: u64, to: u64) {
     let quarter = |offset: u64| u128::from(offset) * 4 / u128::from(snapshot.bytes);
     if snapshot.bytes > RESTORE_REPORT_BYTES_MIN && quarter(to) > quarter(from) {

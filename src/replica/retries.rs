@@ -28,7 +28,8 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Whether the last [`Replica::sync`] has rejected this retry because the stored outcome of its first attempt was
-    /// dropped. The public [`Outcome`] cannot get a new variant, and reports that only as unknown.
+    /// dropped. The reply itself says only that the outcome is unknown, because a new variant of [`Outcome`] would
+    /// break the public API.
     pub(crate) fn is_rejected_retry(&self, ticket: Ticket) -> bool {
         self.writes.rejected_retries.contains(&ticket)
     }
@@ -41,7 +42,8 @@ impl<S: NodeStorage> Replica<S> {
         self.answer(ticket, Outcome::NotApplied(reason));
     }
 
-    /// Turns this turn's refusals into unknown outcomes where there is a sign of an earlier attempt.
+    /// Changes this turn's "not applied" replies to "outcome unknown" for each write whose idempotency key shows an
+    /// earlier attempt, because that attempt may take effect.
     pub(super) fn doubt_refusals(&mut self, now: Millis) -> Result<(), StorageError> {
         let refused = std::mem::take(&mut self.writes.refused_keys);
         if refused.is_empty() {

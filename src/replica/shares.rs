@@ -1,4 +1,5 @@
-//! Keeps what the replica needs besides keys within its shares of memory. `limits/memory.rs` has the table.
+//! Limits the memory that the replica uses besides keys, such as for pending writes and snapshots. Each use gets a
+//! *share* of the node's memory limit: `limits/memory.rs` lists them.
 
 use crate::kv::command::HISTORY_LEVEL;
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
@@ -10,8 +11,8 @@ use crate::raft::storage::NodeStorage;
 use crate::replica::io::MemoryUse;
 use crate::replica::replica::Replica;
 
-/// Below format level 3, a voter may run a release that does not pack its keys, and needs this much more for
-/// each.
+/// Extra bytes of memory that are counted for each key below format level 3. At those levels, a voter may run an older
+/// release that stores its keys less compactly.
 const UNPACKED_KEY_EXTRA_BYTES: u64 = 96;
 
 /// The memory that is reserved for one use even when the keys have reached their limit, in bytes.
@@ -33,26 +34,31 @@ fn data_bytes(store: &Store) -> u64 {
     store.total_memory_bytes() - store.lease_bytes()
 }
 
-/// How a node with this much memory for data divides its memory among other uses.
+/// The memory budgets for connections, pending writes and other uses, on a node whose keys and versions may use
+/// `data_bytes_max`.
 pub(super) fn shares_of(store: &Store, data_bytes_max: u64) -> Shares {
     Shares::new(data_bytes_max, taken_before_scans(store, data_bytes_max) + store.scans_bytes())
 }
 
-/// The memory that is used by data, stored outcomes beyond their reserve, and the snapshot in progress, in
-/// bytes. Free memory goes first to stored outcomes, then to the snapshot, and then to scans, because
-/// retries, writes and backups depend on them. The other shares divide the rest.
+/// The bytes of memory that are not available to scans: the data, the stored write outcomes that exceed their reserved
+/// memory, and the old values kept for the snapshot in progress.
+///
+/// Free memory goes first to stored outcomes (retries need them), then to the snapshot (writes wait for it), and then
+/// to scans (backups need them). The other uses divide the rest.
 fn taken_before_scans(store: &Store, data_bytes_max: u64) -> u64 {
     let borrowed = store.outcomes_bytes().saturating_sub(reserved_for(Share::Outcomes, data_bytes_max));
     data_bytes(store) + borrowed + store.snapshot_saved_bytes()
 }
 
-/// The bytes for stored outcomes on a node that has this much memory for data.
+/// Most bytes of memory for the write results that are stored for retries: their reserved part, plus all that the data
+/// leaves free of `data_bytes_max`.
 pub(super) fn outcomes_bytes_max(store: &Store, data_bytes_max: u64) -> u64 {
     let free_bytes = data_bytes_max.saturating_sub(data_bytes(store));
     reserved_for(Share::Outcomes, data_bytes_max).saturating_add(free_bytes)
 }
 
-/// The bytes of large writes in progress that a voter with these shares can bear from each member.
+/// How many bytes of large writes each member may have in progress, so that the writes of all members fit into one
+/// voter's memory. `shares` holds that voter's memory budgets.
 pub(super) fn write_window(shares: Shares, configuration: &Configuration) -> usize {
     let members = configuration.members().len().max(1);
     // That voter has the writes of all members in memory, and each about twice.
@@ -78,7 +84,8 @@ impl<S: NodeStorage> Replica<S> {
         self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max)
     }
 
-    /// Computes this node's shares again, and passes them on. Call it when the limit or the state has changed.
+    /// Recomputes this node's memory budgets, and passes them to the store, Raft and the storage. Call it when the
+    /// memory limit or the state has changed.
     pub(super) fn update_shares(&mut self) {
         let data_bytes_max = self.data_bytes_max();
         let free_bytes = data_bytes_max.saturating_sub(taken_before_scans(&self.store, data_bytes_max));
@@ -94,9 +101,9 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().limit_queue(for_writes);
     }
 
-    /// Lets a backup also use the memory that the process really leaves free, because a backup cannot resume
-    /// where it was cut off. That is often much more than the computed sizes show: the backup and the
-    /// versions share the same long values.
+    /// Lets a backup use all memory that is free by measurement, because a backup that is cut off for lack of memory
+    /// cannot resume. Often much more is free than the computed sizes suggest: they count a long value twice if both
+    /// the backup and an old version refer to it.
     fn lend_to_backup(&mut self, memory: MemoryUse) {
         // A node without /proc cannot measure its process.
         if memory.process_bytes == 0 {
@@ -106,8 +113,8 @@ impl<S: NodeStorage> Replica<S> {
         self.store.allow_backup(high_water_bytes(memory.process_bytes_max).saturating_sub(other_bytes));
     }
 
-    /// The memory for the connections of clients, in bytes. They also get what other shares do not use now,
-    /// because closing a connection frees its memory at once.
+    /// The memory limit for client connections, in bytes. It includes the unused parts of other memory budgets.
+    /// Lending those is safe, because closing a connection frees its memory at once.
     pub(crate) fn connections_bytes_max(&self) -> usize {
         let unused = |share: Share, used: u64| (self.shares.bytes(share) as u64).saturating_sub(used);
         let lent = unused(Share::Changes, self.history.bytes() as u64)
@@ -117,7 +124,7 @@ impl<S: NodeStorage> Replica<S> {
         self.shares.bytes(Share::Connections).saturating_add(usize::try_from(lent).unwrap_or(usize::MAX))
     }
 
-    /// How much work the large writes of this node may have in progress, in bytes. 0: none may start now.
+    /// The limit on this node's large writes in progress, in bytes of estimated work. 0: none may start now.
     pub(crate) fn write_window_bytes(&self) -> usize {
         if !self.store.is_settled()
             || self.snapshot_share_used() > self.shares.bytes(Share::Snapshot) as u64 / 2
@@ -132,17 +139,20 @@ impl<S: NodeStorage> Replica<S> {
             .min(write_window(self.shares, configuration))
     }
 
-    /// The work of the large writes of this node that are not applied yet, in bytes.
+    /// The estimated work of applying this node's pending large writes, in bytes.
     pub(crate) fn unapplied_work_bytes(&self) -> usize {
         self.writes.unapplied.bytes()
     }
 
-    /// Whether no further entry may be applied until the snapshot in progress has written some old values.
+    /// Whether applying must pause for the snapshot in progress. Overwritten values stay in memory until that snapshot
+    /// has written them, and applying pauses while they exceed their budget.
     pub(super) fn waits_for_snapshot(&self) -> bool {
         self.store.is_settled() && self.snapshot_share_used() > self.shares.bytes(Share::Snapshot) as u64
     }
 
-    /// The bytes of the snapshot's old values that do not fit into free memory. Those of deleted keys do.
+    /// How much of its memory budget the snapshot in progress uses, in bytes. The snapshot keeps replaced values until
+    /// it has written them, and only those that do not fit into free memory count. The value of a deleted key fits,
+    /// because the deletion frees as much.
     fn snapshot_share_used(&self) -> u64 {
         let free_bytes = self.data_bytes_max().saturating_sub(data_bytes(&self.store));
         self.store.snapshot_saved_bytes().saturating_sub(free_bytes)

@@ -1,6 +1,7 @@
-//! The writes of its own clients that a node refuses while disks are full.
+//! Decides which writes of its own clients a node refuses while disks are full.
 //!
-//! Every node applies the leader's rules (`leader/reserve.rs`), because a rejection by the leader costs an entry too.
+//! Every node applies the leader's rules (`leader/reserve.rs`) before it forwards a write, because even a rejection by
+//! the leader takes disk space for a log entry.
 
 use crate::kv::command::{Command, Write};
 use crate::raft::quorum::majority;
@@ -29,7 +30,8 @@ impl<S: NodeStorage> Replica<S> {
         !self.leadership.has_budget(pending + pending_bytes / COUNTED_ENTRY_BYTES_MAX, storage)
     }
 
-    /// Whether a node that has lost its files must store this node's writes: this one, or one that the majority needs.
+    /// Whether this node's writes depend on a node whose files were deleted. They do if this node has lost its own
+    /// files, or if the live voters form a majority only with such a node.
     fn needs_node_without_files(&self, now: Millis) -> bool {
         if !self.raft.knows_of_lost_files() {
             return false;
@@ -54,7 +56,10 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Whether a full disk stops growth: this node's, that of a leader without a successor, or those of a majority.
+    /// Whether writes that grow the data must be refused for lack of disk space. That is so if this node is full, if
+    /// the leader is full and no voter can take over, or if every majority needs a voter that is full or has lost its
+    /// files.
+    ///
     /// This node's disk matters because the node learns an outcome only by storing and applying the entry.
     fn is_space_short(&self, now: Millis) -> bool {
         let is_leader_stuck = self.raft.leader_is_full() && !self.has_successor(now);

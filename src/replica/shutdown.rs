@@ -40,8 +40,8 @@ impl<S: NodeStorage> Replica<S> {
         self.stopping && !has_clients && !keeps_leadership && !self.owes_vote()
     }
 
-    /// Whether this stopping node has yet to vote in its successor's election. The new term can arrive before
-    /// the vote request, which waits for a sync.
+    /// Whether this stopping node has yet to vote in its successor's election. This node can learn of the new term
+    /// before it is asked to vote, because the candidate sends its request only after a sync.
     fn owes_vote(&self) -> bool {
         let is_successors_term = self.transferred_in.is_some_and(|term| term.next() == self.raft.term());
         let has_voted = self.raft.vote().is_some() && !self.raft.is_vote_pending();

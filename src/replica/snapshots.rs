@@ -66,7 +66,8 @@ struct SnapshotFailure {
 #[derive(Debug)]
 struct PendingSnapshot {
     reason: SnapshotReason,
-    /// What this node has written. If the storage shows another draft, this one was replaced.
+    /// The unfinished snapshot as this node last left it. If the storage shows a different one, the leader's snapshot
+    /// has replaced it.
     draft: SnapshotDraft,
     /// The part of [`Snapshots::applied_bytes`] that this snapshot covers.
     applied_bytes: u64,
@@ -141,8 +142,8 @@ impl Snapshots {
         failure.rounds < failure.backoff && !failure.has_log_grown(log_bytes)
     }
 
-    /// The size of the log at which a snapshot is due, in bytes. With few keys, versions are most of each
-    /// snapshot. The log may then be up to three times as long, so that the disk is not worn much more.
+    /// The size of the log at which a snapshot is due, in bytes. Old versions of keys raise the minimum size up to
+    /// threefold. With few keys, they make up most of each snapshot, and rewriting them often would wear the disk.
     fn log_bytes_due(&self, data_bytes: u64, versions_bytes: u64) -> u64 {
         let for_versions = 2 * versions_bytes.min(self.log_bytes_min);
         let least = self.log_bytes_min.saturating_add(for_versions);
@@ -315,8 +316,8 @@ impl<S: NodeStorage> Replica<S> {
         freed_bytes >= share.saturating_mul(2)
     }
 
-    /// Whether a full disk calls for an early snapshot. Deletes must free space before their own entries use
-    /// up what is left, which may be little.
+    /// Whether a full disk calls for an early snapshot. Deleting keys frees disk space only through a snapshot, so one
+    /// must be taken before the log entries of the deletions use up the remaining space.
     fn is_snapshot_due_for_space(&mut self) -> Result<bool, StorageError> {
         if !self.raft.storage().is_full() {
             return Ok(false);

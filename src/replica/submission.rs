@@ -11,8 +11,8 @@ use crate::util::time::Millis;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Caller {
     pub(crate) client: ClientId,
-    /// Whether the caller reads nothing from the state after the reply, except for the tokens. So the reply
-    /// may be ahead of the applied keys: see `look_ahead.rs`.
+    /// Whether the caller needs only the reply and the access tokens, and reads no keys from the state afterwards.
+    /// Such a read may be answered at a revision that is not applied yet: see `look_ahead.rs`.
     pub(crate) needs_only_reply: bool,
     /// The bytes that the caller reads from the state after the reply. They count towards the budget of the turn.
     pub(crate) later_bytes: usize,

@@ -1,4 +1,5 @@
-//! Logs each change of a stored token, because the history records only keys. No line has a token or its hash.
+//! Writes a log message for each change of a stored access token, because the history records only changes of keys. No
+//! message contains a token's secret or its hash.
 
 use crate::kv::tokens::Tokens;
 use crate::limits::ROOT_TOKEN_NAME;

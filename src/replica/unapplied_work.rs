@@ -1,7 +1,7 @@
 //! The work of this node's large writes that are not applied yet.
 //!
-//! A write counts even after its client has gone or has timed out. Otherwise a client that does not wait could put
-//! any amount of work before the requests of others.
+//! A write counts even after its client has gone or has timed out. Otherwise a client that does not wait could queue
+//! unlimited work ahead of other clients' requests.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,8 @@ impl UnappliedWork {
         }
     }
 
-    /// Removes the oldest writes as long as `is_over` says so, by their number and the time when they are lost.
+    /// Removes the oldest writes while `is_over` returns true. It gets each write's sequence number, and the time at
+    /// which the write counts as lost.
     pub(super) fn remove_while(&mut self, is_over: impl Fn(u64, Millis) -> bool) {
         while let Some((&seq, &(_, lost_at))) = self.writes.first_key_value()
             && is_over(seq, lost_at)

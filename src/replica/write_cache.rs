@@ -1,5 +1,5 @@
-//! What the origin of small writes keeps to save allocations: their commands until they are applied, and their
-//! buffers afterwards. No result depends on it.
+//! A cache that saves allocations for the small writes of this node's clients. It keeps their decoded commands until
+//! they are applied, and then their buffers for reuse. It affects only speed.
 
 use std::collections::VecDeque;
 

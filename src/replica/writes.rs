@@ -43,7 +43,8 @@ pub(crate) struct Writes {
     last_seq: u64,
     /// Every waiting write up to this number was offered to the current leader, over the current link.
     offered_seq: u64,
-    /// On the leader: the next write had to wait, so it comes before the next forwarded one.
+    /// On the leader: whether its next own write had to wait. That write is then proposed before the next forwarded
+    /// one.
     pub(super) is_next_delayed: bool,
     /// The writes by sequence number. At most [`WRITES_IN_FLIGHT_MAX`].
     waiting: BTreeMap<u64, PendingWrite>,
@@ -60,7 +61,7 @@ pub(crate) struct Writes {
     pub(super) unapplied: UnappliedWork,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
-    /// The retries that have ended in this turn, because their outcomes were dropped.
+    /// The retries that were rejected in this turn, because the result of their first attempt is no longer stored.
     pub(super) rejected_retries: BTreeSet<Ticket>,
 }
 
@@ -195,8 +196,8 @@ impl Writes {
         }
     }
 
-    /// The arrival time of the oldest write that the leader has yet to get. A renewal may be older than the
-    /// writes before it.
+    /// The arrival time of the oldest write that the leader has yet to get. That need not be the first one in the
+    /// queue: a renewal that becomes a write keeps its original arrival time.
     pub(crate) fn oldest_arrival(&self, now: Millis) -> Option<Millis> {
         let next = self.next_to_offer(now)?;
         self.waiting.range(next..).map(|(_, write)| write.encoded.arrived_at).min()
@@ -207,7 +208,8 @@ impl Writes {
         self.waiting.get(&seq).map(|write| &*write.encoded.payload)
     }
 
-    /// Makes a waiting write use the memory of its entry, if this is its entry.
+    /// Replaces the payload of the waiting write `seq` with a reference to `entry`, to save a copy. Does nothing if
+    /// `entry` holds another write.
     pub(crate) fn share_entry(&mut self, seq: u64, entry: &Entries) {
         let shared = PayloadBytes::InEntry(entry.clone());
         let payload = &mut self.get_mut(seq).payload;
@@ -296,7 +298,8 @@ impl Writes {
         }
     }
 
-    /// Decodes the payload of an entry. The command of one of these writes may have been kept decoded.
+    /// Decodes the payload of an entry. If the entry is a waiting write of this node whose command is cached, that
+    /// command is reused.
     pub(crate) fn decode(&mut self, payload: &[u8], store: &Store) -> Result<Payload, PayloadError> {
         let command = self.seq_of_entry(payload).and_then(|seq| self.cache.take_command(seq));
         Payload::decode_with(payload, store.writers(), command)

@@ -80,7 +80,7 @@ impl Format {
         self.event(name, Some(fields), change.revision, resume)
     }
 
-    /// The event for an existing key in a dump.
+    /// The event for one existing key in a dump, which sends a watcher all current keys.
     pub(super) fn item(
         self,
         key: &str,
@@ -158,8 +158,9 @@ pub(super) fn prepend_id(revision: Index, event: &[u8]) -> Arc<[u8]> {
     [format!("id: {revision}\n").as_bytes(), event].concat().into()
 }
 
-/// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. An
-/// event above the size limit is cached alone, because a copy for each watcher would cost the most memory.
+/// A cache of encoded events by change number: after a burst, many lagging watchers read the same changes. Even an
+/// event above the cache's size limit is cached, as the only one, because a copy for each watcher would cost far more
+/// memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
     events: HashMap<(u64, Format, WriterVisibility, Resume), Arc<[u8]>>,

@@ -15,7 +15,7 @@ use crate::watch::finder::Finder;
 use crate::watch::serving::WATCH_WAKE_BYTES;
 use crate::watch::watcher::{Dump, Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind, Watcher};
 
-/// The budget of a turn while the connections have little memory, in bytes.
+/// The bytes of events that one turn of the poll loop may send, however little memory the connections have left.
 const TURN_BYTES_MIN: usize = 1 << 20;
 
 /// The connections to which events and other streams are written. Calls with an unknown ticket are ignored.
@@ -29,7 +29,7 @@ pub trait Outlets {
     fn close(&mut self, id: Ticket);
     /// Ends a stream normally, after everything was sent.
     fn end(&mut self, now: Millis, id: Ticket);
-    /// For how many further bytes the connections have memory.
+    /// How many more bytes the connections may buffer within their memory limit.
     #[doc(hidden)]
     fn spare_bytes(&self) -> usize {
         usize::MAX
@@ -259,8 +259,9 @@ impl Hub {
         self.timers.first().map(|(timer, _)| *timer)
     }
 
-    /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same
-    /// large value. Their answers may be read from the store, so there are none while that is not settled.
+    /// Returns finished long polls, limited to the budget of one turn: many may have waited for the same large value.
+    /// Returns none while the store cannot be read, for example during a partly applied entry, because the responses
+    /// may need it.
     pub fn take_wait_outcomes(&mut self, store: &Store) -> Vec<(Ticket, WaitOutcome)> {
         if !store.is_settled() {
             return Vec::new();
@@ -313,9 +314,9 @@ impl Hub {
         self.recipients.clear();
     }
 
-    /// Detects changes that the history lacks although they were not dispatched, and restarts the watchers
-    /// that may miss one. All watchers are restarted if a snapshot was installed or more was applied at once
-    /// than the history holds.
+    /// Detects changes that are missing from the history and were never sent to watchers, and restarts the watchers
+    /// that may be affected. All watchers are restarted if a snapshot was installed, or if more changes were applied
+    /// at once than the history holds.
     fn notice_gap(&mut self, history: &History, store: &Store) {
         let misses_all = history.floor() > self.revision;
         if misses_all {
@@ -340,7 +341,8 @@ impl Hub {
         self.last_gap = history.last_gap();
     }
 
-    /// Lets a stream begin again with a dump, and a long poll read the store again.
+    /// Restarts a watcher that may have missed changes: a stream is sent all current keys, and a long poll reads the
+    /// store again.
     pub(super) fn restart(&mut self, id: Ticket) {
         let watcher = self.watchers.get_mut(&id).expect("the watcher exists");
         match watcher.subscription.kind {

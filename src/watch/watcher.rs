@@ -76,7 +76,7 @@ pub struct Subscription {
     pub until: Millis,
     /// Whether the watcher accepts that this node may be out of date.
     pub consistency: Consistency,
-    /// A stream names the writers of the keys that have one of these prefixes.
+    /// The prefixes of the keys for which a stream's events say who made the change.
     pub writer_prefixes: Vec<String>,
 }
 
@@ -110,12 +110,13 @@ impl Subscription {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Subscriber {
     pub(crate) client: ClientId,
-    /// The revision since which the client is known to have had the right to read. Instead of an earlier
-    /// change that is outdated, it gets a dump of the current keys.
+    /// The revision since which the client is known to have had the right to read. An earlier change is not replayed
+    /// if its key was since overwritten or deleted: the client gets all current keys instead.
     pub(crate) readable_since: Index,
     /// Whether the client needs frequent bookmarks (progress events), to notice soon that this node has failed.
     pub(crate) wants_heartbeats: bool,
-    /// Whether the client is an `EventSource`, which resumes from the last `id` even after events without one.
+    /// Whether the client is a browser's `EventSource`. It reconnects with the last `id` that it has seen, even if
+    /// events without an `id` came later.
     pub(crate) is_event_source: bool,
 }
 
@@ -172,8 +173,8 @@ impl Watcher {
         self.behind.is_some() || self.dump.is_some() || self.owes_bookmark
     }
 
-    /// When the next bookmark or the timeout is due. Bookmarks are aligned to a grid, so that many share one
-    /// read barrier.
+    /// When the next bookmark (progress event) or the timeout is due. Bookmark times are rounded to a common interval,
+    /// so that many watchers share one read barrier.
     pub(super) fn due_at(&self) -> Millis {
         let pause_ms = if self.subscriber.wants_heartbeats { WATCH_HEARTBEAT_MS } else { WATCH_COMMENT_MS };
         let earliest = self.last_sent.after(pause_ms);
@@ -181,8 +182,8 @@ impl Watcher {
         self.subscription.until.min(bookmark_at)
     }
 
-    /// Whether the watcher is to receive this change. During a dump, that holds only for keys that the dump
-    /// has passed.
+    /// Whether the watcher is to receive this change. While it is being sent all current keys (a dump), it gets
+    /// changes only for the keys that the dump has passed.
     pub(super) fn wants(&self, change: &Change) -> bool {
         let is_put = matches!(change.kind, ChangeKind::Put(_));
         let is_awaited = match self.subscription.kind {
@@ -198,8 +199,9 @@ impl Watcher {
         is_awaited && is_dumped && self.follows(change)
     }
 
-    /// Whether the change is in the watched range. A change that a later gap in the history has erased has an
-    /// empty key, and never matches: that gap restarts the watchers that it concerns.
+    /// Whether the change is in the watched range. A change that was erased from the history has an empty key, and
+    /// never matches. No watcher misses it, because the history then records a gap, which restarts the affected
+    /// watchers.
     fn follows(&self, change: &Change) -> bool {
         !change.key.is_empty() && self.subscription.range.contains(&change.key)
     }

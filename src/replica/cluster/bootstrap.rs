@@ -73,8 +73,8 @@ pub struct PeerInfo {
 }
 
 impl PeerInfo {
-    /// Whether both describe the same host of a `--join` list. Such a host may come back under another name,
-    /// or have the name of another new host.
+    /// Whether both describe the same host of a `--join` list. Names alone cannot tell: such a host may come back
+    /// under another name, or have the name of another new host.
     fn is_same_host(&self, other: &PeerInfo) -> bool {
         if self.member.id == other.member.id || self.member.has_address_of(&other.member) {
             return true;
@@ -143,7 +143,8 @@ impl Bootstrap {
         is_new && has_same_file
     }
 
-    /// The node with this name, unless it is a new host of a `--join` list: those may still have equal names.
+    /// The connected node with this name. New hosts of a `--join` list are skipped, because their names may not be
+    /// unique yet.
     fn named(&self, name: &str) -> Option<&PeerInfo> {
         self.met.iter().find(|other| other.member.name == name && other.claim.is_none())
     }
@@ -445,8 +446,11 @@ impl<S: NodeStorage> Replica<S> {
     }
 }
 
-/// Whether a node that is alone in its settings has heard from a leader, but has stored none of its entries. It has
-/// lost its disk before, and must not found a second cluster. In a term of its own it would have voted for itself.
+/// Whether the node has heard from a leader, but has stored none of its entries. The sign is a term without a vote:
+/// had the node started that term, it would have voted for itself.
+///
+/// If such a node's settings list no other node, it has lost its disk and is rejoining its cluster, so it must not
+/// found a second one.
 pub(crate) fn has_begun_to_join(storage: &impl NodeStorage) -> bool {
     let hard_state = storage.hard_state();
     hard_state.term > Term(0) && hard_state.vote.is_none() && storage.last_index() == Index(0)

@@ -25,7 +25,8 @@ pub struct ListClaim {
 }
 
 impl ListClaim {
-    /// The claim of a node that has not found itself yet. `None`: the node has no list.
+    /// Creates the claim of a node that does not know yet which addresses of the `--join` list are its own. `None` if
+    /// the list is empty.
     #[must_use]
     pub fn new(list: &[String]) -> Option<ListClaim> {
         if list.is_empty() {
@@ -49,14 +50,15 @@ pub(super) struct NewNode<'a> {
 }
 
 impl NewNode<'_> {
-    /// The positions that this node claims in the list of `own`. `None`: it has another list, or none.
+    /// The positions of this node's addresses in the `--join` list of `own`, as a bit mask. `None`: this node has
+    /// another list, or none.
     fn positions(&self, own: NewNode<'_>) -> Option<u16> {
         let claim = self.claim?;
         let own_claim = own.claim?;
         if claim.digest == own_claim.digest { Some(claim.positions) } else { None }
     }
 
-    /// Whether this node has found itself in the list of `own`.
+    /// Whether this node has the same `--join` list as `own`, and has recognized one of its addresses as its own.
     fn is_listed(&self, own: NewNode<'_>) -> bool {
         self.positions(own).is_some_and(|positions| positions != 0)
     }
@@ -126,7 +128,7 @@ fn check_conflicts(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) ->
     Ok(())
 }
 
-/// Fails if no node claims some address of the list.
+/// Fails if the `--join` list has an address that no node has recognized as its own.
 fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> Result<(), String> {
     let mut claimed: u16 = 0;
     for node in others.iter().chain([&own]) {
@@ -162,7 +164,7 @@ fn check_complete(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> 
     Err(format!("waiting for {}; {advice}: start all with the same list", missing.join(", ")))
 }
 
-/// Gives a vote to each member that may have one, except to the last if their number is even.
+/// Makes each eligible member a voter. If that would give an even number of voters, the last one remains a learner.
 fn assign_votes(members: &mut [Member]) -> Result<(), String> {
     let eligible = members.iter().filter(|member| member.may_vote).count();
     if eligible == 0 {

@@ -23,11 +23,11 @@ pub(crate) struct MembershipState {
     settled: Index,
     /// The members of the configuration at `settled`, each with whether it votes.
     votes: Vec<(NodeId, bool)>,
-    /// What each peer has said about its membership. Cleared when handshakes have filled it to twice
-    /// [`MEMBERS_MAX`].
+    /// What each peer has said about its membership. To bound memory, the map is cleared when it reaches twice
+    /// [`MEMBERS_MAX`] entries.
     claims: BTreeMap<NodeId, PeerClaim>,
-    /// For each restarted peer: its process that was on record before any newer one connected to this
-    /// process.
+    /// For each peer that this process has seen restart: the peer's process ID before the first such restart. The peer
+    /// checks that ID against its disk, to detect a rollback.
     known_before: BTreeMap<NodeId, ProcessId>,
     /// The process of each peer that the last outgoing link led to.
     connected: BTreeMap<NodeId, ProcessId>,
@@ -40,14 +40,15 @@ struct PeerClaim {
     name: String,
     /// The cluster and the configuration that the peer has on disk.
     membership: Option<Membership>,
-    /// The peer has accepted this process as a successor of the one that it knew.
+    /// Whether this node has passed the peer's rollback check: its disk agrees with the process of this node that the
+    /// peer has on record.
     trusts: bool,
     /// The peer's configuration was compared with this node's log since its last handshake.
     is_compared: bool,
 }
 
 impl<S: NodeStorage> Replica<S> {
-    /// The cluster that the data belongs to. `None`: this node has not promised to keep anything yet.
+    /// The cluster that this node's data belongs to. `None` until the node has recorded a committed configuration.
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
         self.membership.recorded
@@ -58,12 +59,11 @@ impl<S: NodeStorage> Replica<S> {
         self.membership.recorded.is_some_and(|membership| membership.listed > Index(0))
     }
 
-    /// Makes durable that a configuration is committed, so that a later start knows its cluster. Also records
-    /// whether this node is the only voter, because then no other node has what this one may lose.
+    /// Records on disk that a configuration is committed, so that the node knows its cluster after a restart. Also
+    /// records whether this node is the only voter, because then no other node is sure to have its data.
     ///
-    /// The acknowledgements of a turn are sent after this, and a leader proposes no client write before the
-    /// first entry of its term is committed. So a working directory that has promised to keep anything always
-    /// knows its cluster.
+    /// This runs before the turn's acknowledgements are sent, and a leader proposes no client write before the first
+    /// entry of its term is committed. So a node that has acknowledged a client's write always knows its cluster.
     ///
     /// # Panics
     /// When the directory belongs to another cluster, whose data would be overwritten. Links to such nodes
@@ -113,8 +113,9 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Lets a later start know that the configuration at `index` is committed. Most only record the restart of a
-    /// member. No promise depends on those, so the node does not wait for the disk.
+    /// Stores that the configuration at `index` is committed, so that the node knows it after a restart. Waits for the
+    /// disk only if the members, their votes or the format level have changed. Most configurations merely record the
+    /// restart of a member, and no guarantee depends on those.
     fn keep_configuration(
         &mut self,
         index: Index,
@@ -213,26 +214,27 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// What the peer's last greeting has said, if both nodes belong to the same cluster.
+    /// The membership that the peer has reported in its last handshake, if both nodes belong to the same cluster.
     pub(super) fn membership_in_own_cluster(&self, peer: NodeId) -> Option<Membership> {
         let ours = self.membership.recorded?;
         let theirs = self.membership.claims.get(&peer)?.membership?;
         if ours.cluster == theirs.cluster { Some(theirs) } else { None }
     }
 
-    /// Records that a peer has accepted this process as a successor of the one that it knew. Then tells the
-    /// peer if it was removed.
+    /// Records that this node has passed a peer's rollback check: its disk agrees with the process of this node that
+    /// the peer has on record. If that peer was removed from the cluster, it is now told so.
     pub(crate) fn on_trusted(&mut self, by: NodeId) -> Result<(), StorageError> {
         self.membership.claims.entry(by).or_default().trusts = true;
         self.notify_if_removed(by)
     }
 
-    /// Tells a peer that it was removed or replaced. No leader tells a member that was offline at that time.
+    /// Tells a peer that it was removed or replaced. A member that was offline at that time does not hear it from any
+    /// leader.
     ///
-    /// This node might itself run on an outdated copy of its directory, from a time with other members. So it
-    /// speaks only if the peer trusts this process, and if this node's log has the configuration that the
-    /// peer names. Where the log does not reach back that far, other voters vouch for it. An only voter needs
-    /// the removal on record.
+    /// This node could be wrong, if it runs on an outdated copy of its directory from a time with other members. So it
+    /// sends the notice only if it has passed the peer's rollback check, and if this node's log has the configuration
+    /// that the peer names. If that entry is compacted, this node relies on the other voters to have detected a copy.
+    /// If it is the only voter, its configuration must list the peer as removed.
     fn notify_if_removed(&mut self, id: NodeId) -> Result<(), StorageError> {
         let Some(PeerClaim { name, membership: Some(theirs), trusts: true, .. }) =
             self.membership.claims.get(&id)

@@ -25,7 +25,8 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.configuration().voters().eq([self.raft.id()])
     }
 
-    /// Checks a process of this node that other nodes have met against the working directory.
+    /// Checks that the working directory was not rolled back. `known` is a process (run) of this node that other nodes
+    /// have seen, so the directory must know it too.
     ///
     /// # Errors
     /// When that process is later than this one, or never ran on this directory.

@@ -91,8 +91,9 @@ impl ClusterRequests {
         }
     }
 
-    /// Makes all removals due. A new leader with `leads = false` must learn of them at once, or it would
-    /// return leadership to the member that is to be removed.
+    /// Marks all waiting removals to be sent to the leader again at once. A leader that is to be removed first
+    /// transfers leadership. If its successor has `leads = false` and does not know of the removal, it would hand
+    /// leadership back.
     pub(crate) fn resend_removals(&mut self) {
         for request in &mut self.waiting {
             if let ClusterChange::Removal { send_at, .. } = &mut request.change {

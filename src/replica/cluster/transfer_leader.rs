@@ -20,8 +20,8 @@ use crate::replica::io::{NotApplied, Outcome, Ticket};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// The outcome of a transfer, if it has ended. Any new leader ends it: the successor may have lost the
-/// election.
+/// The outcome of a transfer, if it has ended. The election of any new leader ends it, because the intended successor
+/// may have lost.
 fn outcome(request: &ClusterRequest, now: Millis, term: Term, leader: Option<NodeId>) -> Option<Outcome> {
     let ClusterChange::Transfer { from, term: asked_in, to, .. } = request.change else { return None };
 

@@ -34,15 +34,16 @@ use crate::replica::leader::{Leader, Leadership};
 use crate::replica::needs_space::{command_grows, is_small_lock, memory_growth, net_memory_growth};
 use crate::replica::rejection::Rejection;
 
-/// The memory reserve of the lock queues, in bytes. When less than this is free, a client must leave as many
-/// bytes free as its own waiters take.
+/// The last part of the lock queues' memory, in bytes, which one client cannot use up. Once less than this is free, a
+/// client may add a waiter only if at least as much stays free as all its waiters use.
 const QUEUES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
 
 /// What the leader does with a write.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum AdmissionDecision {
     Append,
-    /// Raise the cluster's format level, and then append. Such a write needs neither memory nor a queue.
+    /// Raise the cluster's format level, and then append. The checks of memory and lock queues are skipped, because
+    /// such a write needs neither.
     RaiseLevel(u16),
     /// Reject the write, and append a placeholder entry that tells its node why.
     Reject(Rejection),
@@ -62,16 +63,17 @@ impl Leadership {
         store.remembers(idempotency_key) || self.pending_outcomes.contains(idempotency_key)
     }
 
-    /// Whether the write would grow the data. A retry changes nothing. If it were refused for a lack of space,
-    /// its client would wrongly conclude that nothing was written.
+    /// Whether the write would grow the data. A retry of a write that is applied or proposed never counts as growth:
+    /// it changes nothing, and a refusal for lack of space would make its client wrongly conclude that nothing was
+    /// written.
     pub(in crate::replica) fn grows(&self, store: &Store, write: &Write) -> bool {
         !self.is_retry(store, write) && command_grows(store, &write.command)
     }
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Runs the admission rules on a write, and returns the verdict. Their order matters, because the rule
-    /// for memory remembers its verdicts.
+    /// Runs the admission rules on a write, and returns the decision of the first rule that objects. The order
+    /// matters, because the memory rule has side effects: its decision on one write affects later writes.
     pub(super) fn admit(&mut self, write: &EncodedWrite) -> AdmissionDecision {
         let rules = [
             Self::judge_deadline,
@@ -90,8 +92,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         AdmissionDecision::Append
     }
 
-    /// Returns `Append` if the whole log is applied, and otherwise `Wait`. It is for a write that passes a
-    /// rule now, but might not after the entries before it.
+    /// Returns `Append` if the whole log is applied, and otherwise `Wait`. Use it for a write that passes a rule now,
+    /// but might fail it once the earlier entries are applied.
     fn append_if_all_applied(&self) -> AdmissionDecision {
         if self.raft.last_index() > self.store.applied_index() {
             AdmissionDecision::Wait
@@ -102,8 +104,8 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- deadline -------------------------------------------------------------------------------
 
-    /// Discards a write that arrives long after its client's deadline. Only a forwarded write carries a
-    /// deadline. Its origin's clock lags, so a short delay is allowed.
+    /// Discards a write that arrives long after its client's deadline. Only a forwarded write carries a deadline. A
+    /// short delay is allowed, because the forwarding node's clock lags the leader's.
     fn judge_deadline(&mut self, write: &EncodedWrite) -> AdmissionDecision {
         match deadline_of(&write.payload) {
             Some(deadline) if self.time() - deadline > STANDSTILL_MS => AdmissionDecision::Discard,
@@ -183,8 +185,8 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- memory ---------------------------------------------------------------------------------
 
-    /// Checks that the voters have memory for a write. A write is judged by what the keys need, never by what
-    /// a process happens to use.
+    /// Checks that the voters have memory for a write. The check uses the computed size of the keys, never the
+    /// measured memory of a process.
     fn judge_memory(&mut self, encoded: &EncodedWrite) -> AdmissionDecision {
         let room = self.room();
         self.leadership.rejected_at_room.take_if(|earlier_room| room > *earlier_room);
@@ -205,8 +207,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Checks that a command which grows the data fits into `room` bytes. Only the resulting size counts, not
-    /// the order of the writes, so the backup of a full cluster fits into a new one.
+    /// Checks that a command which grows the data fits into `room` bytes. Only the resulting size counts, not the
+    /// order of the writes. So the backup of a full cluster can be restored into a new cluster with the same limit.
     fn judge_growth(&mut self, command: &Command, room: u64) -> AdmissionDecision {
         let growth = memory_growth(self.store, command);
         if self.leadership.rejected_at_room.is_some() || growth > room {
@@ -223,8 +225,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Checks that a small lock fits into the overdraft, the allowance above the memory limit. A service must
-    /// be able to move to another host while the memory is full.
+    /// Checks that a small lock fits into the overdraft, the allowance above the memory limit. Locks get this
+    /// allowance so that a service can fail over to another host even while the memory is full.
     fn judge_lock(&self, command: &Command) -> AdmissionDecision {
         let growth = memory_growth(self.store, command);
         let left = self.overdraft_left().unwrap_or(0);
@@ -237,9 +239,11 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Checks the memory for a command that makes no value longer. It may still need some: for a time to
-    /// live, for more keys of the same total size, or because an entry before it deletes what it seems to
-    /// replace. The overdraft, an allowance above the limit, covers that for a while.
+    /// Checks the memory for a command that makes no value longer.
+    ///
+    /// Such a command may still need memory: it may add a time to live, split the same bytes over more keys, or
+    /// overwrite a key that an unapplied entry deletes first. It passes unchecked until the overdraft, an allowance
+    /// above the memory limit, is used up.
     fn judge_replacement(&mut self, command: &Command) -> AdmissionDecision {
         if self.overdraft_left().is_some() {
             return AdmissionDecision::Append;

@@ -1,4 +1,5 @@
-//! Appends commands to the log: the writes that are admitted, placeholders, and the leader's own entries.
+//! Appends commands to the log: admitted writes, the placeholders that stand for rejected writes, and the entries that
+//! the leader adds by itself.
 
 use crate::kv::command::{Command, Write};
 use crate::kv::payload::{Payload, stamp, stamp_wall_clock};
@@ -21,7 +22,8 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// The result of an attempt to append a write.
 pub(in crate::replica) enum Proposal {
-    /// The write or its placeholder has this index.
+    /// The write was appended at this index. For a rejected write, the entry is a placeholder that reports the
+    /// rejection.
     Appended(Index),
     Discarded,
     /// The write must be proposed again in a later turn.
@@ -40,7 +42,8 @@ impl Leadership {
         self.uncommitted.count() == 0 || self.uncommitted.bytes() + bytes <= UNCOMMITTED_BYTES_MAX
     }
 
-    /// Records what later verdicts must know of an entry until it is applied.
+    /// Records the size and the effects of a new entry, so that admission control can allow for it until it is
+    /// applied.
     fn on_appended(&mut self, index: Index, write: &EncodedWrite, time: LogicalTime) {
         self.logged_time = self.logged_time.max(time);
         self.uncommitted.add(index, write.payload.len());
@@ -55,7 +58,7 @@ impl Leadership {
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Judges a client's write, and acts on the verdict.
+    /// Runs admission control on a client's write, and then appends, rejects, delays or discards the write.
     pub(in crate::replica) fn propose(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
         match self.admit(write) {
             AdmissionDecision::Append => self.append(write),
@@ -66,8 +69,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Appends one placeholder per origin, for its newest write that did not fit on the disk. That also ends the
-    /// earlier ones. Does nothing while another voter with space can take over as leader.
+    /// Rejects the writes that did not fit on the disk. For each node that sent some, one small placeholder entry
+    /// rejects its newest write, and with it the earlier ones. Does nothing while another voter with space can take
+    /// over as leader.
     pub(in crate::replica) fn reject_writes_without_space(&mut self) -> Result<(), StorageError> {
         if self.leadership.without_space.is_empty() || self.raft.may_transfer_for_space(self.now) {
             return Ok(());
@@ -105,7 +109,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         self.append(write)
     }
 
-    /// Stamps a write with the times, and appends it.
+    /// Stamps a write with the logical time and the wall-clock time, and appends it to the log.
     fn append(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
         self.drop_waiters_before(write)?;
         if !self.may_append(write) {

@@ -11,12 +11,14 @@ use crate::limits::EXPIRIES_MAX;
 use crate::raft::types::Index;
 use crate::util::time::LogicalTime;
 
-/// The deadlines of one leadership, by the entry of each lease. Empty until the node starts leading.
+/// When each lease expires, as the current leader tracks it in memory. A lease is identified by the index of the entry
+/// that created it. Empty until the node starts leading.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     /// When this node started leading.
     leading_since: Option<LogicalTime>,
-    /// The last lease of an earlier leader that has got its deadline. `None` unless such leases are being loaded.
+    /// How far a new leader has got in assigning deadlines to the existing leases: the index of the last one done.
+    /// `None` unless that is in progress.
     loaded_to: Option<Index>,
     by_lease: BTreeMap<Index, LogicalTime>,
     /// The leases of `by_lease` whose expiry is not proposed.
@@ -77,7 +79,8 @@ impl Deadlines {
         }
     }
 
-    /// Renews all `keys` at `time`, or none if that needs an entry. Returns whether it did.
+    /// Renews all `keys` at `time` in memory, and returns `true`. Renews none and returns `false` if the renewal needs
+    /// a log entry.
     pub(crate) fn extend(
         &mut self,
         store: &Store,
@@ -129,8 +132,9 @@ impl Deadlines {
         keys
     }
 
-    /// Records that the expiry of these keys is proposed. Either it removes a key, or an entry before it has
-    /// changed the key's lease. Both reach [`Deadlines::on_applied`].
+    /// Records that the expiry of these keys is proposed, so that it is not proposed again. [`Deadlines::on_applied`]
+    /// cleans up later in either case: when the expiry removes a key, or when an earlier entry changes the key's
+    /// lease.
     pub(crate) fn mark_expiring(&mut self, keys: &[(String, Index)]) {
         for (_, lease) in keys {
             self.by_time.remove(&(self.by_lease[lease], *lease));
@@ -150,7 +154,7 @@ impl Deadlines {
     }
 }
 
-/// An item's lease and horizon.
+/// An item's lease, and its horizon: the time up to which the leader may extend the lease without a log entry.
 fn lease_of(item: &Item) -> Option<(Lease, LogicalTime)> {
     Some((*item.lease.as_deref()?, item.expires_at?))
 }

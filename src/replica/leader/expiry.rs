@@ -18,22 +18,23 @@ use crate::util::time::{LogicalTime, Millis};
 /// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
 /// writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// Most unapplied entries that expire stored outcomes. Outcomes must be removed as fast as all nodes together
-/// can write.
+/// Most unapplied entries that expire the write results stored for retries. The limit is high because those results
+/// must be removed as fast as all nodes together can add them.
 const OUTCOME_EXPIRIES_IN_FLIGHT_MAX: usize = 64;
 /// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
 /// all nodes were stopped, keys expire later by the downtime, plus at most this much.
 pub const TIME_CHECKPOINT_MS: u64 = 60_000;
-/// The interval at which the leader logs the time while all keys with a TTL have a lease, in milliseconds.
-/// The renewals of a live holder reach the log before that.
+/// The interval at which the leader logs the time while all keys with a TTL have a lease, in milliseconds. While a
+/// client keeps renewing a key, no such entry is needed, because its renewals log the time more often.
 const LEASE_CHECKPOINT_MS: u64 = LEASE_HORIZON_MS + TIME_CHECKPOINT_MS;
 
 /// The margin that is added to an expiry time. Times are rounded down to milliseconds, so a TTL may really
 /// start and end almost one millisecond later.
 const ROUNDING_MS: u64 = 1;
 
-/// A time in which the leader applied no entry, although some were committed. The other nodes probably stall too,
-/// and renewals may wait there. So no key expires meanwhile, nor for as long again, up to an election timeout.
+/// A period in which the leader applied no entry, although some were committed. The other nodes probably stall too,
+/// and may be holding up renewals. So expiry is suspended during the stall, and afterwards for the same length of
+/// time, but at most for an election timeout.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stall {
     /// The last entry that was applied before the stall.
@@ -105,7 +106,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Lets stored outcomes expire if a voter lacks the memory for them.
+    /// Proposes to drop write results that are stored for retries, if a voter lacks the memory for them.
     fn propose_outcome_expiries(&mut self) -> Result<(), StorageError> {
         if self.is_pending(OwnEntry::ExpireOutcomes) || self.level() < OUTCOME_EXPIRY_LEVEL {
             return Ok(());
@@ -130,8 +131,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Suspends expiry because this turn has finished applying no entry. A stall at a later entry does not prolong this
-    /// suspension, so that a series of stalls cannot keep all keys forever.
+    /// Suspends the expiry of keys, because the state machine has completed no entry in this turn, and renewals may be
+    /// held up. A stall at a later entry does not prolong this suspension, so that a series of stalls cannot keep all
+    /// keys forever.
     pub(in crate::replica) fn delay_expiries(&mut self) {
         let applied = self.store.applied_index();
         let mut stall = match self.leadership.stall {
@@ -184,8 +186,9 @@ impl Leadership {
         }
     }
 
-    /// When the next `Tick` entry is due. A queued waiter may need an entry to get its key. And the time must
-    /// be in the log, so that a cluster knows the age of its keys after a full stop.
+    /// When the leader must next append a `Tick`, an entry that only records the time. It has two uses: a client that
+    /// waits for a lock may need an entry to be granted it, and after all nodes were stopped, only the time in the log
+    /// tells the age of the keys.
     fn tick_deadline(&self, store: &Store, clock: &Clock) -> Millis {
         if store.has_due_lines() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
             return Millis(0);

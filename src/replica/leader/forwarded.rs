@@ -1,4 +1,4 @@
-//! The writes that other nodes have forwarded to the leader, until they get their verdict.
+//! The writes that other nodes have forwarded to the leader, while they wait for admission to the log.
 
 use std::collections::VecDeque;
 

@@ -17,13 +17,14 @@ use crate::replica::leader::{Leader, Leadership};
 use crate::replica::shares::{counted_bytes, shares_of};
 use crate::util::time::Millis;
 
-/// A voter with less room than this has reached its limit, in bytes.
+/// A voter counts as out of memory when it has fewer than this many bytes left for keys.
 pub(super) const ROOM_BYTES_MIN: u64 = 1 << 20;
-/// Most bytes of memory that one byte of a payload can need, as a part of the shortest operation.
+/// Most bytes of memory that applying a write can need for each byte of its payload. The shortest operation is the
+/// worst case.
 const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
 
-/// The most memory that this many entries with this many payload bytes can add. A key with a TTL is stored
-/// twice.
+/// An upper bound on the memory that `entries` entries with `bytes` of payload can add. The bytes count double,
+/// because a key with a TTL is stored twice.
 pub(super) fn growth_max(entries: u64, bytes: u64) -> u64 {
     let overhead = entries * TRANSACTION_OPERATIONS_MAX as u64 * ITEM_MEMORY_OVERHEAD_BYTES_MAX;
     (2 * bytes + overhead).min(bytes * MEMORY_BYTES_PER_PAYLOAD_BYTE)
@@ -63,7 +64,7 @@ impl Leadership {
 }
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// The memory for keys on the live voter that has least.
+    /// The lowest memory limit for keys among the live voters, in bytes.
     pub(super) fn lowest_limit(&self) -> Option<u64> {
         self.leadership.data_limits(self.raft, self.memory, self.now).map(|(_, limit)| limit).min()
     }
@@ -80,8 +81,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         growth_max(entries, self.leadership.uncommitted.bytes() as u64)
     }
 
-    /// By how many more bytes the keys may exceed their memory limit: the rest of [`Share::Overdraft`].
-    /// `None`: the keys exceed a limit by more than the overdraft.
+    /// The unused bytes of [`Share::Overdraft`], the allowance by which the keys may exceed their memory limit. `None`
+    /// if the keys exceed even that allowance.
     pub(super) fn overdraft_left(&self) -> Option<u64> {
         let Some(lowest) = self.lowest_limit() else { return Some(u64::MAX) };
         let overdraft = shares_of(self.store, lowest).bytes(Share::Overdraft) as u64;

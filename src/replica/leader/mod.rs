@@ -54,8 +54,8 @@ use crate::replica::level::Levels;
 use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 
-/// What a leader remembers between turns. It is reset whenever the term or the leader changes. Every node has
-/// one, because requests and reports arrive before a leader starts leading.
+/// What a leader remembers between turns. It is reset whenever the term or the leader changes. The struct exists in
+/// every role, because a newly elected leader gets requests and reports before it is ready to propose.
 #[derive(Default, Debug)]
 pub(super) struct Leadership {
     forwarded: ForwardedWrites,
@@ -69,7 +69,7 @@ pub(super) struct Leadership {
     uncommitted: InFlight,
     backlog: Backlog,
     pending_outcomes: PendingOutcomes,
-    /// The acquisitions that are not applied yet, with the memory that each needs as a waiter.
+    /// The unapplied requests for locks, each with the memory that it needs if it has to wait in a queue.
     joining: InFlight,
     own_entries: OwnEntries,
     abridger: Abridger,
@@ -79,22 +79,23 @@ pub(super) struct Leadership {
     /// The bytes of memory that were left when a write was rejected close to the limit. Smaller writes are
     /// rejected too, until there is more room than that.
     rejected_at_room: Option<u64>,
-    /// The last entry that frees the memory of one key and uses it for another. It is tracked only while the
-    /// keys exceed both their limit and the overdraft.
+    /// The last entry that frees the memory of one key and uses it for another. Similar writes wait until it is
+    /// applied, so that the freed memory is not counted twice. It is tracked only while the keys exceed both their
+    /// memory limit and the allowance above it.
     last_reallocation: Index,
 
     /// The newest time in the log.
     logged_time: LogicalTime,
-    /// Whether an entry with a time of this term is applied. Only then may the leader renew keys in memory:
-    /// later leaders continue from that time, or lag behind it.
+    /// Whether an entry that carries this leader's logical time is applied. Only then may the leader renew keys in
+    /// memory: that entry ensures that no later leader's clock runs ahead of this one and expires the keys early.
     has_applied_time: bool,
     stall: Option<Stall>,
     /// When the keys with a lease expire.
     deadlines: Deadlines,
     renewals: RenewalInbox,
 
-    /// Since when each peer has been silent or lagging, as far as this leader has observed. It decides when
-    /// the peer's waiters are dropped.
+    /// Since when each peer has been silent or lagging, as far as this leader has observed. It decides when the peer's
+    /// clients are dropped from the lock queues.
     behind_since: BTreeMap<NodeId, Millis>,
     /// The former leader, if it was replaced for its silence and has not kept up since.
     silent_predecessor: Option<NodeId>,
@@ -103,7 +104,7 @@ pub(super) struct Leadership {
     transfers: Vec<TransferRequest>,
 }
 
-/// The leader at one moment: its [`Leadership`], and the parts of the replica that it may use.
+/// A short-lived view for the leader's work: its [`Leadership`], and the parts of the replica that it may use.
 pub(super) struct Leader<'a, S: NodeStorage> {
     leadership: &'a mut Leadership,
     raft: &'a mut Raft<S>,
@@ -173,7 +174,7 @@ impl<S: NodeStorage> Replica<S> {
 }
 
 impl Leadership {
-    /// Forgets the entries that Raft and the state machine have finished.
+    /// Stops tracking the entries that are now committed or applied.
     pub(super) fn advance_to(&mut self, committed: Index, applied: Index) {
         self.uncommitted.free_to(committed);
         self.backlog.advance_to(committed, applied);

@@ -1,7 +1,8 @@
-//! The entries that the leader adds by itself.
+//! The entries that the leader adds by itself, such as expiries.
 //!
-//! No client waits for them, and a lost one is not proposed again: the next leader finds its cause in the state.
-//! That cause stays until the entry is applied, so the leader proposes no further entry of the kind until then.
+//! No client waits for them, and a lost one needs no retry: the next leader sees the same cause in the state, such as
+//! an expired key. That cause stays visible until the entry is applied. To avoid duplicates, the leader proposes no
+//! further entry of the same kind until then.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,8 @@ use crate::util::time::LogicalTime;
 
 /// Bytes of memory for each renewal in addition to its payload.
 const RENEWAL_OVERHEAD_BYTES: usize = 256;
-/// Most keys that the waiting renewals of one client may cover. That many delay expiries by a few dozen turns.
+/// Most keys that the waiting renewals of one client may cover. Expiries wait for earlier renewals, and this limit
+/// keeps that delay to a few dozen turns of the poll loop.
 const CLIENT_KEYS_MAX: usize = 128 << 10;
 
 /// A renewal that a node has sent to the leader.
@@ -156,7 +157,8 @@ impl RenewalInbox {
         self.arrivals.first_key_value().map_or(LogicalTime(u64::MAX), |(time, _)| *time)
     }
 
-    /// Whether a client may add a renewal. A client may use no more of `bytes_max` than remains free.
+    /// Whether a client may add a renewal. Its waiting renewals may use only as much memory as is still free of
+    /// `bytes_max`, so that room remains for other clients. They must also cover fewer than `CLIENT_KEYS_MAX` keys.
     pub(crate) fn has_room_for(&self, client: ClientId, bytes_max: usize) -> bool {
         let backlog = self.backlogs.get(&client).copied().unwrap_or_default();
         let free_bytes = bytes_max.min(FORWARDS_HELD_BYTES_MAX).saturating_sub(self.bytes);

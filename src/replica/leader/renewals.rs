@@ -84,8 +84,9 @@ impl Leadership {
         self.has_applied_time = true;
     }
 
-    /// Takes the renewals whose barrier has passed, each with the revision at which it is to be decided. A new
-    /// leader first loads the deadlines. Both look at about `keys_max` keys.
+    /// Takes the renewals whose read barrier has passed, each with the revision at which it is to be decided. A new
+    /// leader returns none until it has loaded the deadlines of all leases. One call loads at most `keys_max` leases,
+    /// and takes renewals for about `keys_max` keys.
     pub(in crate::replica) fn take_ready_renewals(
         &mut self,
         store: &Store,

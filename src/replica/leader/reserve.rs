@@ -1,8 +1,8 @@
 //! Which writes may still grow the data while disks are full.
 //!
-//! Growth is refused as soon as the leader or a majority has only its reserve left, because deletions need that.
-//! Small locks are the exception: a service must still be able to move to another host. They get a budget, so that
-//! a flood of them leaves most of the reserve.
+//! Growth is refused as soon as the leader or a majority has only its reserved disk space left, because deletions need
+//! that space. Small locks are the exception, so that a service can still fail over to another host. They get a
+//! budget, so that even a flood of them leaves most of the reserve free.
 
 use crate::raft::message::Trouble;
 use crate::raft::quorum::majority;

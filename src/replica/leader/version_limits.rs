@@ -1,12 +1,13 @@
-//! The leader fits the versions to the memory and the disks of the cluster, so that old versions never use
-//! space that keys need. All nodes must drop the same versions, so they drop them only by the log.
+//! The leader limits the old versions of keys, so that they never use memory or disk space that current keys need.
 //!
-//! The leader logs the limit of memory well before it matters. From then on, the state machine shrinks the
-//! versions as the keys grow. It also logs a limit far below that of other nodes, which then delay their large
-//! writes: see `write_window_bytes`.
+//! All nodes must drop the same versions, so the limits go through the log. The leader logs the memory limit well
+//! before it is reached. From then on, the state machine drops versions as the keys grow. The leader also logs the
+//! limit if one node has far less memory than the others, which then delay their large writes: see
+//! `write_window_bytes`.
 //!
-//! A full disk is known only when it happens. The versions may be its cause, and deleting keys must free space
-//! there, so they shrink. The newest stay, because more often another program has filled the disk.
+//! A full disk cannot be foreseen. When a disk is full, older versions are dropped: they may be the cause, and
+//! otherwise deleting a key would free no space. The newest versions stay, because more often another program has
+//! filled the disk.
 
 use crate::kv::command::{Command, HISTORY_LEVEL};
 use crate::kv::version::VersionLimits;
@@ -17,7 +18,8 @@ use crate::replica::leader::own_entries::OwnEntry;
 use crate::replica::shares::{shares_of, write_window};
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Logs the limits if they have changed. Called before the turn's client writes.
+    /// Proposes new memory and disk limits for the old versions of keys, if those limits have changed. Called before
+    /// the turn's client writes.
     pub(in crate::replica) fn propose_version_limits(&mut self) -> Result<(), StorageError> {
         if self.is_pending(OwnEntry::LimitVersions) || self.is_paused() || self.level() < HISTORY_LEVEL {
             return Ok(());
@@ -66,7 +68,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         needed_soon > lowest || self.could_overrun(lowest, highest)
     }
 
-    /// Whether nodes with the `highest` limit could send more large writes than one with the `lowest` can bear.
+    /// Whether nodes with the `highest` memory limit could send at least twice as many bytes of large writes as a node
+    /// with the `lowest` limit has memory for.
     fn could_overrun(&self, lowest: u64, highest: u64) -> bool {
         let window = |limit| write_window(shares_of(self.store, limit), self.raft.configuration());
         lowest < highest && 2 * window(lowest) <= window(highest)
@@ -109,9 +112,9 @@ impl<S: NodeStorage> Leader<'_, S> {
     }
 }
 
-/// The new limit for the versions once a full disk has space again, or `None` for no limit. `spare_bytes` is
-/// the leader's free space beyond that for a snapshot. The versions must not fill the disk again, and they
-/// are stored in two snapshots: the newest, and the next.
+/// The new limit for the versions once a full disk has space again, or `None` for no limit. `spare_bytes` is the
+/// leader's free space beyond that for a snapshot. So that the versions do not fill the disk again, the limit allows
+/// for two copies of them: one in the newest snapshot, and one in the next.
 fn raised(limit: u64, keep_bytes: u64, spare_bytes: u64) -> Option<u64> {
     if spare_bytes / 2 >= keep_bytes {
         return None;

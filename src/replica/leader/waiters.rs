@@ -1,4 +1,5 @@
-//! The leader drops the waiters of a node that cannot take them out of their queues itself.
+//! The leader removes a node's clients from the lock queues when that node has ended, is silent or lags, and so cannot
+//! remove them itself.
 
 use crate::kv::command::Command;
 use crate::kv::session::WriteId;
@@ -10,8 +11,9 @@ use crate::replica::leader::own_entries::OwnEntry;
 use crate::util::time::Millis;
 
 impl<S: NodeStorage> Leader<'_, S> {
-    /// Starts the timer for dropping the former leader's waiters, from when that node was last heard. Its waiters
-    /// could not move to another node without a leader, so they get at least a third of an election timeout for that.
+    /// Starts the timer after which the former leader's clients are dropped from the lock queues. It runs from when
+    /// that node was last heard. But the clients could not move to another node while there was no leader, so they get
+    /// at least a third of an election timeout from now.
     pub(super) fn suspect_former_leader(&mut self, former: NodeId, heard_at: Millis) {
         let earliest = Millis(self.now.0.saturating_sub(self.raft.election_timeout_ms() / 3 * 2));
         self.leadership.behind_since.insert(former, heard_at.max(earliest));
@@ -40,10 +42,11 @@ impl<S: NodeStorage> Leader<'_, S> {
         Ok(())
     }
 
-    /// Drops waiters to which `write` would grant a key, so that a dead host blocks no lock for long.
+    /// Drops a silent former leader's clients from the lock queues if `write` would grant one of them a lock, so that
+    /// a dead host blocks no lock for long.
     ///
-    /// The waiters of a silent former leader have some time to move to another node. They lose it only
-    /// if one of them would get its key for longer than an election timeout.
+    /// Those clients normally get some time to move to another node. That time is cut short only if the granted lock
+    /// would last longer than an election timeout.
     pub(super) fn drop_waiters_before(&mut self, write: &EncodedWrite) -> Result<(), StorageError> {
         let Some(former) = self.leadership.silent_predecessor else { return Ok(()) };
         let lines = self.store.lines();

@@ -16,8 +16,8 @@ use crate::replica::io::{NotApplied, Outcome, Ticket};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// A node that has no leader for this many election timeouts sends its waiters' clients to another node. A
-/// normal failover takes up to two.
+/// After this many election timeouts without a leader, a node tells the clients that wait for locks to try another
+/// node. A normal failover takes up to two timeouts.
 const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
 
 impl<S: NodeStorage> Replica<S> {
@@ -27,7 +27,7 @@ impl<S: NodeStorage> Replica<S> {
         self.waits.has_ticket(ticket)
     }
 
-    /// Answers the waits that the last entry has ended.
+    /// Answers the clients whose wait for a lock or a slot was ended by the last applied entry.
     pub(super) fn end_waits(&mut self) {
         let revision = self.store.applied_index();
         for (owner, end) in self.store.ended_waits() {
@@ -44,7 +44,8 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Leaves the queues for the waits that are over, and answers the clients that cannot wait any longer.
+    /// Submits a `Leave` command for each waiter that must leave its lock queue, and answers the clients that cannot
+    /// wait any longer.
     pub(super) fn advance_waits(&mut self, now: Millis) {
         let revision = self.store.applied_index();
         if let Some(contact) = self.last_contact(now) {
@@ -63,7 +64,7 @@ impl<S: NodeStorage> Replica<S> {
         self.waits.queue_leaves(now, retry_at, &mut self.writes, &self.store);
     }
 
-    /// When the clients have waited too long for a leader.
+    /// The time at which this node gives up the waits for locks because it has had no leader for too long.
     fn leaderless_deadline(&self) -> Millis {
         if !self.waits.has_clients() {
             return Millis::NEVER;

@@ -1,4 +1,4 @@
-//! The waiters that belong to this process, and their clients.
+//! The writes of this process that wait in the queue of a lock or a slot, and their clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,8 @@ pub(crate) struct Waits {
     by_deadline: BTreeSet<(Millis, u64)>,
     /// The waits that have a client, by the client's ticket.
     by_ticket: BTreeMap<Ticket, u64>,
-    /// The grants of this turn. The server may yet find that their client is gone.
+    /// The waits that were granted their lock in this turn. They are kept so that the grant can be undone if the
+    /// server finds that the client has disconnected.
     just_granted: BTreeMap<Ticket, u64>,
     /// When this node last heard from a leader, or as the leader from a majority.
     contact_at: Millis,
@@ -39,9 +40,11 @@ struct Wait {
 }
 
 impl Wait {
-    /// Submits a `Leave` command for this wait. An earlier `Leave` is replaced only after it was offered to
-    /// the leader, and its deadline lasts beyond the retry. So it keeps its place among the writes that wait
-    /// for a busy leader.
+    /// Submits a `Leave` command, which takes this waiter out of its lock queue.
+    ///
+    /// Does nothing if an earlier `Leave` has not been passed to the leader yet, because a new one would go to the
+    /// back of the writes that wait for a busy leader. For the same reason, a `Leave` does not time out before its
+    /// retry is due.
     fn queue_leave(&mut self, now: Millis, seq: u64, writes: &mut Writes, store: &Store) {
         if let Some(earlier) = self.leave_seq {
             if writes.awaits_offer(earlier) {
@@ -65,13 +68,14 @@ struct WaitingClient {
     ticket: Ticket,
     /// When the client is answered even without an outcome: the end of its wait plus its request timeout.
     deadline: Millis,
-    /// Whether the client has an idempotency key, with which it can take over its place at another node.
+    /// Whether the client has an idempotency key, with which it can retry at another node and keep its place in the
+    /// queue.
     can_return: bool,
     /// Whether the client leaves the queue before its time is up, because this node stops.
     is_sent_away: bool,
 }
 
-/// What a write of this process means for its waiters.
+/// How a write of this process changes the lock queues: it joins one, or takes a waiter out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum QueueStep {
     /// The write waits in a queue. `can_return`: it has an idempotency key.
@@ -91,8 +95,8 @@ impl QueueStep {
 }
 
 impl Waits {
-    /// Handles the write `seq`, which was just applied. If it has joined a queue or got its key, its client
-    /// moves here.
+    /// Handles the write `seq`, which was just applied. If it has joined a lock queue or got the lock, `Waits` takes
+    /// over the task of answering its client.
     pub(crate) fn on_applied(
         &mut self,
         now: Millis,
@@ -132,7 +136,8 @@ impl Waits {
         self.insert(seq, Wait { client: Some(client), leave_at, leave_seq: None });
     }
 
-    /// Adds a waiter that must leave, or whose grant must be undone.
+    /// Adds a waiter whose client is gone. Its `Leave` command is due at once, and takes it out of the queue or undoes
+    /// its grant.
     pub(crate) fn add_without_client(&mut self, now: Millis, seq: u64) {
         self.insert(seq, Wait { client: None, leave_at: now, leave_seq: None });
     }
@@ -179,7 +184,7 @@ impl Waits {
         }
     }
 
-    /// Lets a waiter leave at once, without its client.
+    /// Detaches the client from a waiter, and makes the waiter leave its queue at once. Returns the client's ticket.
     fn abandon(&mut self, seq: u64) -> Ticket {
         let client = self.remove(seq).and_then(|wait| wait.client).expect("the wait has a client");
         self.add_without_client(Millis(0), seq);
@@ -202,8 +207,9 @@ impl Waits {
         }
     }
 
-    /// Ends the waits because this node stops. A client that can return keeps its place, until the leader
-    /// notices that this process is gone. The others leave.
+    /// Ends the waits for locks because this node stops. A client with an idempotency key can retry at another node,
+    /// so it keeps its place in the queue until the leader notices that this process is gone. The other clients leave
+    /// their queues.
     pub(crate) fn stop(&mut self, revision: Index, replies: &mut Vec<Reply>) {
         for seq in self.seqs() {
             let Some(client) = self.waiting[&seq].client else { continue };

@@ -58,7 +58,7 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    /// Handles the decision of a leader. It holds even if that node no longer leads.
+    /// Handles a leader's response to a renewal. The response is valid even if its sender no longer leads.
     pub(super) fn on_renew_response(&mut self, from: NodeId, seq: u64, revision: Index, outcome: &[u8]) {
         if self.raft.has_peer(from) {
             self.on_decision(seq, revision, decode_outcome(outcome));

@@ -12,7 +12,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{NotApplied, Outcome, RenewalCounts, Reply, Ticket};
 use crate::util::time::{LogicalTime, Millis};
 
-/// The waiting renewals of one process. They have the limits of waiting writes.
+/// The waiting renewals of one process. The same limits apply to them as to waiting writes.
 #[derive(Debug)]
 pub(crate) struct RenewalOutbox {
     /// The ID of the last renewal. Renewals are counted apart from writes. The count starts at random, so a
@@ -38,7 +38,7 @@ pub(crate) struct PendingRenewal {
     pub(crate) arrived_at: Millis,
     pub(crate) deadline: Millis,
     pub(crate) payload: Vec<u8>,
-    /// When it was last sent. `None`: it cannot have had any effect.
+    /// When the renewal was last sent. `None`: it was never sent, so it cannot have had any effect.
     sent_at: Option<Millis>,
 }
 
