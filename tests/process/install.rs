@@ -49,6 +49,12 @@ fn each_kind_is_verified_started_and_removed() {
             "--stop 'echo $SERVICE_RESULT >/stopped' -- sleep infinity",
             "systemctl stop keva-web; grep success /stopped",
         ),
+        (
+            "lock",
+            "--address 192.0.2.100 --user worker --stop 'cat /proc/self/status >/tmp/stop' -- sleep infinity",
+            // The stop command has only CAP_KILL.
+            "systemctl stop keva-web; grep -x 'CapPrm:.0*20' /tmp/stop",
+        ),
         ("once", "--at '*:*:*' once web/runs --every 1d -- touch /ran", "test -e /ran"),
     ] {
         host.run(&format!("keva access add web --for {purpose}; keva service install web {words}"));
@@ -106,6 +112,11 @@ fn a_group_is_announced_and_its_guards_stay() {
     host.run("mountpoint /my-data; systemctl is-active app; ! systemctl is-enabled app");
     let output = host.run("keva service install web --unit /my-data --unit app 2>&1");
     assert_eq!(output, "unchanged keva-web.service; host1 is active\n");
+
+    host.run("systemctl stop keva-web; mount -t tmpfs tmpfs /my-data");
+    let (code, _, errors) = host.outcome("keva service uninstall web");
+    assert!(code == 1 && errors.contains("data.mount is still active"), "{errors}");
+    host.run("umount /my-data; keva service install web --unit /my-data --unit app");
 
     let (_, _, advice) = host.outcome("keva service uninstall web");
     host.run("systemctl start app /my-data; ! mountpoint /my-data && ! systemctl is-active app");

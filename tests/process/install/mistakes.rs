@@ -61,8 +61,8 @@ fn a_service_that_cannot_work_is_refused() {
         ("web --unit missing", "missing.service"),
         ("web --address 192.0.2.100", "no Ethernet interface has a subnet"),
         ("web --address 192.0.2.100 --ttl 1s", "--ttl must be at least"),
-        ("web --access-file missing -- true", "cannot read the access file"),
-        ("web --access-file /dev/null -- true", "not a regular file"),
+        ("web --access-file missing -- true", "cannot use the access file missing"),
+        ("web --access-file /etc/group -- true", "/etc/group: "),
         ("web lock other/lock -- true", "a token with --write other/lock;"),
         ("web pull web/ /srv --watch --rollout", "a token with --write rollout/web/;"),
         ("web pull other/ /srv --watch", "may not read other/"),
@@ -115,7 +115,12 @@ fn other_units_and_other_hosts_are_respected() {
          sed -i '/Alias/d; s:sleep:keva lock web/lock --service web -- &:' own.service; systemctl enable own",
     );
     assert_refused(&host, install, "systemctl disable --now own.service");
-    host.run("systemctl disable own");
+    host.run(
+        "systemctl disable own; printf '[Timer]\\nOnCalendar=2199-01-01' >/etc/systemd/system/own.timer
+         systemctl start own.timer",
+    );
+    assert_refused(&host, install, "systemctl disable --now own.timer");
+    host.run("systemctl stop own.timer");
 
     host.run("unshare --uts sh -c 'hostname host10; keva lock web/other --service web -- sleep infinity' >log 2>&1 &");
     wait_until("the other host is active", || {
@@ -126,4 +131,26 @@ fn other_units_and_other_hosts_are_respected() {
     let output = host.run("keva service install web --user worker lock web/other -- true");
     assert_eq!(output, "installed keva-web.service; host1 is ready\n");
     assert_refused(&host, "keva service install web lock web/other -- true", "add --user worker");
+}
+
+#[test]
+fn an_access_file_that_another_user_may_have_planted_must_be_named() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web pull web/ /tmp/web --watch --allow-empty";
+    for (copy, reason) in
+        [("ln -s", "symbolic link"), ("ln", "hard link"), ("install -o worker", "another user")]
+    {
+        host.run(&format!("rm web.access; {copy} root.access web.access"));
+        assert_refused(&host, install, reason);
+    }
+    let output = host.run(&format!("SUDO_UID=99 {install} --user worker 2>&1"));
+    assert!(output.contains("gets the token in ./web.access"), "{output}");
+
+    host.run(&format!("rm web.access; {install} --user worker"));
+    assert_refused(
+        &host,
+        &format!("{install} --user root"),
+        "/etc/keva-web.access: it belongs to another user",
+    );
+    host.run(&format!("cat root.access | {install} --user root --access-file /proc/self/fd/0"));
 }

@@ -9,18 +9,26 @@ use crate::cli::services::install::names::{ServiceName, UNIT_DIRECTORY};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::shell_word;
 
+/// The units that have a guard of the service.
+pub(super) fn guarded_units(service: &ServiceName) -> Vec<String> {
+    let mut units = Vec::new();
+    for entry in fs::read_dir(UNIT_DIRECTORY).into_iter().flatten().flatten() {
+        if let Some(unit) = entry.file_name().to_string_lossy().strip_suffix(".d")
+            && guard_path(service.as_str(), unit).exists()
+        {
+            units.push(unit.to_owned());
+        }
+    }
+    units
+}
+
 /// Says how to free the units that have a guard of the service, except its present `members`.
 pub(super) fn warn_of_leftover_guards(service: &ServiceName, members: &[String]) {
-    let mut units = Vec::new();
+    let mut units = guarded_units(service);
+    units.retain(|unit| !members.contains(unit));
     let mut paths = Vec::new();
-    for entry in fs::read_dir(UNIT_DIRECTORY).into_iter().flatten().flatten() {
-        let directory = entry.file_name().to_string_lossy().into_owned();
-        let Some(unit) = directory.strip_suffix(".d").map(String::from) else { continue };
-        let guard = guard_path(service.as_str(), &unit);
-        if guard.exists() && !members.contains(&unit) {
-            units.push(unit);
-            paths.push(shell_word(&guard.to_string_lossy()));
-        }
+    for unit in &units {
+        paths.push(shell_word(&guard_path(service.as_str(), unit).to_string_lossy()));
     }
     if !units.is_empty() {
         warn(&format!(

@@ -94,10 +94,19 @@ fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Res
             continue;
         }
         let unit = systemctl.show(&other)?;
-        if !unit.is_down() || unit.text("UnitFileState") == "enabled" {
+        let mut to_disable = Vec::new();
+        // A job is down between its runs, so its timer counts too.
+        for name in [unit.list("TriggeredBy"), vec![other.clone()]].concat() {
+            let starter = systemctl.show(&name)?;
+            if !starter.is_down() || starter.text("UnitFileState") == "enabled" {
+                to_disable.push(name);
+            }
+        }
+        if !to_disable.is_empty() {
             return Err(Failure::usage(format!(
-                "{other} already runs the service {} on this host; first run: systemctl disable --now {other}",
-                request.name
+                "{other} already runs the service {} on this host; first run: systemctl disable --now {}",
+                request.name,
+                to_disable.join(" ")
             )));
         }
     }

@@ -4,11 +4,12 @@
 //! |---|---|
 //! | `options`, `wrapper`, `request` | the command line |
 //! | `names`, `unit_text`, `quoting` | the names and the text of the units |
-//! | `account`, `host_checks`, `cluster_checks` | the checks, which all run before the first write |
+//! | `access_source`, `account`, `host_checks`, `cluster_checks` | the checks, which all run before the first write |
 //! | `plan`, `files` | the changes to the host, in an order that can be interrupted and repeated |
 //! | `startup` | the wait until the service works |
 //! | `uninstall`, `guards` | the removal, and what it leaves |
 
+mod access_source;
 mod account;
 mod cluster_checks;
 mod files;
@@ -25,13 +26,13 @@ mod unit_text;
 mod wrapper;
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
+use crate::cli::services::install::access_source::AccessSource;
 use crate::cli::services::install::account::Account;
 use crate::cli::services::install::cluster_checks::check_cluster;
 use crate::cli::services::install::files::PlannedFile;
@@ -44,8 +45,6 @@ use crate::cli::services::install::startup::start;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::terminal::output::{print, print_line, warn};
 use crate::client::Client;
-use crate::secrets::AccessFile;
-use crate::util::files::read_small;
 
 const HELP: &str = "\
 Run the same command as root on each host. Begin where the service runs now, or it would run on two hosts. Create \
@@ -109,7 +108,7 @@ impl Install {
         let request = InstallRequest::parse(&self.name, &self.options, &words)?;
         if request.options.print {
             let plan =
-                InstallPlan::new(&request, access_source(&request).is_some(), Systemctl::new(signals))?;
+                InstallPlan::new(&request, AccessSource::find(&request).is_some(), Systemctl::new(signals))?;
             return print(plan.listing().as_bytes());
         }
         install(&request, signals).map_err(Failure::with_plain_code)
@@ -125,13 +124,15 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
     let account = Account::find(request.options.user(), signals)?;
     account.check_programs(request)?;
 
-    let source = access_source(request);
+    let source = AccessSource::read(request, account.user_id)?;
     let mut plan = InstallPlan::new(request, source.is_some(), systemctl)?;
-    let mut client = checked_client(request, source.as_deref())?;
-    if let Some(source) = &source {
-        let content = read_small(source)
-            .map_err(|error| Failure::failed(format!("cannot read {}: {error}", source.display())))?;
-        plan.add_first(PlannedFile::private(request.name.access_path(), content, account.user_id));
+    let mut client = checked_client(request, source.as_ref())?;
+    if let Some(source) = source {
+        let copy = PlannedFile::private(request.name.access_path(), source.content, account.user_id);
+        if !copy.is_current() {
+            warn(&format!("the service gets the token in {}", source.path.display()));
+        }
+        plan.add_first(copy);
     }
 
     let is_unchanged = plan.is_current();
@@ -147,22 +148,9 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
     }
 }
 
-/// The access file that the service gets. `KEVA_ACCESS_FILE` does not count, because it is usually root's.
-fn access_source(request: &InstallRequest) -> Option<PathBuf> {
-    if let Some(given) = &request.options.access_file {
-        return Some(given.clone());
-    }
-    let local = PathBuf::from(format!("{}.access", request.name));
-    [local, request.name.access_path()].into_iter().find(|path| path.exists())
-}
-
 /// A client that connects as the service will. Fails if the service could not work with it.
-fn checked_client(request: &InstallRequest, access_source: Option<&Path>) -> Result<Client, Failure> {
-    // The file is read again for the copy, and a pipe would then be empty.
-    if access_source.is_some_and(|path| path.exists() && !path.is_file()) {
-        return Err(Failure::usage("the access file is not a regular file; save it in one first"));
-    }
-    let access = access_source.map(AccessFile::read).transpose().map_err(Failure::usage)?;
+fn checked_client(request: &InstallRequest, access_source: Option<&AccessSource>) -> Result<Client, Failure> {
+    let access = access_source.map(AccessSource::parse).transpose()?;
     let options = ClientOptions::of_service(request.options.endpoint.clone(), request.wrapper.timeout());
     let mut client = options.client_with(access)?;
     request.wrapper.check(&client)?;
@@ -170,7 +158,7 @@ fn checked_client(request: &InstallRequest, access_source: Option<&Path>) -> Res
     let name = &request.name;
     let Err(failure) = check_cluster(request, &mut client) else { return Ok(client) };
     match access_source {
-        Some(path) => Err(Failure::failed(format!("with {}: {failure}", path.display()))),
+        Some(source) => Err(Failure::failed(format!("with {}: {failure}", source.path.display()))),
         None if failure.is_denied_or_unserved() => Err(Failure::failed(format!(
             "there is no {name}.access in this directory; create it with keva access add {name} --for {}, or give \
              --access-file or --endpoint. Without it: {failure}",

@@ -104,7 +104,10 @@ impl<'a> InstallPlan<'a> {
             ));
         }
         if !running.is_empty() {
-            warn(&format!("stopping {} until this host has the lock", running.join(", ")));
+            warn(&format!(
+                "stopping {}; the group starts again when this host has the lock",
+                running.join(", ")
+            ));
         }
     }
 
@@ -115,10 +118,10 @@ impl<'a> InstallPlan<'a> {
             "The unit is installed, and keeps trying; see journalctl -u keva-{name}. Correct the cause and install \
              again, or go back with: keva service uninstall {name}"
         );
-        if !self.group.enabled.is_empty() {
-            let units: Vec<String> = self.group.enabled.iter().map(|unit| shell_word(unit)).collect();
+        if self.request.is_group() {
+            let units: Vec<String> = self.group.units.iter().map(|unit| shell_word(unit)).collect();
             advice += &format!(
-                "; then free the units as that says, and run: systemctl enable --now {}",
+                "; then delete the guards that uninstall lists, and enable and start the units that ran before: {}",
                 units.join(" ")
             );
         }

@@ -9,7 +9,7 @@ use crate::cli::failure::Failure;
 use crate::cli::options::{ClientOptions, TIMEOUT_DEFAULT};
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::files::{self, ENDPOINT_SETTING, GeneratedUnit};
-use crate::cli::services::install::guards::warn_of_leftover_guards;
+use crate::cli::services::install::guards::{guarded_units, warn_of_leftover_guards};
 use crate::cli::services::install::host_checks::require_root_and_systemd;
 use crate::cli::services::install::names::{ServiceName, unit_path};
 use crate::cli::services::install::plan::stop;
@@ -49,6 +49,7 @@ impl Uninstall {
         }
         if let Some(service) = &service {
             turn_off(&name.unit(), systemctl)?;
+            require_stopped_group(name, systemctl)?;
             let key = folder_of(name.as_str()) + &reported_name(&System::default());
             if let Err(failure) = self.delete_record(&key, service) {
                 warn(&format!("keva services still expects this host: {failure}; later, run: keva rm {key}"));
@@ -76,6 +77,19 @@ impl Uninstall {
         }
         Ok(options.client()?.call().delete(key, None, Versions::Keep)?)
     }
+}
+
+/// Fails if a unit of the service still runs. `systemctl stop` succeeds even if `ExecStopPost=` has failed.
+fn require_stopped_group(service: &ServiceName, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    for unit in guarded_units(service) {
+        if !systemctl.show(&unit)?.is_down() {
+            return Err(Failure::failed(format!(
+                "{unit} is still active here without the lock, so another host may start it too; stop it now, and \
+                 uninstall again; see journalctl -u keva-{service}"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn turn_off(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {

@@ -13,6 +13,9 @@ use crate::services::Kind;
 /// Starts the user's program without `CAP_KILL`. Keva itself withholds the capabilities for addresses.
 const WITHOUT_CAP_KILL: [&str; 3] = ["setpriv", "--inh-caps=-kill", "--"];
 
+/// Starts a command without the capabilities for addresses, which systemd gives to all commands of the unit.
+const WITHOUT_ADDRESS_CAPS: [&str; 3] = ["setpriv", "--inh-caps=-net_admin,-net_raw", "--"];
+
 /// The text of `keva-NAME.service`. `members` are the full names of the units from `--unit`.
 pub(super) fn service_text(request: &InstallRequest, members: &[String], has_access_file: bool) -> String {
     let name = &request.name;
@@ -119,13 +122,16 @@ fn lock_settings(request: &InstallRequest, members: &[String]) -> String {
     if needs_cap_kill(request) {
         text += "AmbientCapabilities=CAP_KILL\n";
     }
+    let mut stop_prefix: &[&str] = &[];
     if request.wrapper.has("address") && !request.options.runs_as_root() {
         text += "AmbientCapabilities=CAP_NET_ADMIN CAP_NET_RAW\n";
+        stop_prefix = &WITHOUT_ADDRESS_CAPS;
     }
 
     // ExecStopPost= stops the service even if the wrapper was killed.
     for script in request.wrapper.texts("stop") {
-        text += &format!("ExecStopPost={}\n", unit_command(&["/bin/sh", "-c", script]));
+        let words = [stop_prefix, &["/bin/sh", "-c", script]].concat();
+        text += &format!("ExecStopPost={}\n", unit_command(&words));
     }
     if request.is_group() {
         let mut words = vec![request.keva.display().to_string()];
