@@ -271,8 +271,8 @@ pub const SHUTDOWN_MS_MAX: u64 = 8_000;
 /// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is
 /// already on its way then gets a reply instead of an unknown outcome.
 pub const SHUTDOWN_GRACE_MS: u64 = 200;
-/// Most entries in each list of problem peers, such as nodes whose link was refused by either side, or nodes of a
-/// cluster that `keva recover` has split from this one. It bounds the memory that unknown nodes can use.
+/// Most entries in each list of problem peers, such as nodes whose link was refused by either side, or nodes of another
+/// cluster that began with the same data (`keva recover`). It bounds the memory that unknown nodes can use.
 pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
 /// Most unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a new one.

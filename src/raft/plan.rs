@@ -107,7 +107,8 @@ pub fn next_configuration(
 }
 
 /// Rule 1: if a learner and a voter have the same name, removes one of them. The learner goes if the voter responds.
-/// The voter goes if it is silent and the learner has caught up.
+/// The voter goes if the learner has caught up and the voter is silent. That silence must have lasted for
+/// `REPLACEMENT_SILENCE_MS`, unless both have the same address.
 fn replacement_step(
     current: &Configuration,
     peer_health: impl Fn(NodeId) -> PeerHealth,

@@ -415,8 +415,8 @@ pub trait NodeStorage: Storage {
         false
     }
 
-    /// Records whether deleted values must still be erased from the files. The record becomes durable before any later
-    /// snapshot does.
+    /// Records whether values that a client has told the cluster to forget must still be erased from the files. The
+    /// record becomes durable before any later snapshot does.
     ///
     /// # Errors
     /// When the disk fails.

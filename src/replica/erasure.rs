@@ -15,7 +15,7 @@ const GRACE_ROUNDS: u32 = 5;
 const PAUSE_ROUNDS: u32 = 20;
 /// A forgotten value that is still in the files after this many maintenance rounds causes a warning.
 const LATE_ROUNDS: u32 = 60;
-/// The burst size of the rate limit on disk writes for erasing deleted values, in bytes.
+/// The burst size of the rate limit on disk writes for erasing forgotten values, in bytes.
 const BURST_BYTES: u64 = 1 << 30;
 /// Bytes that erasures may write per maintenance round in the long run: 4 GiB a day. With up to 400 KiB of data and
 /// history, no erasure ever waits for this. A restart resets the count.
@@ -138,7 +138,7 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().set_erasure_due(is_due)
     }
 
-    /// Postpones the erasure of deleted values until the log stops growing, if the disk has no space for a new log
+    /// Postpones the erasure of forgotten values until the log stops growing, if the disk has no space for a new log
     /// segment. New entries then go into the segment that must be erased. That segment can be dropped only if a
     /// snapshot covers all of it, so one new entry would make the snapshot useless.
     fn wait_for_idle_log(&mut self) {

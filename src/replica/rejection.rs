@@ -48,8 +48,8 @@ impl Rejection {
     }
 
     /// Decodes the reason from a placeholder, the no-op transaction that the leader logs in place of a rejected write.
-    /// A client could send an identical transaction. So use the result only to explain why a waiting write was not
-    /// applied.
+    /// A client could send an identical transaction. So use the result only for a waiting write that this entry has
+    /// overtaken, and that can therefore never be applied.
     fn from_placeholder(command: &Command) -> Option<Rejection> {
         let Command::Transaction(transaction) = command else { return None };
         let old_nodes = transaction.conditions.iter().map(|(name, _)| name.clone()).collect();

@@ -43,7 +43,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Changes this turn's "not applied" replies to "outcome unknown" for each write whose idempotency key shows an
-    /// earlier attempt, because that attempt may take effect.
+    /// earlier attempt, because that attempt may have taken effect, or may still do so.
     pub(super) fn doubt_refusals(&mut self, now: Millis) -> Result<(), StorageError> {
         let refused = std::mem::take(&mut self.writes.refused_keys);
         if refused.is_empty() {

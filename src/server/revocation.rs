@@ -167,7 +167,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Refuses a request that passed the check of its rights when it was read, but fails that check now.
+    /// Refuses a request that was allowed when it was read, but that its token or the node's state now rules out.
     pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
         let token = self.clients.waiting[&ticket].revocable().and_then(Grant::token);
         match self.context.access.refusal(token, problem) {

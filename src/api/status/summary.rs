@@ -181,7 +181,7 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     notes
 }
 
-/// The note that says when the spares (learners that are up to date) get a vote.
+/// The note that says when the spares (learners held back to keep the number of voters odd) get a vote.
 fn note_on_spares(view: &NodeView<'_>, spares: &[&str]) -> String {
     let names = spares.join(" and ");
     if let Some(absent) = view.voters().find(|voter| !voter.is_up()) {
@@ -193,7 +193,8 @@ fn note_on_spares(view: &NodeView<'_>, spares: &[&str]) -> String {
     }
 }
 
-/// The note that says how a spare (a learner that is up to date) can take over the vote of the unreachable `voter`.
+/// The note that says how a spare (a learner held back to keep the number of voters odd) can take over the vote of the
+/// unreachable `voter`.
 fn note_on_absent_voter(view: &NodeView<'_>, spares: &[&str], voter: &str) -> String {
     let names = spares.join(" and ");
     if !view.has_majority() {

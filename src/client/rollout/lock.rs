@@ -79,9 +79,9 @@ impl<'a> RolloutLock<'a> {
         require_lock(self.transact(&conditions, &json!({"delete": self.stop_key}))?)
     }
 
-    /// Deletes the stop key that this host wrote before its trial, so that other hosts may try the change. Call this
-    /// after a trial that found no fault in the change. That result stays true if the rollout lock is lost, so the
-    /// delete does not require the lock.
+    /// Deletes the stop key that this host wrote before its trial, if it still exists, so that other hosts may try the
+    /// change. Call this after a trial that found no fault in the change. That result stays true if the rollout lock is
+    /// lost, so the delete does not require the lock.
     pub(super) fn delete_own_stop(&mut self, stop: &Stop) -> Result<(), Error> {
         self.transact(&[self.stop_condition(stop)], &json!({"delete": self.stop_key}))?;
         Ok(())

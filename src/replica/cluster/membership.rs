@@ -49,6 +49,7 @@ struct PeerClaim {
 
 impl<S: NodeStorage> Replica<S> {
     /// The cluster that this node's data belongs to. `None` until the node has recorded a committed configuration.
+    /// Before that, it has not promised to keep any data.
     #[must_use]
     pub fn membership(&self) -> Option<Membership> {
         self.membership.recorded

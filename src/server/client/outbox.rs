@@ -335,7 +335,7 @@ impl Outbox {
 
     /// Whether the node should stop reading requests from this connection: too many requests or bytes are pending, or
     /// the last request may get a very long response. The latter rule limits a connection to one such response at a
-    /// time.
+    /// time, which is always in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
         // This runs about a dozen times for each request, usually with an empty queue.

@@ -18,13 +18,14 @@ pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// took the last time.
 pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
-/// Memory counts as tight when the size of all keys and values is within this many bytes of the memory limit.
+/// Memory counts as tight when the data that the replica holds (`Replica::held_bytes`) is within this many bytes of the
+/// memory limit.
 const TIGHT_BYTES: u64 = 128 << 20;
 /// Milliseconds between two measurements of the process's memory, while so little is free that clients' requests could
 /// use it up.
 const MEASURE_PAUSE_MS: u64 = 20;
-/// With this many bytes of the memory limit left beside keys and values, frequent measurements are unnecessary, because
-/// clients' requests cannot use that much.
+/// With this many bytes of the memory limit left beside the replica's data, frequent measurements are unnecessary,
+/// because clients' requests cannot use that much.
 const PLENTY_BYTES: u64 = 512 << 20;
 /// Milliseconds between two readings of the system's memory limits, which can change at any time.
 const SYSTEM_PAUSE_MS: u64 = 5_000;

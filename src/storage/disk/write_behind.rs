@@ -101,7 +101,7 @@ impl<D: Directory> WriteBehind<D> {
         names.map_err(io_error("list the files in", queue.directory.path("")))
     }
 
-    /// Whether the file is missing, although this queue has no pending rename or removal of it.
+    /// Whether the file is missing, although this queue has no pending rename or removal that involves this name.
     pub(crate) fn lacks(&self, name: &str) -> bool {
         let queue = self.0.borrow();
         !queue.affects(name) && queue.directory.lacks(name)
