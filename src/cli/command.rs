@@ -144,7 +144,7 @@ pub struct WithOptions<C: Args> {
 type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 
 impl<C: Args> WithOptions<C> {
-    pub(super) fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
+    fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
         self.access.run(|| run(&self.command, self.access.client()?))
     }
 

@@ -5,7 +5,8 @@ use crate::services::failed_start::{HostRuns, counts_failed_start};
 use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
 use crate::services::ranks::{DAY_S, Rank};
-use crate::services::text::{describe, retirement_advice, rough_time};
+use crate::services::reasons::{describe, describe_sickness};
+use crate::services::text::{retirement_advice, rough_time};
 
 pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
     let now = cluster.now();
@@ -142,7 +143,9 @@ fn judge_process(
             (HostState::Gone, String::from("neither has the lock nor waits for it"))
         }
         (ReportedState::Stopping, _) => (HostState::Stopping, String::from("is still stopping")),
-        (ReportedState::Sick(reason), _) => (HostState::Sick, format!("is sick: {}", describe(reason))),
+        (ReportedState::Sick(reason), _) => {
+            (HostState::Sick, format!("is sick: {}", describe_sickness(&process.report, reason)))
+        }
         (ReportedState::Outdated(reason), _) => {
             (HostState::Outdated, format!("is outdated: {}", describe(reason)))
         }

@@ -5,7 +5,8 @@ use crate::services::facts::{JobRecord, Reason};
 use crate::services::folder::{DatedPing, Folder};
 use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
-use crate::services::text::{describe, retirement_advice, rough_time};
+use crate::services::reasons::describe;
+use crate::services::text::{retirement_advice, rough_time};
 
 pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     let mut ends = Vec::new();

@@ -22,7 +22,7 @@
 //! | `daemons`, `jobs` | the rules for those that run all the time, and for the others |
 //! | `failed_start` | how long a failed start counts against a host |
 //! | `ranks` | which host of a lock should be active |
-//! | `overview`, `text` | the answer, and its forms for people and for Prometheus |
+//! | `overview`, `text`, `reasons` | the answer, and its forms for people and for Prometheus |
 
 mod daemons;
 mod facts;
@@ -32,6 +32,7 @@ mod jobs;
 mod keys;
 mod overview;
 mod ranks;
+mod reasons;
 mod text;
 mod verdict;
 
@@ -49,5 +50,5 @@ pub use self::keys::{
 pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
 pub use self::ranks::Rank;
 pub(crate) use self::ranks::{Unfitness, check_fitness};
-pub(crate) use self::text::describe;
+pub(crate) use self::reasons::describe;
 pub use self::verdict::judge;

@@ -9,7 +9,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::services::facts::{CRASH_LOOP_FAILURES, FLAPPING_GAP_MAX_S, Marks, Record, Report, ReportedState};
-use crate::services::text::describe;
+use crate::services::reasons::describe_sickness;
 
 pub(super) const DAY_S: u64 = 24 * 60 * 60;
 
@@ -78,7 +78,7 @@ pub(crate) fn check_fitness(
     }
     match report.state {
         ReportedState::Waiting => {}
-        ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe(reason))),
+        ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe_sickness(report, reason))),
         _ => return Err(Unfitness::NotWaiting),
     }
     // An operator may move the service to a host to test a repair.

@@ -10,6 +10,7 @@ use crate::services::facts::{Reason, Record, is_ahead};
 use crate::services::keys::folder_of;
 use crate::services::overview::{HostState, HostVerdict, Overview, ServiceState, ShownEnd};
 use crate::services::ranks::Rank;
+use crate::services::reasons::describe;
 use crate::util::columns::aligned;
 
 const COLUMNS: [&str; 7] = ["SERVICE", "STATE", "SURVIVES", "KIND", "HOST", "NOW", "LAST END"];
@@ -172,24 +173,6 @@ impl HostVerdict {
         self.last_end = Some(ShownEnd { reason, time: at.map(time_text), seconds: ran_s });
         self
     }
-}
-
-pub(crate) fn describe(reason: Reason) -> String {
-    let text = match reason {
-        Reason::Exited { code } => return format!("exit code {code}"),
-        Reason::NotStarted => "cannot execute the program",
-        Reason::Signal => "stopped by a signal",
-        Reason::CheckFailed => "--check failed",
-        Reason::NoAddress => "cannot use the network interface",
-        Reason::Claimed => "gave way to another host",
-        Reason::Lost => "lost the lock",
-        Reason::Error => "keva failed (see its log)",
-        Reason::Vanished => "killed, powered off or cut off",
-        Reason::ChangeFailed => "the change failed (see its log, or keva rollout)",
-        Reason::ReloadFailed => "the command failed, or hangs (see its log)",
-        Reason::RolloutStopped => "the rollout is stopped (see keva rollout)",
-    };
-    text.to_owned()
 }
 
 pub(super) fn retirement_advice(service: &str, host: &str) -> String {

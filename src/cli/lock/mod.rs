@@ -29,12 +29,9 @@ use crate::cli::lock::address::options::AddressOptions;
 use crate::cli::lock::check::CheckOptions;
 use crate::cli::lock::group::{Group, unit_or_mount_point};
 use crate::cli::lock::ranks::PreferOptions;
-use crate::cli::lock::session::Session;
-use crate::cli::mistakes::names::warn_of_unfinished_key;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::script::shell_script;
 use crate::cli::process::signals::Signals;
-use crate::cli::process::worker::start_log_writer;
 use crate::cli::services::reporting::ServiceOption;
 use crate::client::Client;
 use crate::client::lock::ADDRESS_TTL_MIN;
@@ -206,19 +203,6 @@ impl Lock {
             return None;
         }
         Some(Group::new(self.service.name()?, &self.units))
-    }
-
-    fn serve(&self, client: Client, ranking: Option<&Ranking>, signals: &Signals) -> Result<(), Failure> {
-        if self.slots.is_none() {
-            warn_of_unfinished_key(&self.key);
-        }
-        // Stopping the command or removing the addresses must never wait for a disk.
-        resident::stay_in_memory();
-        start_log_writer();
-
-        let addresses = self.floating.start(&client, self.ttl(), signals)?;
-        let session = Session { arguments: self, addresses: addresses.as_ref(), ranking, signals };
-        if self.command.is_empty() { session.serve_addresses(client) } else { session.run_command(client) }
     }
 
     fn ttl(&self) -> Duration {

@@ -11,11 +11,13 @@ use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::holding::{Duties, Holding};
+use crate::cli::lock::resident::stay_in_memory;
 use crate::cli::lock::standby::StandbyHost;
 use crate::cli::lock::stop_command::StopCommand;
 use crate::cli::mistakes::delegated::warn_of_delegated_service;
+use crate::cli::mistakes::names::warn_of_unfinished_key;
 use crate::cli::process::signals::{Deferral, Signals};
-use crate::cli::process::worker::IdleWorker;
+use crate::cli::process::worker::{IdleWorker, start_log_writer};
 use crate::cli::services::reporting;
 use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
@@ -27,16 +29,37 @@ use crate::client::services::Ranking;
 const CLEAN_RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The context of one `keva lock` process, which may wait for the lock and hold it several times.
-pub(super) struct Session<'a> {
-    pub(super) arguments: &'a Lock,
-    pub(super) addresses: Option<&'a AddressKeeper>,
-    pub(super) ranking: Option<&'a Ranking>,
-    pub(super) signals: &'a Signals,
+struct Session<'a> {
+    arguments: &'a Lock,
+    addresses: Option<&'a AddressKeeper>,
+    ranking: Option<&'a Ranking>,
+    signals: &'a Signals,
+}
+
+impl Lock {
+    /// Prepares the process and its addresses, and runs the main loop.
+    pub(super) fn serve(
+        &self,
+        client: Client,
+        ranking: Option<&Ranking>,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        if self.slots.is_none() {
+            warn_of_unfinished_key(&self.key);
+        }
+        // Stopping the command or removing the addresses must never wait for a disk.
+        stay_in_memory();
+        start_log_writer();
+
+        let addresses = self.floating.start(&client, self.ttl(), signals)?;
+        let session = Session { arguments: self, addresses: addresses.as_ref(), ranking, signals };
+        if self.command.is_empty() { session.serve_addresses(client) } else { session.run_command(client) }
+    }
 }
 
 impl<'a> Session<'a> {
     /// Serves addresses without a command. Returns only with a failure, or with a signal pending.
-    pub(super) fn serve_addresses(&self, mut client: Client) -> Result<(), Failure> {
+    fn serve_addresses(&self, mut client: Client) -> Result<(), Failure> {
         let _deferral = self.signals.defer();
         let consequence =
             "this host takes no address until it succeeds (it must work without the address, too)";
@@ -53,7 +76,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    pub(super) fn run_command(&self, mut client: Client) -> Result<(), Failure> {
+    fn run_command(&self, mut client: Client) -> Result<(), Failure> {
         let Session { arguments, signals, .. } = *self;
         let group = arguments.group();
         let _reservation = group.as_ref().map(|group| group.prepare(signals)).transpose()?;

@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 
-use crate::cli::command::WithOptions;
 use crate::cli::failure::Failure;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::Install;
@@ -24,14 +23,14 @@ enum ServiceCommand {
     /// Stop a service on this host, and remove its unit
     Uninstall(Uninstall),
     /// Move a service to another host
-    Move(WithOptions<Move>),
+    Move(Move),
 }
 
 impl Service {
     pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
         match &self.command {
             ServiceCommand::Install(install) => install.run(signals),
-            ServiceCommand::Move(arguments) => arguments.run(Move::run),
+            ServiceCommand::Move(arguments) => arguments.run(),
             ServiceCommand::Uninstall(uninstall) => uninstall.run(signals),
         }
     }

@@ -9,6 +9,7 @@ use clap::Args;
 
 use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
+use crate::cli::options::ClientOptions;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::services::reporting::service_name;
 use crate::cli::terminal::output::{print, warn};
@@ -36,6 +37,9 @@ pub(crate) struct Move {
 
     #[command(flatten)]
     target: HostArguments,
+
+    #[command(flatten)]
+    options: ClientOptions,
 }
 
 /// The arguments of `keva drain`.
@@ -72,7 +76,11 @@ struct HostArguments {
 }
 
 impl Move {
-    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        self.options.run(|| self.move_service(self.options.client()?))
+    }
+
+    fn move_service(&self, mut client: Client) -> Result<(), Failure> {
         let name = &self.name;
         let verdict = client.call().verdict(name).map_err(with_advice)?;
         if verdict.hosts.is_empty() {

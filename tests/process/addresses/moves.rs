@@ -122,7 +122,7 @@ fn a_failing_ready_check_takes_only_a_standby_out_of_the_queue() {
     site.run("touch unready");
     site.await_view("host2 sick");
     assert_eq!(site.lan.line(), "");
-    site.check_failure("service move s host2", "host2 is sick");
+    site.check_failure("service move s host2", "host2 is sick: --ready failed");
 
     site.run("rm unready");
     site.await_view("host2 ready");

@@ -70,9 +70,9 @@ function survivalOf({ survives, kind, hosts }) {
   return [stateBadge("no", kind ? "warn" : "")];
 }
 
-/** Says that a host is drained, preferred or chosen, with a link to the help. @param {HostVerdict} host */
+/** Says that a host is drained, preferred or chosen. @param {HostVerdict} host */
 function rankLabel({ rank }) {
-  return rank && make("small", { class: "rank" }, " ", helpLink("moving", "which-host-is-active", rank));
+  return rank && make("small", { class: "rank" }, " ", rank);
 }
 
 /** @param {HostVerdict} host */
@@ -168,8 +168,10 @@ function helpOnStates() {
     { class: "quiet" },
     "The help explains ",
     helpLink("monitoring-details", "the-states-of-a-service", "the states of a service"),
-    " and ",
+    ", ",
     helpLink("monitoring-details", "the-states-of-a-host", "the states of a host"),
+    " and ",
+    helpLink("moving", "which-host-is-active", "the ranks"),
     ".",
   );
 }
