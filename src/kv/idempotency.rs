@@ -63,7 +63,7 @@ pub(super) struct Record {
     pub(super) client: ClientId,
     /// Whether the write has written or deleted anything: see [`Applied::has_written`].
     pub(super) has_written: bool,
-    /// The bytes of all records that this process has added before it. [`Idempotency::push`] sets it.
+    /// The total bytes of all records added before this one, counted only in memory. [`Idempotency::push`] sets it.
     pub(super) offset: u64,
 }
 

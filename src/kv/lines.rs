@@ -123,7 +123,7 @@ pub struct Lines {
     by_client: BTreeMap<ClientId, u64>,
     /// The length of [`Lines::encode_waiters`].
     waiters_len: usize,
-    /// The recent grants, oldest first. At most [`RECENT_GRANTS_MAX`].
+    /// The latest grants of locks and slots to queued writes, oldest first. At most [`RECENT_GRANTS_MAX`].
     grants: VecDeque<Grant>,
     /// The length of [`Lines::encode_grants`].
     grants_len: usize,
@@ -147,7 +147,7 @@ impl Lines {
         self.memory_bytes
     }
 
-    /// One write ID for each process that has waiters: the lowest of that process.
+    /// The lowest queued write ID of each node incarnation (run) whose clients wait for a lock or a slot.
     pub fn processes(&self) -> impl Iterator<Item = WriteId> {
         let first = self.by_owner.keys().next().copied();
         std::iter::successors(first, |owner| {
@@ -157,7 +157,7 @@ impl Lines {
         })
     }
 
-    /// The write IDs of all waiters of one process.
+    /// The IDs of all queued writes that came through one incarnation (run) of a node.
     pub fn owners_in(&self, origin: NodeId, incarnation: Incarnation) -> impl Iterator<Item = WriteId> {
         let first = WriteId { origin, incarnation, seq: 0 };
         let last = WriteId { origin, incarnation, seq: u64::MAX };
@@ -170,7 +170,7 @@ impl Lines {
         self.by_owner.get(&owner).copied()
     }
 
-    /// The revision of a recent grant to this write.
+    /// The revision at which this queued write got its lock or slot, if that was recent.
     #[must_use]
     pub fn granted_at(&self, owner: WriteId) -> Option<Index> {
         self.grant_to(owner).map(|grant| grant.revision)

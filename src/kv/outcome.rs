@@ -24,14 +24,14 @@ pub enum Applied {
     Transaction(TransactionResult),
     /// The command's condition did not hold; nothing changed.
     ConditionFailed {
-        /// The key's revision at that moment, or `None` if it did not exist.
+        /// The key's revision when the condition was checked, or `None` if the key did not exist.
         current: Option<Index>,
     },
     /// The transaction's conditions did not hold, and it has no `otherwise`; nothing changed.
     RequirementFailed {
         /// The position of the first condition that did not hold, from 0.
         position: u32,
-        /// The revision of that condition's key at that moment, or `None` if it did not exist.
+        /// The revision that the key of the failed condition had, or `None` if the key did not exist.
         current: Option<Index>,
     },
     /// The command could not be executed; nothing changed.
@@ -112,7 +112,8 @@ impl Applied {
 pub enum WaitEnd {
     /// The write that waited has this outcome.
     Applied(Applied),
-    /// The leader has dropped the waiters of its node. The write had no effect.
+    /// The write waited for a lock or a slot, and the leader has dropped all clients of the write's node from the
+    /// queues. The write had no effect.
     Dropped,
 }
 
@@ -146,7 +147,7 @@ pub enum Refusal {
     },
     /// Another token has this hash.
     TokenHashInUse {
-        /// The name of that token.
+        /// The name of the token that already has the hash.
         name: String,
     },
     /// No stored token has this name.

@@ -335,8 +335,8 @@ mod tests {
         }
     }
 
-    /// With different limits, nodes would apply the same entry differently. Changing one requires a new
-    /// version, and nodes that support both versions.
+    /// The limits that affect a command's outcome must keep their values: nodes with different limits would apply the
+    /// same entry differently. Changing one requires a new payload version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
         assert_eq!((VERSION, format::VERSION), (4, 5));

@@ -18,7 +18,7 @@ use crate::raft::types::{Incarnation, NodeId};
 pub struct WriteId {
     /// The node that received the write from its client.
     pub origin: NodeId,
-    /// That node's start counter.
+    /// How many times the node that received the write has been started.
     pub incarnation: Incarnation,
     /// Counts up from a random start within the incarnation. 0 marks the leader's own commands.
     pub seq: u64,
@@ -55,13 +55,13 @@ impl Sessions {
         self.newest.iter().flat_map(|(origin, (incarnation, seq))| [origin.0, incarnation.0, *seq])
     }
 
-    /// The newest write of an origin.
+    /// The incarnation and sequence number of the newest write that came through the node `origin`.
     #[must_use]
     pub fn newest(&self, origin: NodeId) -> Option<(Incarnation, u64)> {
         self.newest.get(&origin).copied()
     }
 
-    /// The number of origins.
+    /// The number of nodes that have a write on record.
     #[must_use]
     pub fn count(&self) -> usize {
         self.newest.len()

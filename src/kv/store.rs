@@ -352,7 +352,7 @@ impl Store {
         self.versions.budget(self.memory_bytes()).without_repeats
     }
 
-    /// The newest applied write of each origin.
+    /// For each node, the ID of the newest applied write that came through it.
     #[must_use]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions

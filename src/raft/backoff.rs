@@ -11,7 +11,8 @@ pub const REFUSAL_PAUSE_MS_MAX: u64 = 5_000;
 /// After a peer has refused much data, the backoff is extended so that at most this many bytes per second are
 /// wasted.
 pub const REFUSED_BYTES_PER_SECOND: u64 = 64 << 10;
-/// Longest extended backoff, in milliseconds.
+/// Longest pause in sending to a peer that has refused entries or a snapshot, in milliseconds. It caps the backoff that
+/// grows with the number of refused bytes.
 pub const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
 
 /// The number of consecutive refusals, and the pause after the last one.

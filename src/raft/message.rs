@@ -288,7 +288,7 @@ pub struct Trouble {
     /// The number of entries that it lacks, if writes would have to wait for it. For the leader: the entries
     /// that its stalled disk has not synced.
     pub lag: Option<u64>,
-    /// Its disk has no space for more data. It still accepts entries while its reserve lasts.
+    /// The member's disk has no space for more data. It still accepts entries while its reserved disk space lasts.
     pub is_full: bool,
     /// Whether the member refused what the leader last sent.
     pub refuses: bool,

@@ -22,7 +22,7 @@ use crate::raft::types::{Index, NodeId};
 pub(super) enum OutOfSpace {
     /// Log entries of this many bytes did not fit. 0 means that a new log file did not fit.
     Entries(usize),
-    /// The leader's snapshot. The leader is responsible for retrying.
+    /// The leader's snapshot did not fit. The leader is responsible for retrying.
     Snapshot,
 }
 

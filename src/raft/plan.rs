@@ -260,7 +260,7 @@ mod tests {
         }
     }
 
-    /// An update is applied once, and changes neither name nor vote.
+    /// What a member reports about itself changes the configuration once, and changes neither its name nor its vote.
     #[test]
     fn updates() {
         let process_id = ProcessId { incarnation: Incarnation(2), process: 2 };

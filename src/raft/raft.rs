@@ -127,9 +127,9 @@ pub struct Raft<S: Storage> {
     /// Output: the messages for the next [`drain_immediate`](Raft::drain_immediate). None of them requires a
     /// sync.
     pub(super) outbox: Vec<Envelope>,
-    /// Output: the next [`Synced::reads`].
+    /// The confirmed reads that the next sync returns in [`Synced::reads`].
     pub(super) confirmed_reads: Vec<(ReadContext, Index)>,
-    /// Output: the next [`Synced::restore`].
+    /// The installed snapshot that the next sync returns in [`Synced::restore`].
     pub(super) restored: Option<SnapshotMeta>,
     pub(super) watermarks: Watermarks,
 }

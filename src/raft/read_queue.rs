@@ -22,7 +22,7 @@ pub(super) struct Read {
     round: ReadRound,
     /// The node that requested the read.
     pub(super) from: NodeId,
-    /// That node's ID for the request.
+    /// The ID that the requesting node gave to its `ReadIndex` request.
     pub(super) context: ReadContext,
     /// The index that must be applied before the read is answered.
     pub(super) index: Index,

@@ -44,7 +44,7 @@ pub(super) struct Follower {
     pub(super) leader: Option<NodeId>,
     /// Whether the leader's disk is full, according to its latest heartbeat.
     pub(super) is_full: bool,
-    /// The last heartbeat response has said that this node is full.
+    /// Whether this node has reported a full disk in its last heartbeat response.
     pub(super) has_reported_full: bool,
     /// A peer has asked for a pre-vote since the leader was last heard from.
     pub(super) is_asked: bool,

@@ -47,9 +47,10 @@ pub enum SnapshotProgress {
 /// Why entries are appended. It decides whether they may use the reserved disk space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
-    /// The entries grow the data. They may not use the reserve.
+    /// The entries grow the data. They may not use the space that is reserved for a full disk.
     Growth,
-    /// The entries shrink the data, or the protocol needs them. They may use the reserve.
+    /// The entries shrink the data, or the protocol needs them. They may use the space that is reserved for a full
+    /// disk.
     Essential,
 }
 
@@ -263,7 +264,7 @@ pub trait Storage {
     /// When there is no complete draft.
     fn finish_snapshot(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress>;
 
-    /// Discards the draft.
+    /// Discards the unfinished snapshot.
     ///
     /// # Errors
     /// When the disk fails.

@@ -199,8 +199,8 @@ mod tests {
         }
     }
 
-    /// The process may be paused between the message and the clock reading. That makes the clock late, never
-    /// early.
+    /// A heartbeat's time counts from the next reading of the local clock. If the process is paused before that
+    /// reading, the logical clock is therefore late, never early.
     #[test]
     fn a_heartbeat_counts_from_the_next_clock_reading() {
         let mut clock = at(5, 0, 0);

@@ -35,7 +35,7 @@ pub(super) enum WriteKind {
     Upgrade,
     /// The write takes a lock or a slot.
     Acquisition {
-        /// The memory that the write needs in a queue. `None` if it does not wait.
+        /// The memory that the write needs in the queue for a lock or a slot. `None` if it does not ask to wait there.
         waiter_bytes: Option<u64>,
     },
     #[default]

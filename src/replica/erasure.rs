@@ -23,7 +23,7 @@ const BYTES_PER_ROUND: u64 = (4 << 30) / (24 * 3_600_000 / MAINTENANCE_PAUSE_MS)
 /// What an erasure writes besides its snapshot, in bytes: headers, and the journal of the file system.
 const OVERHEAD_BYTES: u64 = 256 << 10;
 
-/// The erasure schedule of one node.
+/// Schedules the erasures that remove forgotten values from this node's files.
 #[derive(Debug, Default)]
 pub(super) struct Erasures {
     /// The next erasure removes the entries up to this one.
@@ -38,11 +38,11 @@ pub(super) struct Erasures {
     /// Those results may reveal the value: they have checksums of their writes, and below format level 4 the values
     /// that they read. So one more erasure is needed when they have all expired.
     outcomes_before: Option<Index>,
-    /// The last entry of the log in the previous round.
+    /// The last index of the log in the previous maintenance round.
     log_end: Index,
     /// The disk had no space for the snapshot of the erasure in progress.
     lacks_space: bool,
-    /// Rounds until the next erasure or its snapshot may begin.
+    /// Maintenance rounds until the next erasure of forgotten values, or its snapshot, may begin.
     pause: u32,
     /// The used part of the write budget, in bytes. Erasures add to it, and each maintenance round lowers it.
     spent_bytes: u64,

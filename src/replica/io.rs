@@ -343,9 +343,9 @@ pub struct ReplicaStatus {
 pub struct HistoryStatus {
     /// The number of versions.
     pub versions: usize,
-    /// What the versions cost, in bytes.
+    /// The memory that is charged for the old versions of keys, in bytes.
     pub bytes: u64,
-    /// The budget that the operator has set.
+    /// How many bytes of old versions the operator has chosen to keep.
     pub keep_bytes: u64,
     /// The budget that memory and disk space allow.
     pub budget_bytes: u64,

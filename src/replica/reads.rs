@@ -32,16 +32,16 @@ pub(crate) fn before_first_context(seed: u64) -> ReadContext {
     ReadContext(Rng::new(seed).next_u64() >> 1)
 }
 
-/// The waiting reads of one process.
+/// The reads that this node has accepted and not yet answered.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// The context of the last query. It only increases.
+    /// The ID of the last `ReadIndex` request. It only increases.
     last_context: ReadContext,
     /// The number of the last read that arrived.
     last_number: u64,
     /// Every unconfirmed read up to this number is covered by a query in `queries`.
     covered_number: u64,
-    /// Unanswered queries, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
+    /// Unanswered `ReadIndex` requests, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
     queries: VecDeque<Query>,
     /// The reads by number.
     waiting: BTreeMap<u64, Read>,
@@ -60,7 +60,7 @@ pub(crate) struct Reads {
     answered_to: Index,
     /// The last read that [`Reads::take_ahead`] has looked at.
     ahead_cursor: u64,
-    /// A query is sent again after this many milliseconds without a response.
+    /// A `ReadIndex` request is sent again after this many milliseconds without a response.
     retry_after: u64,
 }
 
@@ -160,7 +160,8 @@ impl Reads {
         self.last_context
     }
 
-    /// Forgets the open queries, whose responses may never come. The next query covers all unconfirmed reads.
+    /// Drops the unanswered `ReadIndex` requests, whose responses may never come. The next request covers all
+    /// unconfirmed reads.
     pub(crate) fn ask_again(&mut self) {
         self.queries.clear();
         self.covered_number = 0;
@@ -244,7 +245,7 @@ impl Reads {
         self.by_index.first().is_some_and(|(index, _)| *index <= applied)
     }
 
-    /// The number and range of the request that is being counted.
+    /// The sequence number and key range of the count request in progress.
     pub(crate) fn counting(&self) -> Option<(u64, &KeyRange)> {
         let number = *self.counting.front()?;
         let Request::List { range, .. } = &self.waiting[&number].request else {

@@ -97,8 +97,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) waits: Waits,
     /// Renewals that wait for the leader's decision. Those that need an entry move to `writes`.
     pub(super) renewals: RenewalOutbox,
-    /// All other client requests. Each waits here until its read index is known and applied. A stale read
-    /// needs no index.
+    /// The client requests other than writes and renewals. Each waits here until its read index is known and applied. A
+    /// stale read needs no index.
     pub(super) reads: Reads,
     /// Transfers and removals that have left `reads`, and wait until the leader or the configuration has
     /// changed.

@@ -50,7 +50,7 @@ enum SnapshotReason {
     Erasure,
 }
 
-/// The backoff after a failed attempt.
+/// The backoff after a failed attempt to write a snapshot.
 #[derive(Clone, Copy, Debug)]
 struct SnapshotFailure {
     /// The size of the log at the failure, in bytes.
@@ -87,7 +87,7 @@ impl SnapshotFailure {
         SnapshotFailure { log_bytes, rounds: 0, backoff: 1 << doublings }
     }
 
-    /// Whether the log has grown enough for another attempt.
+    /// Whether the log has grown enough to retry the failed snapshot.
     fn has_log_grown(&self, log_bytes: u64) -> bool {
         let growth_min = SNAPSHOT_RETRY_LOG_BYTES * self.backoff;
         log_bytes >= self.log_bytes.saturating_add(growth_min)
@@ -136,7 +136,7 @@ impl Snapshots {
         *self = Snapshots::new(self.log_bytes_min);
     }
 
-    /// Whether the backoff after a failed attempt still holds.
+    /// Whether the next snapshot must still wait because the last one failed.
     fn must_wait(&self, log_bytes: u64) -> bool {
         let Some(failure) = self.failure else { return false };
         failure.rounds < failure.backoff && !failure.has_log_grown(log_bytes)

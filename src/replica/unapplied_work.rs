@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::util::time::Millis;
 
-/// The large writes of one process. `server/large_writes.rs` bounds them.
+/// The estimated work of this node's large writes that are not applied yet. `server/large_writes.rs` bounds them.
 #[derive(Debug, Default)]
 pub(super) struct UnappliedWork {
     /// For the sequence number of each write: its work in bytes, and when it counts as lost.

@@ -32,7 +32,7 @@ use crate::util::time::{LogicalTime, Millis};
 /// How many writes with an unknown outcome a node remembers, to recognize their retries.
 const UNKNOWN_KEYS_MAX: usize = 4_096;
 
-/// The waiting writes of one process.
+/// The writes that this node has accepted, and whose log entries it has yet to apply.
 #[derive(Debug)]
 pub(crate) struct Writes {
     /// This node. With `incarnation` and a sequence number, it forms the ID of a write.
@@ -163,16 +163,16 @@ impl Writes {
         WriteId { origin: self.origin, incarnation: self.incarnation, seq }
     }
 
-    /// Marks all waiting writes to be offered again. Any of them may be lost when the leader or the link to
-    /// it changes.
+    /// Marks all pending writes to be passed to the leader again. Any of them may be lost when the leader or the link
+    /// to it changes.
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
         self.is_next_delayed = false;
         self.unapplied.remove_while(|seq, _| !self.waiting.contains_key(&seq));
     }
 
-    /// The next write to offer. A write past its deadline is skipped: it ends in this turn, and must not be
-    /// sent after its client was told that it had no effect.
+    /// The next write to propose, or to forward to the leader. A write past its deadline is skipped: it ends in this
+    /// turn, and must not be sent after its client was told that it had no effect.
     pub(crate) fn next_to_offer(&self, now: Millis) -> Option<u64> {
         // Every turn asks several times, and there is rarely a new write.
         if self.offered_seq == self.last_seq {

@@ -39,7 +39,7 @@ impl Store {
         self.lines.page(range, limit, PAGE_BYTES_MAX)
     }
 
-    /// The waits that the last entry has ended, each with the write that waited.
+    /// The waits for locks and slots that the last entry has ended, each with the ID of the write that waited.
     #[must_use]
     pub fn ended_waits(&self) -> &[(WriteId, WaitEnd)] {
         &self.ended_waits
@@ -135,7 +135,7 @@ impl Store {
         }
     }
 
-    /// Removes all waiters of one process.
+    /// Removes from the lock and slot queues all writes that came through one incarnation (run) of a node.
     pub(in crate::kv) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
         let owners: Vec<WriteId> = self.lines.owners_in(origin, incarnation).collect();
         for owner in owners {

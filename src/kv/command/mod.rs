@@ -137,7 +137,8 @@ pub enum Command {
         /// then undone, since no client would learn of it.
         is_client_gone: bool,
     },
-    /// Remove all waiters of one process. Only the leader proposes this.
+    /// Remove from the lock and slot queues all writes that came through one incarnation (run) of a node. Only the
+    /// leader proposes this.
     DropWaiters {
         /// The node.
         origin: NodeId,

@@ -45,7 +45,7 @@ impl Hints {
         self.0.is_empty()
     }
 
-    /// The row of a key, if there are hints.
+    /// The position of a key's location hints in the hash table. `None` if the table is empty.
     pub(super) fn row_of(&self, key: &[u8]) -> Option<usize> {
         let mask = self.0.len().checked_sub(1)?;
         Some(hash(key) as usize & mask)

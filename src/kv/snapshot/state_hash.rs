@@ -7,7 +7,7 @@ use crate::util::pack::pack_in_pieces;
 
 /// An odd number with well-distributed bits: the fractional part of the golden ratio in 64 bits.
 const FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Another odd number with well-distributed bits. Any such number would do.
+/// The second multiplier of the hash. Any odd number with well-distributed bits would do.
 const SECOND_FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 
 /// The hash of a sequence.

@@ -37,7 +37,7 @@ pub(super) struct Chunk {
     spans: Vec<Span>,
     /// The versions that are too long to be packed, in order. Their spans are empty.
     long: Vec<Arc<Version>>,
-    /// The part of `bytes` that is not holes.
+    /// How much of `bytes` is in use, without the gaps that removed versions have left.
     used_bytes: usize,
     /// What removed versions still take, in `bytes` and in the lists.
     hole_bytes: usize,

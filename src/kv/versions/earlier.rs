@@ -38,7 +38,7 @@ impl Earlier {
 }
 
 impl EarlierSet {
-    /// The cost of all earlier versions.
+    /// The memory charged for all *earlier* versions, in bytes: those before each key's last replaced value.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }

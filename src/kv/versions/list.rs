@@ -17,7 +17,8 @@ use crate::util::cache::Batch;
 pub(super) struct VersionList {
     /// The chunks, oldest first. No chunk is empty.
     chunks: VecDeque<Chunk>,
-    /// The rank of each chunk's newest version. Searching the chunks would miss the cache at every step.
+    /// The position of each chunk's newest version, as a single number. Searching the chunks themselves would miss the
+    /// CPU cache at every step.
     last_ranks: Vec<u128>,
     len: usize,
     snapshot_bytes: u64,
@@ -247,7 +248,8 @@ impl VersionList {
         }
     }
 
-    /// Copies a chunk without its holes, together with a neighbour if both fit in one.
+    /// Copies a chunk without the gaps that removed versions have left, and merges it with a neighbour if both fit in
+    /// one.
     fn compact(&mut self, number: usize) {
         for first in number.saturating_sub(1)..=number {
             if let Some(second) = self.chunks.get(first + 1)

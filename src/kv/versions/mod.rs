@@ -55,7 +55,7 @@ const NO_LIMIT: u64 = u64::MAX;
 /// All versions, with their settings.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Versions {
-    /// The budget that the operator has set.
+    /// How many bytes of old versions the operator has chosen to keep.
     pub(super) keep_bytes: u64,
     limits: VersionLimits,
     ledger: Ledger,
@@ -73,7 +73,7 @@ impl Default for Versions {
     }
 }
 
-/// The budget while memory and disks have room.
+/// The memory budget for old versions of keys when no node is short of memory or disk space.
 fn budget_for(keep_bytes: u64) -> Budget {
     // The leader logs the limit of memory only when twice `keep_bytes` no longer fit, so this must be less.
     Budget { without_repeats: keep_bytes, with_repeats: keep_bytes + keep_bytes / 2 }
@@ -124,7 +124,7 @@ impl Versions {
         self.ledger.repeat_bytes
     }
 
-    /// The budget that the operator has set, in bytes.
+    /// How many bytes of old versions the operator has chosen to keep.
     #[must_use]
     pub fn keep_bytes(&self) -> u64 {
         self.keep_bytes

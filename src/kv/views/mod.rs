@@ -22,13 +22,13 @@ pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 /// Names a scan: a reader that sends the keys of one revision to a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScanId {
-    /// The only backup.
+    /// The scan for a backup. A node runs at most one at a time.
     Backup,
     /// A listing, with the caller's number for it.
     Listing(u64),
 }
 
-/// The incremental readers in progress.
+/// The snapshot, scans and key count in progress, which read the state in steps while entries are applied.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Views {
     pub(super) capture: Option<Capture>,
@@ -37,7 +37,7 @@ pub(super) struct Views {
     /// The items of ended scans and replaced states. They are freed in steps, because freeing millions of
     /// keys at once would take too long.
     pub(super) discarded: Vec<Items>,
-    /// The versions of replaced states, which are freed in steps too.
+    /// The key versions of states that a snapshot has replaced. They are freed in steps.
     pub(super) discarded_versions: Vec<Versions>,
     /// The memory for the saved items of scans, if the node has a limit.
     scans_bytes_max: Option<u64>,

@@ -48,7 +48,7 @@ pub struct BootstrapConfig {
     pub cluster_name: Option<String>,
     /// The ID that the cluster gets if this node founds it. Drawn at every start.
     pub cluster: ClusterId,
-    /// How long this node waits for the missing nodes, in milliseconds.
+    /// How long this node waits for the missing nodes before it founds a cluster, in milliseconds.
     pub pause_ms: u64,
     /// The working directory held data before, and those files were set aside.
     pub has_lost_data: bool,

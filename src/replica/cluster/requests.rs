@@ -10,7 +10,7 @@ use crate::replica::io::{Outcome, Reply, Ticket};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// The waiting requests of this node's clients. Usually empty.
+/// The unanswered requests of this node's clients to transfer leadership or remove a member. Usually empty.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterRequests {
     /// The waiting transfers and removals. Requests of the same kind are in the order of their arrival. The
@@ -18,7 +18,7 @@ pub(crate) struct ClusterRequests {
     pub(super) waiting: Vec<ClusterRequest>,
 }
 
-/// One waiting request.
+/// A client's unanswered request to transfer leadership or remove a member.
 #[derive(Debug)]
 pub(super) struct ClusterRequest {
     pub(super) ticket: Ticket,

@@ -47,7 +47,7 @@ pub(super) enum AdmissionDecision {
     RaiseLevel(u16),
     /// Reject the write, and append a placeholder entry that tells its node why.
     Reject(Rejection),
-    /// Ask again in a later turn.
+    /// Keep the write queued, and decide in a later turn of the poll loop.
     Wait,
     /// Append nothing, because no client waits any more.
     Discard,

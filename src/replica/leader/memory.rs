@@ -31,7 +31,7 @@ pub(super) fn growth_max(entries: u64, bytes: u64) -> u64 {
 }
 
 impl Leadership {
-    /// Records how many bytes a peer has for keys.
+    /// Records a peer's memory limit for keys, in bytes.
     pub(in crate::replica) fn on_memory_report(&mut self, peer: NodeId, limit: Option<u64>) {
         // A process that reports no limit is not bound by that of an earlier one.
         self.peer_limits.insert(peer, limit.unwrap_or(u64::MAX));
@@ -50,7 +50,7 @@ impl Leadership {
         live_peers.chain(own).filter(|(id, _)| raft.configuration().is_voter(*id))
     }
 
-    /// The live voters that have reached their limit.
+    /// The live voters that have reached their memory limit for keys.
     pub(in crate::replica) fn out_of_memory(
         &self,
         raft: &Raft<impl NodeStorage>,

@@ -74,7 +74,7 @@ pub(super) struct Leadership {
     own_entries: OwnEntries,
     abridger: Abridger,
 
-    /// The bytes that each peer has for keys, from its last heartbeat response.
+    /// Each peer's memory limit for keys in bytes, from its last heartbeat response.
     peer_limits: BTreeMap<NodeId, u64>,
     /// The bytes of memory that were left when a write was rejected close to the limit. Smaller writes are
     /// rejected too, until there is more room than that.

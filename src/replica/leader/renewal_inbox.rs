@@ -75,7 +75,7 @@ impl RenewalInbox {
         }
     }
 
-    /// Whether a barrier is to be started now.
+    /// Whether the leader should now start a read barrier for the renewals that have none.
     pub(crate) fn needs_barrier(&self) -> bool {
         !self.unasked.is_empty() && self.asked.len() < READ_CONTEXTS_ASKED_MAX
     }

@@ -23,8 +23,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Proposes to drop the waiters of each process that has ended, or has been silent or reported as lagging
-    /// for an election timeout.
+    /// Proposes to drop a node's clients from the lock queues if the node's process has ended, or has been silent or
+    /// reported as lagging for an election timeout.
     pub(in crate::replica) fn propose_dropping_waiters(&mut self) -> Result<(), StorageError> {
         if self.is_pending(OwnEntry::DropWaiters) || self.is_paused() {
             return Ok(());

@@ -10,7 +10,8 @@ use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts
 use crate::replica::writes::{WriteClient, Writes};
 use crate::util::time::Millis;
 
-/// This process's waiters, by the sequence number of their write. The limits of the queues bound them.
+/// This node's writes that wait for a lock or a slot, by sequence number. The limits of the lock queues bound their
+/// number.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
     waiting: BTreeMap<u64, Wait>,
@@ -33,7 +34,7 @@ pub(crate) struct Waits {
 struct Wait {
     /// The waiting client, or `None` if it is gone or was answered. The wait itself ends only with a log entry.
     client: Option<WaitingClient>,
-    /// When a `Leave` is next due.
+    /// When this node next submits a `Leave` command, which takes the write out of its lock queue.
     leave_at: Millis,
     /// The sequence number of its last `Leave`.
     leave_seq: Option<u64>,
@@ -192,12 +193,13 @@ impl Waits {
         client.ticket
     }
 
-    /// Answers all clients: this node will not learn their outcome in time.
+    /// Answers all clients that wait for a lock or a slot. Call it when this node will not learn their outcome in time.
     pub(crate) fn give_up_all(&mut self, revision: Index, replies: &mut Vec<Reply>) {
         self.give_up_overdue(Millis::NEVER, revision, replies);
     }
 
-    /// Answers the clients whose `Leave` was not applied in time.
+    /// Answers the clients whose deadline has passed before the `Leave` command could take them out of their lock
+    /// queue.
     pub(crate) fn give_up_overdue(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
         while let Some(&(deadline, seq)) = self.by_deadline.first()
             && deadline <= now

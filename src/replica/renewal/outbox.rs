@@ -12,7 +12,8 @@ use crate::raft::types::Index;
 use crate::replica::io::{NotApplied, Outcome, RenewalCounts, Reply, Ticket};
 use crate::util::time::{LogicalTime, Millis};
 
-/// The waiting renewals of one process. The same limits apply to them as to waiting writes.
+/// The TTL renewals of this node's clients that wait for the leader's decision, whether already sent or not. Their
+/// number and total size have the same limits as those of pending writes.
 #[derive(Debug)]
 pub(crate) struct RenewalOutbox {
     /// The ID of the last renewal. Renewals are counted apart from writes. The count starts at random, so a
