@@ -115,8 +115,9 @@ impl Failure {
         if self.is_from_keva() && self.has_detailed_code() { Failure::failed(self.reason) } else { self }
     }
 
-    /// Corrects the final exit code of a command that runs with `--detailed-exit-codes`. "Not applied" must be true of
-    /// the whole process, not only of its last request: a script may run it again.
+    /// Corrects the final exit code of a command that runs with `--detailed-exit-codes`. The code for "not applied"
+    /// must be true of all that this process did, not only of its last request, because a script may then run the
+    /// command again.
     pub(super) fn with_detailed_code(mut self) -> Failure {
         if self.code == EXIT_NOT_APPLIED {
             if WRITES.may_have_written() {

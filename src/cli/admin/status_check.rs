@@ -34,7 +34,8 @@ const NODE_DOWN: &str = "node-down";
 /// The codes of the problems that only the leader detects. Other nodes report what the leader has told them.
 const JUDGED_BY_LEADER: [&str; 4] = ["node-silent", "node-behind", "disk-hangs", "no-vote-yet"];
 
-/// The problems of the `first` node that are missing in the leader's view.
+/// The problems that the node that was asked `first` reports, but the leader does not. Problems that only the leader
+/// detects are left out, because its own view of them is newer.
 fn missing_problems(leader: &ClusterView, first: &ClusterView) -> Vec<String> {
     let listed = leader.coded_problems();
     let mut missing = Vec::new();

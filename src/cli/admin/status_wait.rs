@@ -51,7 +51,8 @@ pub(super) fn wait_for_pass(client: &mut Client, wait: Duration, is_strict: bool
     }
 }
 
-/// Whether the user must correct the command. Other refusals can come from a proxy whose node is restarting.
+/// Whether waiting cannot fix this error: access was denied, or the request is invalid. Other refusals may be
+/// temporary, because they can come from a proxy whose node is restarting.
 fn is_permanent(error: &Error) -> bool {
     error.is_denied() || error.is_refused(Refusal::Invalid)
 }

@@ -19,7 +19,7 @@ use crate::client::transport::connection::Connection;
 use crate::client::transport::request::{Request, TXN_PATH};
 use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
-/// Largest gap between the cluster's revision and the backup's that is closed with empty transactions.
+/// The most revisions by which a restore raises the cluster's revision to that of the backup, using empty transactions.
 pub(crate) const GAP_MAX: u64 = 100_000;
 /// Most connections that send empty transactions. Together they use half of a node's limit on writes in flight.
 const WRITERS_MAX: u64 = WRITES_IN_FLIGHT_MAX as u64 / 2 / PIPELINE_DEPTH;
@@ -97,7 +97,8 @@ impl Gap {
         Ok(())
     }
 
-    /// Sends pipelines to the client's current node, until the gap is closed or a request fails.
+    /// Sends pipelined empty transactions to the client's current node, until the cluster has reached the target
+    /// revision or a request fails.
     fn send_pipelines(&self, client: &Client, request: &Request, reports: bool) -> io::Result<()> {
         let endpoint = client.endpoint();
         let mut connection = Connection::open(client.host(), endpoint, PIPELINE_TIMEOUT)?;

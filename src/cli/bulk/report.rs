@@ -157,7 +157,8 @@ impl WriteTally {
         }
     }
 
-    /// Counts the key, and names it because its client may still rely on it.
+    /// Counts an overwritten key that had a time to live. A warning names it, because a client may have claimed the key
+    /// and still rely on it.
     fn count_overwritten_expiring(&mut self, line: &Operation) {
         self.written += 1;
         self.overwritten_expiring += 1;

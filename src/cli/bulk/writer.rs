@@ -78,7 +78,7 @@ fn connections_max() -> usize {
 /// batches only wait for each other: they would time out, and delay the writes of other clients.
 struct Window {
     size: usize,
-    /// The longest time of a batch that lets the window grow.
+    /// A batch that finishes within this time raises the limit on batches in flight by one. A slower batch halves it.
     quick: Duration,
 }
 

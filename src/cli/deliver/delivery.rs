@@ -152,7 +152,8 @@ impl<'a, T: Target> Delivery<'a, T> {
         result.map_err(|setback| self.go_back_after(setback))
     }
 
-    /// After [`Setback::Invalid`]: whether the validation also fails without the change. Then the cause may be elsewhere.
+    /// Runs `--validate` again after it has rejected a change, and returns whether it also fails without that change.
+    /// If so, the change may not be the cause.
     pub(super) fn is_invalid_anyway(&mut self) -> Result<bool, Failure> {
         match self.validate(&Unsupervised) {
             Ok(result) => Ok(result.is_err()),

@@ -430,7 +430,7 @@ mod tests {
         NewFile { path, content: b"new", replaces: true, mode: None }
     }
 
-    /// Covers links that appear after the directory was scanned.
+    /// No operation may follow a symbolic link, even one that appears after the directory was scanned.
     #[test]
     fn no_link_is_followed() {
         let inside = tempfile::tempdir().expect("a scratch directory");
@@ -456,8 +456,8 @@ mod tests {
         assert_eq!(fs::read(&secret).expect("it exists"), b"old");
     }
 
-    /// With an access control list, a file's group bits are only a mask. If the list were lost, those bits would let
-    /// the group read.
+    /// A replaced file must keep its access control list. With a list, the file's group bits are only a mask; if the
+    /// list were lost, those bits would let the group read.
     #[test]
     #[cfg_attr(posix_back_end, ignore = "it sets a list in the format of Linux")]
     fn a_file_keeps_its_access_control_list() {

@@ -17,7 +17,8 @@ use crate::client::observer::{Observer, WaitObserver};
 use crate::client::watch::KeySet;
 use crate::client::{Client, Error};
 
-/// The default of `--fallback-after`. An election is shorter.
+/// The default of `--fallback-after`. It is longer than a leader election, so that an election does not count as an
+/// outage.
 pub(super) const FALLBACK_DEFAULT: &str = "2s";
 pub(super) const FALLBACK_HELP: &str = "How long to wait for a majority before older values are used";
 
@@ -28,7 +29,7 @@ pub(super) struct Fallback<'a> {
     pub(super) is_endless: bool,
     /// This host has values from an earlier run.
     pub(super) has_own: bool,
-    /// Whether the keys of a single node can be used.
+    /// Decides whether the keys from a stale read of a single node can be used.
     pub(super) accepts: &'a dyn Fn(&KeySet) -> bool,
 }
 

@@ -272,7 +272,8 @@ fn send(client: &mut Client, batches: &[Vec<PlannedWrite<'_>>]) -> Result<Option
     Ok(revision)
 }
 
-/// Writes one batch. Returns its revision, or `None` if the write was applied but the cluster has forgotten its result.
+/// Writes one batch. Returns its revision, or `None` if the write was applied but the cluster no longer stores its
+/// outcome.
 fn write(client: &mut Client, batch: &[PlannedWrite<'_>]) -> Result<Option<u64>, Failure> {
     let writes: Vec<Write> =
         batch.iter().map(|write| Write::new(operation(write.key, write.value))).collect();

@@ -169,7 +169,8 @@ impl ChangeForm for Value {
     }
 }
 
-/// Calls `take` with the changes of each page that pass the filter. Returns [`Printed::dropped`].
+/// Reads the history page by page, and calls `take` with the changes that pass the filter. Returns how many changes of
+/// the requested revision the history has dropped.
 fn each_page<C: ChangeForm>(
     client: &mut Client,
     query: &Query<'_>,

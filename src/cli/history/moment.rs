@@ -147,7 +147,7 @@ fn leader_time(client: &mut Client) -> Option<Duration> {
     leader_client.call().within(LEADER_TIMEOUT).single_round().wall_clock().ok()
 }
 
-/// The nearest known revisions on both sides of a time.
+/// The last known revision up to a point in time, and the first one after it.
 struct Boundary {
     time_s: u64,
     /// The highest revision that is dated no later than `time_s`, or 0 if none is known.
@@ -171,7 +171,8 @@ impl Boundary {
         }
     }
 
-    /// Adds the changes outside of the scope, and the keys whose last change the history has dropped.
+    /// Narrows the boundary with the timestamps of further writes: the history of all keys, even outside `scope`, and
+    /// for a prefix the last write of each permanent key, which the history may have dropped.
     fn add_other_writes(&mut self, client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
         let query = Query { scope: Scope::All, revision: None, limit: None, with_values: false };
         client.call().each_history_page::<_, Failure>(&query, |_, page: Vec<HistoryChange>| {

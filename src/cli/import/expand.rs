@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::cli::import::entry::{Doubt, Entry};
 
-/// Most bytes that all replacements of a file insert. Each line can multiply the length of the one before.
+/// The most bytes that expanding `${NAME}` references may insert into one file. Without a limit, each line could
+/// multiply the length of the one before.
 const INSERTED_BYTES_MAX: usize = 64 << 20;
 /// The maximum length of a `${...}` reference. This also bounds the depth of defaults within defaults.
 const REFERENCE_BYTES_MAX: usize = 1024;

@@ -232,7 +232,8 @@ fn check_success(exit: &Exit) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    /// Without the ending, an editor cannot detect the file type.
+    /// When a long key is shortened to name the editor's file, its ending, such as `.json`, must stay. An editor
+    /// detects the file type by it.
     #[test]
     fn a_long_key_keeps_its_ending_when_the_cut_is_inside_a_character() {
         // Each "é" takes two bytes, so the last 100 bytes begin in the middle of one.

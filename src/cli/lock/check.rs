@@ -49,7 +49,7 @@ impl CheckOptions {
         self.script.is_some()
     }
 
-    /// The same timing options for another script.
+    /// Returns a copy of these health check options that runs `script` instead.
     pub(super) fn with_script(&self, script: Option<String>) -> CheckOptions {
         CheckOptions { script, ..self.clone() }
     }

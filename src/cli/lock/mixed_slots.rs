@@ -12,7 +12,8 @@ use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::util::holder_name::is_holder_name;
 
-/// The TTL divided by this number is the delay before the lookup, so that a short command costs no additional request.
+/// The TTL divided by this number is the delay before checking whether the lock is held both with and without
+/// `--slots`. The delay saves that request if the user's command ends soon.
 const DELAYS_PER_TTL: u32 = 30;
 const DELAY_MIN: Duration = Duration::from_secs(1);
 

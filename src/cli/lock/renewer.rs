@@ -10,7 +10,8 @@ use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey, RenewerSta
 use crate::client::observer::Silent;
 use crate::client::{Client, Error, Refusal};
 
-/// The time to live that is advised after a loss. It outlasts an election while a sync takes up to 0.7 seconds.
+/// The time to live that a message recommends after a lock was lost. It outlasts a leader election even if a disk sync
+/// takes 0.7 seconds.
 const ADVISED_TTL: Duration = Duration::from_secs(10);
 /// The message for a lock whose key is missing. It also names expiry, because the clock of a paused virtual machine
 /// stands still, so that this host cannot notice one.
@@ -72,7 +73,8 @@ impl Renewer {
         Renewer { ttl: lock.ttl, worker: worker.run(state, move |shared| keep(client, lock, shared)) }
     }
 
-    /// Tells `subscriber` the deadlines, now and after each change, and `None` when the key is gone. It must not block.
+    /// Calls `subscriber` with the lock's deadlines, now and after each change, and with `None` when the lock's key is
+    /// gone. `subscriber` must not block.
     pub(super) fn subscribe(&self, subscriber: impl Fn(Option<Deadlines>) + Send + 'static) {
         let mut state = self.worker.shared.lock();
         state.subscriber = Box::new(subscriber);

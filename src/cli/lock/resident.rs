@@ -12,7 +12,7 @@ use crate::os::resident::Mappings;
 
 /// The wait before the memory is first locked, so that a short command need not read the whole program.
 const FIRST_DELAY: Duration = Duration::from_secs(1);
-/// How often new heaps and stacks are locked too.
+/// How often this process locks its memory into RAM again, to cover new heaps and stacks.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Locks this process's pages into RAM. A separate thread does that, because it waits for the disk.

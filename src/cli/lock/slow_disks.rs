@@ -20,7 +20,8 @@ const SAMPLES: usize = 3;
 /// disks.
 const MEASUREMENT_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// Whether new measurements are blocked. Set during a measurement and its pause, and permanently after the warning.
+/// Whether new measurements of the nodes' disks are blocked. Set during a measurement and the pause after it, and
+/// permanently once the user was warned of slow disks.
 static IS_TAKEN: AtomicBool = AtomicBool::new(false);
 
 /// Warns if the nodes' disks are too slow for the lock's TTL. A separate thread measures them, so that no renewal

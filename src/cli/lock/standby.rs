@@ -46,7 +46,7 @@ impl StandbyHost<'_> {
         }
     }
 
-    /// Fails if this host can never have the addresses.
+    /// Fails if this host can never take the floating IP addresses.
     fn check_addresses(&self) -> Result<(), Failure> {
         self.addresses.map_or(Ok(()), AddressKeeper::check_permanent)
     }
@@ -62,7 +62,7 @@ impl StandbyHost<'_> {
     }
 }
 
-/// Reports and logs the events of the wait.
+/// Reports and logs what happens while a standby host waits for the lock.
 struct Waiter<'a> {
     host: &'a StandbyHost<'a>,
     holders: RefCell<Holders>,

@@ -16,8 +16,8 @@ use crate::os::launch::{Launch, PendingExec};
 
 static CHILDREN: Mutex<Children> = Mutex::new(Children { entries: Vec::new(), is_supervised: false });
 
-/// The purpose of a child process. An adopted orphan that is not in the table counts as part of the user's command,
-/// which is the safer assumption.
+/// The purpose of a child process. An adopted orphan with no recorded role counts as part of the user's command, which
+/// is the safer assumption.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Role {
     Command,
@@ -36,7 +36,7 @@ struct Children {
     is_supervised: bool,
 }
 
-/// A process in the table that is not reaped yet.
+/// A child process that has been started, and is not reaped yet.
 struct Entry {
     pid: Pid,
     role: Role,

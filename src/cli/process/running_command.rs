@@ -41,9 +41,9 @@ const OWN_SIGNAL_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Protection {
     None,
-    /// The command's process group. In a terminal, only the command.
+    /// If `keva` dies, the command's process group is killed. In a terminal, only the command itself is.
     KillSwitch,
-    /// All processes of the command. A guard process kills them.
+    /// If `keva` dies, a guard process kills all processes of the command.
     Guard,
 }
 

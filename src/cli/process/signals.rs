@@ -54,7 +54,8 @@ struct SignalState {
     /// Whether a SIGWINCH waits to be passed on to the command. Some servers are stopped with it. It never ends this
     /// process.
     has_window_change: bool,
-    /// The number of [`Deferral`]s. Without one, a signal ends the process immediately.
+    /// The number of live [`Deferral`]s, which postpone the effect of signals. At zero, a signal ends this process
+    /// immediately.
     deferrals: u64,
     /// How many of the `deferrals` [allow a suspend](Signals::defer_exit).
     exit_deferrals: u64,

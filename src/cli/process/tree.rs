@@ -67,7 +67,8 @@ pub(crate) fn descendants(ancestor: Pid, unrelated: &[Pid]) -> Vec<Pid> {
 mod tests {
     use super::*;
 
-    /// The kernel truncates this name in the middle of its last character.
+    /// A child process must be found even if its name is not valid UTF-8. The kernel truncates the name in this test in
+    /// the middle of its last character.
     #[test]
     fn names_do_not_hide_processes() {
         let directory = tempfile::tempdir().expect("a scratch directory");

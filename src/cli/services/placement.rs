@@ -152,8 +152,8 @@ impl HostArguments {
         Failure::failed(format!("no host reports as {:?}; {}", self.host, describe_hosts(verdicts)))
     }
 
-    /// Prepares the operation for each service of the host. The list is empty if the name is that of a node without
-    /// services.
+    /// Prepares the drain or undrain of the host, for each of its services. The list is empty if the host's name is
+    /// that of a node without services.
     fn prepare_all(&self, client: &mut Client, goal: Goal) -> Result<Vec<Placement>, Failure> {
         let (overview, _) = client.call().services(&[]).map_err(with_advice)?;
         let mut verdicts = overview.services;
@@ -172,7 +172,8 @@ impl HostArguments {
         prepare(client, goal, &verdicts, &self.host)
     }
 
-    /// Advances the operations until all are done at the same time, and prints where each service runs.
+    /// Advances the move, drain or undrain of each service until all are done at the same time, one fails, or `--wait`
+    /// runs out. Then prints where each service runs.
     fn pursue(&self, client: &mut Client, placements: &mut [Placement]) -> Result<(), Failure> {
         let deadline = BootTime::now() + self.wait;
         let mut announced = Vec::new();
@@ -192,12 +193,12 @@ impl HostArguments {
     }
 }
 
-/// The result of advancing each operation once.
+/// The result of advancing the move, drain or undrain of each service by one step.
 #[derive(Default)]
 struct PlacementRound {
     /// A line of output for each service.
     lines: Vec<String>,
-    /// A reason for each operation that is not done.
+    /// For each service whose move, drain or undrain is not done, the reason.
     obstacles: Vec<String>,
     has_failed: bool,
 }
@@ -234,7 +235,8 @@ impl PlacementRound {
     }
 }
 
-/// Prepares the operation for those services that have the host. One refusal stops all, before anything is written.
+/// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, whose lock the host may hold
+/// without reporting. If it is refused for one service, the whole command fails before anything is written.
 fn prepare(
     client: &mut Client,
     goal: Goal,

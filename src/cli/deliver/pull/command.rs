@@ -151,7 +151,8 @@ impl<'a> Reloader<'a> {
         Ok((if is_overdue { None } else { Some(exit) }, text))
     }
 
-    /// Waits until the command is over, or must stop. Returns whether the reason is its timeout.
+    /// Waits for the reload command to end, and begins to stop it if it times out or `has_given_up` returns true.
+    /// Returns whether it has timed out.
     fn stop_if_late(&self, job: &mut Job<'_>, has_given_up: &dyn Fn() -> bool) -> bool {
         let stop_at = self.timeout().map_or(BootTime::NEVER, |timeout| BootTime::now() + timeout);
         let mut warn_at = BootTime::now() + SLOW_AFTER;

@@ -64,8 +64,8 @@ impl<'a> Notes<'a> {
     }
 }
 
-/// The name of an extended attribute for this prefix, since several prefixes may share a directory. It contains a
-/// checksum of the prefix, because the prefix itself can be too long.
+/// The name of an extended attribute for this prefix. Each prefix has its own, because several may share a directory.
+/// The name contains a checksum of the prefix, because the prefix itself can be too long.
 fn attribute(note: &str, prefix: &Prefix) -> String {
     format!("{note}.{:08x}", crc32c::crc32c(prefix.0.as_bytes()))
 }

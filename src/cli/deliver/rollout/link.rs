@@ -61,7 +61,8 @@ pub(in crate::cli::deliver) enum LinkStage {
     #[default]
     EarlyTrial,
     FirstResult,
-    /// The host has reached its first result, or the cluster has denied it access.
+    /// The host has for the first time finished waiting for and trying the newest keys, or the cluster has denied it
+    /// access.
     Following,
 }
 
@@ -92,7 +93,7 @@ struct LinkedService {
     warnings: Warnings,
     /// The directory has no files (see [`Joiner::is_empty`]). It is cleared when the host first holds the rollout lock.
     is_empty: bool,
-    /// The last report says that the host is still waiting or trying.
+    /// Whether this host's last report says that it still waits to try a change, or is trying it.
     is_pending: bool,
 }
 

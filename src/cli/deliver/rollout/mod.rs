@@ -170,8 +170,9 @@ impl AwaitRollout {
     }
 }
 
-/// Suggests `keva rollout` to a user at a terminal if hosts roll this prefix out, since a write has not reached them
-/// yet. Prints nothing if the token may not read their reports.
+/// After `keva push`, tells a user at a terminal that the hosts try the change one at a time, and that `keva rollout`
+/// shows the result. Prints nothing if no host reports a rollout of this prefix, or if the token may not read the
+/// reports.
 pub(super) fn suggest_rollout(client: &Client, prefix: &str) {
     if io::stderr().is_terminal()
         && let Ok(rollout) = Rollout::new(prefix)

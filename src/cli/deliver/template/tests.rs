@@ -378,7 +378,8 @@ fn for_keys(warning: fn(String) -> Warning, keys: &[&str]) -> BTreeSet<Warning> 
     keys.iter().map(|&key| warning(key.to_owned())).collect()
 }
 
-/// The warnings of a template. A second result must have the same, so that none is printed again.
+/// Renders a template, and returns its warnings. Also checks that a second rendering records the same warnings, so that
+/// none is printed again.
 fn warnings_of(source: &str, keys: &[(&str, &str)]) -> BTreeSet<Warning> {
     let entries: Vec<Entry<'_>> =
         keys.iter().map(|&(name, value)| Entry { key: name, name, value: value.as_bytes() }).collect();
@@ -424,7 +425,8 @@ fn a_final_newline_is_noticed_only_if_it_changes_the_result() {
     assert_eq!(warnings_of("{{ keys | tojson }}", &many).len(), newlines::NEWLINE_WARNINGS_MAX);
 }
 
-/// Random chains of filters over random values. The template has none of the forbidden characters.
+/// No chain of filters may let a value add a line or a directive to the output. The test tries random chains and
+/// values. The template's own text has no forbidden character, so any in the output came from a value.
 #[test]
 fn no_value_adds_a_line_or_a_directive() {
     let pieces =

@@ -99,12 +99,12 @@ impl AddressKeeper {
         self.worker.shared.tell_worker(|state| state.begin_order(false));
     }
 
-    /// Whether the last addition or removal is complete.
+    /// Whether the last addition or removal of the floating IP addresses is complete.
     pub(in crate::cli::lock) fn is_settled(&self) -> bool {
         self.worker.shared.lock().is_settled
     }
 
-    /// Why this host cannot have the addresses now.
+    /// Why this host cannot take the floating IP addresses now.
     pub(in crate::cli::lock) fn obstacle(&self) -> Option<Obstacle> {
         let state = self.worker.shared.lock();
         // The lifetime of an address is at most half the TTL.

@@ -99,7 +99,8 @@ struct PeriodRun {
 }
 
 impl PeriodRun {
-    /// Reports this call of the job for `--service`. `revision` is set if this host has created the period's key.
+    /// Reports for `--service` that `keva once` was invoked in this period. `revision` is set if this host has created
+    /// the period's key.
     fn report_call(&self, revision: Option<u64>) {
         report(|status, now| status.call(now, &self.name, self.late_after, revision));
     }

@@ -69,8 +69,8 @@ impl Period {
         }
     }
 
-    /// The time to live of a period's key. It is long enough for the period to end on every host, and for the latest
-    /// request after that.
+    /// The time to live of the key that marks a period's job as taken. The key must last until the period has ended on
+    /// every host, plus the longest delay with which a host may still start that job.
     pub(super) fn ttl(self) -> Duration {
         let spread = if self.is_local() { ZONE_SPREAD } else { 0 };
         Duration::from_secs((self.seconds + spread).unsigned_abs()) + 2 * self.skew_max() + self.delay_max()

@@ -31,7 +31,7 @@ impl AccessSource {
         [local, request.name.access_path()].into_iter().find(|path| path.exists())
     }
 
-    /// `None` if the service has no access file.
+    /// Finds and reads the access file for the service. Returns `None` if the service has none.
     pub(super) fn read(
         request: &InstallRequest,
         service_user_id: u32,

@@ -26,7 +26,8 @@ pub(super) struct Account<'a> {
 }
 
 impl<'a> Account<'a> {
-    /// Asks the program `id`, because a static `keva` does not see the users of a directory service.
+    /// Looks up a user by name. It runs the program `id`, because a statically linked `keva` does not see the users of
+    /// a directory service.
     pub(super) fn find(name: &'a str, signals: &'a Signals) -> Result<Account<'a>, Failure> {
         let read_id = |option| {
             let output = capture(&["id", option, name], TOOL_TIMEOUT, signals).map_err(|error| {

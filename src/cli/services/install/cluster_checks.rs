@@ -64,7 +64,8 @@ fn check_prefix(wrapper: &Wrapper, client: &mut Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a service that another host runs in another way. With two locks, both hosts would be active.
+/// Refuses the installation if another host runs this service with a different `keva` command or a different lock. With
+/// two locks, both hosts would be active.
 fn check_other_hosts(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
     let name = &request.name;
     let folder = folder_of(name.as_str());

@@ -69,7 +69,8 @@ impl PlannedFile {
 pub(super) struct GeneratedUnit(String);
 
 impl GeneratedUnit {
-    /// `None` if the file does not exist. Fails for a file from another source, which Keva must not touch.
+    /// Reads a unit file that `keva service install` has written. Returns `None` if the file does not exist. Fails for
+    /// a file from another source, which Keva must not touch.
     pub(super) fn read(path: &Path) -> Result<Option<GeneratedUnit>, Failure> {
         let shown = path.display();
         let text = match read_small(path) {

@@ -1,6 +1,7 @@
-//! The guards that a service leaves on units that it no longer runs.
+//! Finds the guard drop-ins that a service leaves on systemd units that it no longer runs. A guard drop-in lets its
+//! unit start only on the host that holds the lock.
 //!
-//! Keva never deletes a guard. Without it, the unit could mount a shared disk here while another host uses that.
+//! Keva never deletes a guard drop-in. Without it, the unit could mount a shared disk that another host is using.
 
 use std::fs;
 
@@ -9,7 +10,7 @@ use crate::cli::services::install::names::{ServiceName, UNIT_DIRECTORY};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::shell_word;
 
-/// The units that have a guard of the service.
+/// The systemd units that have a guard drop-in of the service, which lets them start only on the lock's holder.
 pub(super) fn guarded_units(service: &ServiceName) -> Vec<String> {
     let mut units = Vec::new();
     for entry in fs::read_dir(UNIT_DIRECTORY).into_iter().flatten().flatten() {
@@ -22,7 +23,8 @@ pub(super) fn guarded_units(service: &ServiceName) -> Vec<String> {
     units
 }
 
-/// Says how to free the units that have a guard of the service, except its present `members`.
+/// Warns of systemd units that a guard drop-in of the service still blocks, although they are no longer among its
+/// `members`. The warning says how to unblock them.
 pub(super) fn warn_of_leftover_guards(service: &ServiceName, members: &[String]) {
     let mut units = guarded_units(service);
     units.retain(|unit| !members.contains(unit));

@@ -36,7 +36,8 @@ pub(super) struct InstallOptions {
 }
 
 impl InstallOptions {
-    /// Joins the options before the wrapper's first word with the `later` ones.
+    /// Merges the options of `install` that precede the wrapper's command line with the `later` ones, which were found
+    /// inside it.
     pub(super) fn join(self, later: InstallOptions) -> Result<InstallOptions, Failure> {
         Ok(InstallOptions {
             user: only_one("--user", self.user, later.user)?,

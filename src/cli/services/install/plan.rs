@@ -20,12 +20,14 @@ use crate::cli::terminal::table::shell_word;
 /// How long to wait for a service to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
-/// See the module documentation.
+/// The changes that `keva service install` makes on this host: the files to write, and the units to stop, disable and
+/// enable.
 pub(super) struct InstallPlan<'a> {
     request: &'a InstallRequest,
-    /// The units from `--unit`. It is empty for other services.
+    /// What is known about the systemd units that `--unit` names. It is empty for a service without that option.
     group: Inspection,
-    /// In the order of their replacement. The service's unit is the last, because it needs the others.
+    /// The files to install, in the order in which they are written. The service's unit is the last, because it needs
+    /// the others.
     files: Vec<PlannedFile>,
 }
 
@@ -73,7 +75,8 @@ impl<'a> InstallPlan<'a> {
         self.files.iter().all(PlannedFile::is_current)
     }
 
-    /// Does everything except the start.
+    /// Installs and enables the service, but does not start it. If any file must change, the old service is stopped
+    /// first.
     pub(super) fn apply(&self, systemctl: Systemctl<'_>) -> Result<(), Failure> {
         let unit = self.request.enabled_unit();
         if !self.is_current() {
@@ -111,7 +114,7 @@ impl<'a> InstallPlan<'a> {
         }
     }
 
-    /// The advice after a failed start.
+    /// The advice for a service that was installed but has failed to start: how to retry, or to undo the installation.
     pub(super) fn way_back(&self) -> String {
         let name = &self.request.name;
         let mut advice = format!(

@@ -2,13 +2,14 @@
 
 use std::ffi::OsStr;
 
-/// The value of a setting such as `ExecStart=`.
+/// Quotes a command line as the value of a systemd setting such as `ExecStart=`.
 pub(super) fn unit_command(words: &[impl AsRef<OsStr>]) -> String {
     let quoted: Vec<String> = words.iter().map(|word| unit_word(word.as_ref().as_encoded_bytes())).collect();
     quoted.join(" ")
 }
 
-/// One word. The result is ASCII, because systemd refuses a line with invalid UTF-8, and with some valid characters.
+/// Quotes one word of a command line for a unit file. The result is ASCII, because systemd refuses a line with invalid
+/// UTF-8, and even with some valid characters.
 fn unit_word(word: &[u8]) -> String {
     let mut escaped = String::new();
     for &byte in word {

@@ -20,7 +20,7 @@ pub(super) struct InstallRequest {
 }
 
 impl InstallRequest {
-    /// `words` are the rest of the command line, after `name` and `options`.
+    /// Parses and checks the command line of `keva service install`. `words` are its rest, after `name` and `options`.
     pub(super) fn parse(
         name: &ServiceName,
         options: &InstallOptions,

@@ -16,11 +16,12 @@ use crate::client::services::reported_name;
 use crate::services::HostState;
 use crate::util::text::for_terminal;
 
-/// How long the host may take to become active or ready.
+/// How long `keva service install` waits for the cluster to show this host as active or ready.
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// The additional time for each `--unit`. It is systemd's default limit for a start.
+/// The time that each `--unit` adds to the wait for the service to start. It is systemd's default start timeout.
 const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long a program must stay active. One with a wrong option is active for a moment too.
+/// How long the service's program must stay active for its start to count as a success. Even a program with a wrong
+/// option is active for a moment before it exits.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 /// After this time, the user is told what the command waits for.
 const NOTICE_AFTER: Duration = Duration::from_secs(5);
@@ -28,11 +29,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How many lines of the journal are shown after a failure.
 const LOG_LINES_MAX: usize = 10;
 
-/// What the cluster says of this host.
+/// The state of the newly started service on this host, as the cluster shows it.
 enum StartProgress {
     Active,
     Ready,
-    /// It is neither, for this reason.
+    /// The host is neither active nor ready yet. The text says why.
     Pending(String),
 }
 

@@ -68,7 +68,8 @@ impl Uninstall {
         }
     }
 
-    /// Deletes this host's record, with the service's own token and nodes.
+    /// Deletes the key that records the service's past runs on this host. It connects with the service's own token and
+    /// endpoints.
     fn delete_record(&self, key: &str, service: &GeneratedUnit) -> Result<(), Failure> {
         let endpoints = service.value(ENDPOINT_SETTING).unwrap_or_default().split_terminator(',');
         let mut options = ClientOptions::of_service(endpoints.map(String::from).collect(), self.timeout);

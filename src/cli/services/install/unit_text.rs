@@ -10,10 +10,12 @@ use crate::cli::services::install::quoting::unit_command;
 use crate::cli::services::install::request::InstallRequest;
 use crate::services::Kind;
 
-/// Starts the user's program without `CAP_KILL`. Keva itself withholds the capabilities for addresses.
+/// The command prefix that starts the user's program without `CAP_KILL`. It need not drop the capabilities for floating
+/// addresses, because Keva itself withholds those.
 const WITHOUT_CAP_KILL: [&str; 3] = ["setpriv", "--inh-caps=-kill", "--"];
 
-/// Starts a command without the capabilities for addresses, which systemd gives to all commands of the unit.
+/// The command prefix that drops the capabilities for managing floating addresses, which systemd gives to all commands
+/// of the unit.
 const WITHOUT_ADDRESS_CAPS: [&str; 3] = ["setpriv", "--inh-caps=-net_admin,-net_raw", "--"];
 
 /// The text of `keva-NAME.service`. `members` are the full names of the units from `--unit`.
@@ -51,14 +53,15 @@ pub(super) fn service_text(request: &InstallRequest, members: &[String], has_acc
     text
 }
 
-/// The text of `keva-NAME.timer`. It is not persistent: another host has run the job while this one was off.
+/// The text of `keva-NAME.timer`. The timer does not catch up on runs that it missed while this host was off, because
+/// another host has run the job then.
 pub(super) fn timer_text(request: &InstallRequest, time: &str) -> String {
     let mut text = format!("{HEADER}\n[Unit]\nDescription=Keva job {}\n", request.name);
     text += &format!("\n[Timer]\nOnCalendar={time}\nAccuracySec=1s\n");
     text + "\n[Install]\nWantedBy=timers.target\n"
 }
 
-/// When the unit starts at boot. At shutdown, the order is reversed.
+/// The lines of the unit file that order its start relative to other units. At shutdown, systemd reverses the order.
 fn ordering(request: &InstallRequest, members: &[String]) -> String {
     let mut text = String::new();
     let mut earlier = Vec::new();

@@ -67,7 +67,8 @@ impl Wrapper {
         Ok((wrapper, options))
     }
 
-    /// A unit does not start in the user's working directory.
+    /// Refuses relative paths in the wrapper's options and for its program, because the systemd unit will not start in
+    /// the user's working directory.
     fn refuse_relative_paths(&self) -> Result<(), Failure> {
         let mut paths: Vec<PathBuf> = Vec::new();
         for argument in self.definition.get_arguments() {
@@ -148,7 +149,8 @@ impl Wrapper {
         self.values("command").map(OsStr::to_owned).collect()
     }
 
-    /// The words before `--`. The options are sorted, so that another order of them restarts no service.
+    /// The words of the wrapper's command line before `--`. The options are sorted, so that installing again with the
+    /// same options in another order does not restart the service.
     ///
     /// `--unit` is left out: its value may be an alias, which `systemctl disable` deletes.
     pub(super) fn words(&self) -> Vec<OsString> {
