@@ -41,13 +41,13 @@ pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
 pub const CONDITION_REVISIONS_MAX: usize = 16;
 /// Longest `Idempotency-Key`, in bytes. A UUID or a SHA-256 in hexadecimal fits.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
-/// How long an outcome is kept under its idempotency key, in milliseconds of logical time, unless a limit
-/// below evicts it first. Clients must stop retrying before then.
+/// How long an outcome is kept under its idempotency key, in milliseconds of logical time, unless a limit on the number
+/// or size of outcomes evicts it first. Clients must stop retrying before then.
 pub const IDEMPOTENCY_MS_MIN: u64 = 10 * 60 * 1000;
-/// Most stored outcomes, to bound memory and snapshots. Above this, the oldest is evicted.
-/// So outcomes last their ten minutes at up to 109 such writes per second.
+/// Most outcomes of writes that are stored under idempotency keys, to bound memory and snapshots. Above this, the
+/// oldest is evicted. At up to 109 such writes per second, each outcome is kept for the full ten minutes.
 pub const IDEMPOTENCY_RECORDS_MAX: usize = 64 << 10;
-/// Most bytes of all stored outcomes. Above this, the oldest is evicted.
+/// Most bytes of all outcomes that are stored under idempotency keys. Above this, the oldest is evicted.
 pub const IDEMPOTENCY_BYTES_MAX: usize = 16 << 20;
 /// Largest stored outcome, in bytes, so that one outcome cannot evict all others. A transaction with an
 /// idempotency key that would read more is refused.
@@ -66,10 +66,10 @@ pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
 pub const SLOTS_MAX: u32 = 1_000;
 /// Most waiters in the queue of one lock.
 pub const LINE_WAITERS_MAX: usize = 1_024;
-/// Most bytes of memory for the waiters of all queues. One entry may grant them all.
+/// Most bytes of memory for the waiters of all locks. A single log entry may grant all of them their locks.
 pub const LINES_BYTES_MAX: u64 = 4 << 20;
-/// How many of the latest grants can be undone because their client is gone. The key of an older one stays
-/// until it expires.
+/// How many of the latest grants of locks to waiters can be undone because their client is gone. The key of an older
+/// one stays until it expires.
 pub const RECENT_GRANTS_MAX: usize = 1_024;
 /// Bytes for the versions of all keys, until `keva history --keep` sets another size.
 pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
@@ -211,11 +211,13 @@ pub const ADDRESS_TIMEOUT_MS: u64 = 10_000;
 pub const PEER_REDIAL_MS_MAX: u64 = 1_000;
 /// A link that closes within this many milliseconds counts as a failed attempt, so the backoff keeps growing.
 pub const PEER_SETTLED_MS: u64 = 1_000;
-/// A peer whose host acknowledges no data for this many heartbeat intervals is dialled again, within the
-/// bounds below. TCP doubles its retransmission timeout, and would notice late that the network is back.
+/// A peer whose host acknowledges no data for this many heartbeat intervals is dialled again, within the bounds
+/// `PEER_SILENCE_MS_MIN` and `PEER_SILENCE_MS_MAX`. TCP doubles its retransmission timeout, and would notice late that
+/// the network is back.
 pub const PEER_SILENCE_HEARTBEATS: u64 = 3;
-/// Upper bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. A host that sends nothing for this long and
-/// ignores keepalive probes also counts as gone.
+/// Longest time that a link waits for the peer's host to acknowledge data, in milliseconds: see
+/// [`PEER_SILENCE_HEARTBEATS`]. A host that sends nothing for this long and ignores keepalive probes also counts as
+/// gone.
 pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
 /// When links time out repeatedly, their timeout grows by up to this factor. The result stays below an
 /// election timeout. Otherwise, after a longer partition, queued heartbeats would make followers wait for a
@@ -240,22 +242,21 @@ pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The cost of examining one change, in bytes of `WATCH_BYTES_PER_TURN_MAX`.
 pub const WATCH_CHANGE_BYTES: usize = 64;
-/// Most streams written and waiting requests answered in one turn. Each needs a system call.
+/// Most streams written and long polls answered in one turn. Each needs a system call.
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
 /// Most changes that one lagging watcher examines before the next watcher is served.
 pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
 /// A watch stream that was idle for this many milliseconds gets a keepalive: a comment line with the revision. Users
 /// rely on one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
-/// Replaces `WATCH_COMMENT_MS` for a stream whose request has the header `Keva-Heartbeat`.
+/// Milliseconds after which an idle watch stream gets a keepalive, if its request has the header `Keva-Heartbeat`.
 pub(crate) const WATCH_HEARTBEAT_MS: u64 = 750;
 /// The keepalive comments of idle watch streams are due at multiples of this many milliseconds. Many streams can then
 /// share one read barrier, the check that this node has missed no change.
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// Bytes of a backup or a streamed listing that are encoded at once. One large value can exceed this.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
-/// Most watches and waiting requests on one node. Above this, clients get 503. Every connection must be able
-/// to watch.
+/// Most watches and long polls on one node. Above this, clients get 503. Every connection must be able to watch.
 pub const WATCHERS_MAX: usize = 128 << 10;
 /// Longest time that a request may wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 300_000;
@@ -285,8 +286,8 @@ pub const SNAPSHOT_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 1 << 
 /// Bytes in one snapshot chunk: the unit of checksums, of messages and, unless the log grows fast, of syncs.
 /// Larger chunks slow down the log's syncs.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-/// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal,
-/// up to the maximum.
+/// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal, up to
+/// `REFUSAL_PAUSE_MS_MAX`.
 pub const REFUSAL_PAUSE_MS_MIN: u64 = 100;
 /// Bytes of a new snapshot that one turn normally writes. This needs at most one sync.
 pub const SNAPSHOT_SLICE_BYTES: usize = 256 << 10;

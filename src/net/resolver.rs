@@ -135,7 +135,7 @@ impl PeerAddress {
         self.trying_since.is_some_and(|since| now - since >= timeout_ms)
     }
 
-    /// Starts the timeout, unless it is already running.
+    /// Starts the timeout for connecting to this address, unless it is already running.
     pub fn begin_attempt(&mut self, now: Millis) {
         if self.trying_since.is_none() {
             self.trying_since = Some(now);
@@ -149,7 +149,7 @@ impl PeerAddress {
         self.current = if self.addresses.is_empty() { 0 } else { (self.current + 1) % self.addresses.len() };
     }
 
-    /// Resets the timeout. Earlier failures still count towards the next lookup.
+    /// Resets the timeout for connecting to this address. Earlier failures still count towards the next lookup.
     pub fn reset_timeout(&mut self) {
         self.trying_since = None;
     }
@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(address.current(), Some(second));
     }
 
-    /// The caller continues at once, and collects the result later.
+    /// A DNS lookup runs in the background: the caller continues at once, and collects the result later.
     #[test]
     fn a_lookup_does_not_block() {
         let mut address = PeerAddress::new("no such name", 370);

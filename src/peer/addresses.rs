@@ -132,7 +132,7 @@ impl Addresses {
         }
     }
 
-    /// Dials next at an address that was added before.
+    /// Makes the next attempt dial `address`, if that is one of the peer's known addresses.
     pub(super) fn switch_to(&mut self, address: SocketAddr) {
         if let Some(kind) = self.find(&host_of(address), address.port()) {
             self.current = kind;

@@ -137,7 +137,7 @@ pub enum Greeting {
     Refusal(String),
     /// From the node that dialled: starts the encryption handshake.
     Opening(Vec<u8>),
-    /// From the node that accepted: completes that handshake. Everything after it is encrypted.
+    /// From the node that accepted: completes the encryption handshake. Everything after it is encrypted.
     Answer(Vec<u8>),
 }
 

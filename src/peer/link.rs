@@ -274,14 +274,14 @@ impl Link {
         Greeting::Opening(opening).encode(self.output.tail());
     }
 
-    /// On the accepting side: checks the opening and queues the answer.
+    /// On the accepting side: checks the first message of the encryption handshake, and queues the answer.
     pub(super) fn accept_seal(&mut self, secrets: &Keyring, opening: &[u8]) -> Result<(), SealError> {
         let (seal, answer) = Seal::accept(secrets, opening)?;
         Greeting::Answer(answer).encode(self.wire.tail());
         self.start_encryption(seal)
     }
 
-    /// On the dialling side: checks the answer.
+    /// On the dialling side: checks the answer in the encryption handshake, and turns encryption on.
     pub(super) fn finish_seal(&mut self, answer: &[u8]) -> Result<(), SealError> {
         let opening = std::mem::take(&mut self.seal);
         let seal = opening.finish(answer)?;
@@ -343,7 +343,7 @@ mod tests {
     use super::*;
     use crate::net::socket::{Network, Tcp};
 
-    /// The advice about ports is given only if the host accepted the connection.
+    /// The error for a link that times out mentions `keva_port` only if the host has accepted the TCP connection.
     #[test]
     fn a_dead_host_and_a_wrong_port_give_different_errors() {
         let poll = mio::Poll::new().expect("a poll");

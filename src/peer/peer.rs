@@ -14,7 +14,7 @@ use crate::util::time::Millis;
 /// Two link timeouts of a peer count as a series if they are less than this many milliseconds apart.
 pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 
-/// Why a peer is in the table. `discovery.rs` describes how the kind changes.
+/// Why this node keeps track of a peer. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum PeerKind {
     /// A member of the cluster, which is always redialled. Nodes of the configuration file, and nodes that have
@@ -128,7 +128,7 @@ impl Peer {
         }
     }
 
-    /// Whether the peer stays in the table, and is redialled, when it has no link.
+    /// Whether the peer is kept and redialled when it has no link.
     pub(super) fn is_wanted(&self) -> bool {
         matches!(self.kind, PeerKind::Member | PeerKind::Contact)
     }
@@ -151,7 +151,7 @@ impl Peer {
         self.is_wanted() && self.incoming.is_none()
     }
 
-    /// Whether the peer can leave the table: it is no longer redialled, and has no link left.
+    /// Whether this node can drop the peer: it is no longer redialled, and has no link left.
     pub(super) fn is_removable(&self) -> bool {
         !self.is_wanted() && self.incoming.is_none() && self.outgoing_link().is_none()
     }
@@ -179,7 +179,7 @@ impl Peer {
         self.addresses.add_reported(&member.address, member.keva_port);
     }
 
-    /// Schedules the next attempt for `until`.
+    /// Schedules the next attempt to dial the peer for `until`.
     pub(super) fn dial_at(&mut self, until: Millis) {
         let is_refused = matches!(self.outgoing, Outgoing::Waiting { is_refused: true, .. });
         self.outgoing = Outgoing::Waiting { until, is_refused };

@@ -33,8 +33,8 @@ use crate::util::time::Millis;
 pub const PEER_GREETINGS_MAX: usize = 32;
 /// Most bytes read from one peer in one turn, so that one peer cannot delay the others.
 pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;
-/// Lower bound for [`PEER_SILENCE_HEARTBEATS`], in milliseconds. Networks lose a few packets in a row, and
-/// processes pause briefly.
+/// Shortest time that a link waits for the peer's host to acknowledge data, in milliseconds: see
+/// [`PEER_SILENCE_HEARTBEATS`]. A link should survive a few lost packets or a brief pause.
 pub const PEER_SILENCE_MS_MIN: u64 = 500;
 
 /// Milliseconds between two [`PeerEvent::Sending`] while a long message arrives. This is below the shortest election
@@ -143,7 +143,7 @@ pub struct Peers {
     silence_ms: u64,
     /// The earliest time at which more nodes to contact may be added.
     pub(super) next_search_at: Millis,
-    /// When the configured names are next compared with the table.
+    /// When to check next whether a configured node is missing from the known peers.
     pub(super) next_comparison_at: Millis,
     pub(super) rng: Rng,
     pub(super) unknown_sender_warnings: Throttle,
@@ -166,7 +166,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Creates the table with the `configured` nodes, whose IDs are not known yet. Dialling starts with the
+    /// Creates the list of peers with the `configured` nodes, whose IDs are not known yet. Dialling starts with the
     /// first [`Peers::handle_deadline`].
     ///
     /// `heartbeat_ms` is the heartbeat interval. Within fixed bounds it also limits the backoff, so that a

@@ -40,7 +40,7 @@ pub enum Seal {
     /// The link is plaintext.
     #[default]
     None,
-    /// This side has sent the opening.
+    /// This side has sent the first message of the encryption handshake.
     Opening(Box<HandshakeState>),
     /// The handshake is complete: only the two nodes can read the link.
     Established(Box<Channel>),
@@ -258,7 +258,8 @@ mod tests {
         assert_eq!(opened(&mut dialler, &back), (b"received".to_vec(), Ok(())));
     }
 
-    /// Earlier releases, and builds without TLS, use the default ciphers.
+    /// This build's cipher implementation must work with the default one, even after a change of keys. Earlier
+    /// releases, and builds without TLS, use the default one.
     #[test]
     fn both_sets_of_ciphers_agree_through_a_change_of_keys() {
         let secret = Secret::random();

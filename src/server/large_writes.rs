@@ -14,7 +14,7 @@ use crate::server::node::Node;
 use crate::util::fair_queue::{ClientId, FairQueue};
 use crate::util::time::Millis;
 
-/// The large writes of a node. At most one of each connection waits.
+/// The large writes of a node. Each connection has at most one of them waiting to start.
 #[derive(Debug, Default)]
 pub(super) struct LargeWrites {
     waiting: BTreeMap<Ticket, WaitingWrite>,

@@ -62,7 +62,7 @@ pub enum Step {
     /// Proposes or forwards the waiting writes. Collects the messages that need no sync, such as the leader's
     /// new entries.
     Collect,
-    /// Sends those messages.
+    /// Sends the messages that need no sync to the peers.
     Send,
     /// Takes the result of a finished sync, and starts the next one unless a sync is still running. One sync
     /// covers everything written since the previous one started. Then applies the committed entries.

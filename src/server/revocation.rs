@@ -62,21 +62,21 @@ const BARRIER_WAIT_MS_MAX: u64 = 2_000;
 #[derive(Debug, Default)]
 pub(super) struct Revocation {
     trusted_until: Millis,
-    /// When the barrier in the background started, if one is running.
+    /// When the background read barrier started, if one is running.
     renewing_since: Option<Millis>,
-    /// When the next barrier in the background is due.
+    /// When the next background read barrier, which confirms the stored tokens, is due.
     renew_at: Millis,
     /// Until this time, background read barriers keep running because a client has recently used a token.
     in_use_until: Millis,
-    /// A barrier has failed, and no leader was heard since.
+    /// A read barrier has failed, and no leader was heard after that.
     is_cut_off: bool,
     pub(super) at_barrier: BTreeMap<Ticket, RequestAtBarrier>,
 }
 
-/// A request that waits for a barrier.
+/// A request that waits for a read barrier.
 #[derive(Debug)]
 pub(super) struct RequestAtBarrier {
-    /// When its barrier started.
+    /// When the request's read barrier started.
     since: Millis,
     action: Action,
 }
@@ -91,7 +91,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// The deadline of the barrier that the request must wait for, if any.
+    /// The deadline of the read barrier that the request must wait for, if any.
     pub(super) fn barrier_deadline(&self, ticket: Ticket, action: &Action) -> Option<Millis> {
         let depends_on_state = self.depends_on_state(action);
         if !self.context.access.asks_for_tokens() && !depends_on_state {
@@ -220,7 +220,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Continues a request whose barrier has ended with `reply`.
+    /// Starts or refuses a request that has waited for a read barrier. `reply` is the barrier's result.
     fn release(&mut self, request: RequestAtBarrier, reply: Reply) {
         let RequestAtBarrier { since, action } = request;
         let Reply { ticket, outcome, .. } = reply;
@@ -374,7 +374,7 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// When the next barrier in the background is due.
+    /// When to start the next background read barrier, which confirms that this node's tokens are up to date.
     pub(super) fn trust_deadline(&self) -> Option<Millis> {
         let is_needed =
             self.context.access.asks_for_tokens() && self.stores_tokens() && self.stop_by.is_none();

@@ -165,7 +165,7 @@ impl Scans {
         !self.ready.is_empty()
     }
 
-    /// Sends the next piece to some of the clients that are ready for it.
+    /// Sends the next piece of a backup or listing to some of the clients that are ready for it.
     pub fn advance<S: NodeStorage>(
         &mut self,
         now: Millis,
@@ -225,7 +225,7 @@ impl Scans {
         }
     }
 
-    /// Frees what a client's stream holds, if there is one.
+    /// Ends the backup or streamed listing of this request, if there is one, and frees its resources.
     pub fn forget<S: NodeStorage>(&mut self, ticket: Ticket, replica: &mut Replica<S>) {
         if let Some(scan) = self.running.remove(&ticket) {
             self.ready.retain(|ready| *ready != ticket);

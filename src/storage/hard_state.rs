@@ -43,7 +43,7 @@ const SLOT_OFFSETS: [usize; 2] = [0, 4096];
 /// The size of one copy of the hard state: one sector, which most disks write atomically.
 const SLOT_BYTES: usize = 512;
 const FILE_BYTES: usize = 8192;
-/// How many processes are remembered.
+/// How many of the node's latest runs have their random ID recorded in the hard state.
 const PROCESSES: usize = 32;
 
 /// How far the log is durable.
@@ -84,7 +84,7 @@ pub(crate) struct Slot {
     pub(crate) exclusion: Option<Exclusion>,
     /// The number in the names of the files that are being set aside. 0 when none are.
     pub(crate) setting_aside: u64,
-    /// The random IDs of the last processes, at incarnation modulo [`PROCESSES`]. 0: unknown.
+    /// The random IDs of the node's latest runs, indexed by the count of starts modulo [`PROCESSES`]. 0: unknown.
     pub(crate) processes: [u64; PROCESSES],
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct FoundSlots {
     pub(crate) slot: Slot,
     /// The position of the chosen copy: 0 or 1.
     chosen: usize,
-    /// Which of the two is damaged, if one is.
+    /// Which of the two copies of the hard state is damaged, if one is.
     pub(crate) damaged: Option<usize>,
     /// The name of the row in [`HARD_STATE_CASES`].
     case: &'static str,
@@ -127,19 +127,20 @@ impl Slot {
         }
     }
 
-    /// This slot after the start of another process.
+    /// Returns this record, updated for a new start of the node as `process_id`.
     pub(crate) fn started(mut self, process_id: ProcessId) -> Slot {
         self.incarnation = process_id.incarnation;
         self.processes[position(process_id.incarnation)] = process_id.process;
         self
     }
 
-    /// The process that started last.
+    /// The ID of the node's latest run.
     pub(crate) fn process_id(&self) -> ProcessId {
         ProcessId { incarnation: self.incarnation, process: self.processes[position(self.incarnation)] }
     }
 
-    /// Whether the given process may have run on the directory: it is recorded, or too old to be remembered.
+    /// Whether this run of the node may have used this directory: the run is recorded, or the record for its start is
+    /// unknown or already overwritten.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
         if process_id.incarnation > self.incarnation {
             return false;
@@ -151,7 +152,7 @@ impl Slot {
         is_unknown || recorded == process_id.process
     }
 
-    /// Whether the given process is recorded as having run on the directory before the latest one.
+    /// Whether `process_id` is recorded as a run of the node in this directory, before the latest run.
     pub(crate) fn has_had(&self, process_id: ProcessId) -> bool {
         let recorded = self.processes[position(process_id.incarnation)];
         process_id.incarnation < self.incarnation && recorded != 0 && recorded == process_id.process

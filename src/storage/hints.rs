@@ -41,7 +41,7 @@ pub(crate) struct Hints<D: Directory> {
     pub(crate) previous_rights: Option<FileRights>,
     pub(crate) rights: Option<FileRights>,
     written_rights: Option<FileRights>,
-    /// Rounds until the next write may follow.
+    /// Maintenance rounds until the hints file may be written again.
     pause: u32,
     /// Maintenance rounds since the oldest write of the hints that may still be only in the page cache.
     cached_rounds: Option<u32>,
@@ -97,8 +97,8 @@ impl<D: Directory> Hints<D> {
         self.write_new_rights(log, slot)
     }
 
-    /// Queues a write of the hints file if it lacks the digest of the current access rights. That happens once in a
-    /// process.
+    /// Queues a write of the hints file if it lacks the digest of the current access rights. That happens once in each
+    /// run of the node.
     pub(crate) fn write_new_rights(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         if self.rights == self.written_rights {
             return Ok(());

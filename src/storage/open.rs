@@ -268,8 +268,8 @@ impl<D: Directory> Startup<D> {
         Ok(Some(file))
     }
 
-    /// Why the log cannot be recovered, if that is known already: all of it is gone, or the last process
-    /// began to set it aside.
+    /// Why the log cannot be recovered, if that is known already: all of it is gone, or the node's previous run began
+    /// to set it aside.
     fn interrupted_or_lost(&self, slot: &Slot, decision: DirectoryDecision) -> Option<StorageError> {
         let detail = if slot.setting_aside != 0 {
             "the last start has begun to set the files aside".to_owned()
@@ -340,8 +340,8 @@ impl<D: Directory> Startup<D> {
         Ok(RecoveredLog::empty(first))
     }
 
-    /// Adopts the unused spare files of the last process, so that their space is still reserved if the disk
-    /// is full.
+    /// Adopts the unused spare files of the node's previous run, so that their space is still reserved if the disk is
+    /// full.
     fn open_spares(&self, segment_bytes: usize) -> Result<SpareFiles<D>, StorageError> {
         let mut spare = SpareFiles::none(&self.directory, segment_bytes);
         let names = self.directory.list()?;

@@ -52,7 +52,7 @@ pub struct TornTail {
     pub file: String,
     /// Where the cut is, in bytes.
     pub offset: usize,
-    /// Bytes from there to the last byte that is known to be from the interrupted write.
+    /// Bytes from the cut to the last byte that is known to be from the interrupted write.
     pub bytes: usize,
 }
 
@@ -328,8 +328,8 @@ fn check_beginning<D: Directory>(first: &Segment<D>, snapshot: Option<EntryId>) 
     Err(damaged(&first.file.path, 0, detail))
 }
 
-/// Classifies the end of the records, and repairs a torn tail. Entries up to `synced_upto` are known to have
-/// been durable.
+/// Decides whether a segment's records end normally, in a torn write or in lost data, and repairs a torn tail. Entries
+/// up to `synced_upto` are known to have been durable.
 fn settle_tail<D: Directory>(
     segment: &mut Segment<D>,
     successor: Option<Index>,

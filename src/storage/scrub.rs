@@ -29,7 +29,7 @@ pub(crate) enum Scrub {
     Log { next: Index },
     /// At this offset in the content of the snapshot that ends with `last`.
     Snapshot { last: EntryId, offset: u64 },
-    /// Between passes, with this many calls left until the next one.
+    /// Between passes, with this many maintenance rounds left until the next one.
     Rest { calls: u32 },
 }
 

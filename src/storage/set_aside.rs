@@ -90,7 +90,7 @@ pub(crate) fn set_aside<D: Directory>(
     Ok((report, hard_state.slot.durable.segment_seq))
 }
 
-/// Records durably that the files are being moved.
+/// Records durably in the hard state that the log and the snapshots are being set aside.
 fn announce<D: Directory>(
     hard_state: &mut HardStateFile<D>,
     names: &[String],

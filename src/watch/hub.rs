@@ -82,7 +82,7 @@ pub(super) struct Turn<'a> {
 #[derive(Debug)]
 struct IdleBarrier {
     started_at: Millis,
-    /// The watchers that wait for it.
+    /// The watchers that wait for this read barrier.
     ids: Vec<Ticket>,
     /// The barrier has passed, but the watchers have not been told yet.
     has_passed: bool,
@@ -445,7 +445,7 @@ impl Hub {
         self.finish_unsure(due_later);
     }
 
-    /// Ends those of the watchers that still exist, because this node may be out of date.
+    /// Ends these watchers because this node may be out of date. Watchers that are already removed are skipped.
     fn finish_unsure(&mut self, ids: Vec<Ticket>) {
         for id in ids {
             if self.watchers.contains_key(&id) {

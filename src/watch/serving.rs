@@ -189,7 +189,7 @@ impl Hub {
         }
     }
 
-    /// Ends a watcher whose position is no longer in the history.
+    /// Ends a watcher that lags so far that its next change is no longer in the history.
     fn give_up(&mut self, turn: &mut Turn<'_>, id: Ticket) {
         match self.watchers[&id].subscription.kind {
             WatchKind::Wait(_) => self.finish(id, WaitOutcome::Unknown),

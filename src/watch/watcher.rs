@@ -146,15 +146,16 @@ pub(super) struct Watcher {
     /// The dump in progress.
     pub(super) dump: Option<Dump>,
     pub(super) subscriber: Subscriber,
-    /// The subscription's `since` is to be sent as an `id`, before any event.
+    /// The stream must still send its starting revision as an event `id`, before any event.
     pub(super) owes_first_id: bool,
     /// A bookmark is to be sent as soon as the watcher is up to date.
     pub(super) owes_bookmark: bool,
-    /// The watcher is in `Hub::ready`.
+    /// The watcher is in `Hub::ready`, the queue of watchers with pending work.
     pub(super) is_ready: bool,
     /// When an event was last sent, or the watcher was last confirmed idle.
     pub(super) last_sent: Millis,
-    /// The watcher's entry in `Hub::timers`. It may be earlier than `due_at`.
+    /// The time under which `Hub::timers` lists this watcher for its next progress event or its timeout. It may be
+    /// earlier than `due_at`.
     pub(super) timer: Millis,
 }
 

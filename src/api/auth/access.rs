@@ -284,7 +284,7 @@ impl Access {
         self.local_tokens().any(|(_, token)| token.hash == hash)
     }
 
-    /// Turns a refusal into a `Denial`, if a newer state of the stored tokens could allow the request.
+    /// Makes a refusal provisional (a `Denial`) if a newer state of the stored tokens could allow the request.
     pub(super) fn denial(&self, token: TokenHash, problem: &Problem) -> Option<Denial> {
         let is_about_token = problem.code == TOKEN_UNKNOWN || problem.code == NOT_ALLOWED;
         if !is_about_token || self.is_local(token) {

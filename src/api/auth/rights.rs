@@ -142,7 +142,8 @@ impl Grant {
         Ok(())
     }
 
-    /// Checks the conditions and both branches: the branch that is taken reveals something about the keys.
+    /// Checks the client's rights for a transaction's conditions and for both of its branches. A condition needs the
+    /// right to read, because the branch that is taken reveals something about its key.
     pub(crate) fn check_transaction(&self, transaction: &Transaction) -> Result<(), Problem> {
         // Even an empty transaction takes an entry of the log.
         self.check_known()?;

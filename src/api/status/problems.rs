@@ -150,7 +150,8 @@ fn other_clusters<'a>(view: &NodeView<'a>) -> Vec<ClusterProblem<'a>> {
     problems
 }
 
-/// Explains both options, because only the operator can decide which cluster continues.
+/// The advice after `keva recover` has split the cluster: how to keep the new cluster, and how to keep this one. Only
+/// the operator can decide which one continues.
 fn recovery_choice(view: &NodeView<'_>, separated: &[&str]) -> String {
     let names = separated.join(", ");
     let first_step = if view.has_majority() { "" } else { "start a majority of its voters, then run " };

@@ -338,7 +338,7 @@ impl Responder for Read {
     }
 }
 
-/// Answers a wait. It reports the key's state, not each change that led to it.
+/// Answers Patroni's long poll for a key. It reports the key's state, not each change that led to it.
 #[derive(Debug)]
 struct WaitIndex {
     key: String,
@@ -401,7 +401,7 @@ fn directory(key: &str, page: &Page, time: LogicalTime) -> Response {
 
 /// An upper bound on the JSON of one key of a directory, in bytes.
 fn key_json_bytes_max(listed: &Listed<'_>) -> usize {
-    /// The names of the fields, two numbers, and punctuation.
+    /// Bytes of JSON around a key and its value: the field names, two numbers, and punctuation.
     const FRAME_BYTES: usize = 96;
     let mut bytes = FRAME_BYTES;
     for text in [listed.key.as_bytes(), listed.value.unwrap_or_default()] {

@@ -28,8 +28,8 @@ enum ClosingRank {
 }
 
 impl Clients {
-    /// Whether another connection can be accepted, at least into the small reserve beyond the connection limit. May
-    /// close connections to make that possible.
+    /// Whether another connection can be accepted, if only as one of the few that are allowed beyond the connection
+    /// limit. May close connections to make that possible.
     pub fn can_accept(&mut self, now: Millis) -> bool {
         let capacity = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= capacity {
@@ -86,8 +86,7 @@ impl Clients {
     }
 
     /// Adds a connection that was accepted on `user_port`. At the connection limit, a connection that is idle or lacks
-    /// a required token is closed to make room. If there is none, the new connection goes into the reserve beyond the
-    /// limit.
+    /// a required token is closed to make room. If there is none, the new connection is accepted beyond the limit.
     pub fn accept(&mut self, now: Millis, socket: Box<dyn Socket>) {
         if self.regular_count() >= self.connections_max {
             self.close_least_valuable(now);
@@ -179,8 +178,8 @@ impl Clients {
         place_to_give_up(self.waiting[&ticket].client_id, places)
     }
 
-    /// Closes one connection beyond the limit that only waits for its client to send or read. It is taken from the
-    /// client with the most such connections.
+    /// Closes one of the connections that were accepted beyond the connection limit, and that only wait for their
+    /// client to send or read. It is taken from the client with the most such connections.
     fn close_slow_surplus(&mut self) {
         let surplus = self.surplus.iter().filter_map(|key| Some((*key, self.table.get(*key)?)));
         let slow =

@@ -569,7 +569,8 @@ mod tests {
         }
     }
 
-    /// Refused connections are closed in favour of new ones, which may be health checks.
+    /// Connections beyond the limit are closed after a short timeout, to make room for new ones, which may be health
+    /// checks.
     #[test]
     fn surplus_connections_do_not_block_the_queue() {
         let mut world = World::new();
@@ -625,7 +626,7 @@ mod tests {
         }
     }
 
-    /// A client that sends a lot still has only one entry in the queue.
+    /// A connection is listed at most once in the queue of readable connections, however much its client sends.
     #[test]
     fn a_connection_is_queued_only_once() {
         let mut world = World::new();

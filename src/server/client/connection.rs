@@ -198,11 +198,11 @@ impl ClientConnection {
         Some(Call { id, action, grant })
     }
 
-    /// Takes the response to a call. Calls may be answered in any order; responses leave in the order of
+    /// Takes the response to a request. Requests may be answered in any order; responses leave in the order of
     /// requests.
     ///
     /// # Panics
-    /// If the call is already answered, or does not belong to this connection.
+    /// If the request is already answered, or does not belong to this connection.
     pub fn respond(&mut self, now: Millis, id: CallId, answer: Answer) {
         if !self.is_finished() {
             self.outbox.answer(id, answer, &self.context.responses);
@@ -314,7 +314,7 @@ impl ClientConnection {
         matches!(self.stage, ConnectionStage::Lingering { .. })
     }
 
-    /// Whether the caller must close the socket and drop the connection. Pending calls no longer need a
+    /// Whether the caller must close the socket and drop the connection. Its pending requests no longer need a
     /// response.
     #[must_use]
     pub fn is_finished(&self) -> bool {

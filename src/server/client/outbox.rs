@@ -79,7 +79,7 @@ impl Slot {
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     slots: VecDeque<Slot>,
-    /// The ID of the first slot.
+    /// The ID of the oldest request in `slots`.
     first_id: u64,
     output: Buffer,
     /// A long body, which is sent after the bytes of `output`.
@@ -98,7 +98,7 @@ pub(crate) struct Outbox {
 struct LargeBody {
     body: Body,
     sent: usize,
-    /// Chunk framing to send after it.
+    /// Chunk framing to send after this body.
     end: &'static [u8],
 }
 

@@ -18,9 +18,7 @@ use crate::util::time::Millis;
 use crate::watch::DrainNotice;
 
 /// Moves bytes between a socket and its [`ClientConnection`], and orders the connection's requests.
-///
-/// "The table" below is [`Clients`](crate::server::client::clients::Clients), which holds all of these
-/// sockets.
+/// [`Clients`](crate::server::client::clients::Clients) holds all of these sockets.
 #[derive(Debug)]
 pub(crate) struct ClientSocket {
     pub(crate) socket: Box<dyn Socket>,
@@ -38,9 +36,9 @@ pub(crate) struct ClientSocket {
     pub(crate) is_paused: bool,
     /// Set if the last response is a stream.
     stream: Option<Stream>,
-    /// The connection is in the table's `readable` list. It is read once in a turn.
+    /// The connection is queued for reading in `Clients::readable`. It is read once in a turn.
     pub(crate) is_listed: bool,
-    /// The connection is in the table's `streams` queue.
+    /// The connection is in `Clients::streams`, the queue of streams with new events to write.
     pub(crate) is_queued: bool,
     /// Reading is suspended because memory is short, and another connection of the same client is uploading a large
     /// body: see `memory.rs`.
@@ -52,7 +50,7 @@ pub(crate) struct ClientSocket {
     is_write_shut: bool,
     /// The connection's memory when it was last serviced, in bytes.
     pub(crate) memory_bytes: usize,
-    /// The connection's entry in the table's `deadlines`.
+    /// When this connection is next checked for a timeout: the time under which `Clients::deadlines` lists it.
     pub(crate) deadline: Millis,
 }
 

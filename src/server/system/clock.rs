@@ -89,7 +89,8 @@ impl Standstill {
         self.standstill_ms(now)
     }
 
-    /// How long a request that was read at `read_at` may have waited, in milliseconds.
+    /// How long a request that was read at `read_at` may have waited unread while the node was suspended or stalled, in
+    /// milliseconds.
     #[must_use]
     pub fn standstill_ms(&self, read_at: Millis) -> u64 {
         if read_at <= self.last_backlog_read_at { self.standstill_ms } else { 0 }

@@ -45,7 +45,7 @@ pub(crate) struct OpenFile<D: Directory> {
 
 /// A write whose bytes are read from memory until the helper has executed it.
 struct QueuedWrite {
-    /// The number of its batch.
+    /// The number of the batch in which the helper thread executes this write.
     batch: u64,
     offset: usize,
     bytes: Arc<Vec<u8>>,
@@ -128,7 +128,8 @@ impl<D: Directory> WriteBehind<D> {
         self.0.borrow_mut().begin_inspection(needed, Vec::new(), true);
     }
 
-    /// The findings of an inspection that has ended since the last call. A loss among them is recorded.
+    /// The result of the background check for missing files, if one has ended since the last call. The loss of a needed
+    /// file is also recorded.
     pub(crate) fn take_findings(&self) -> Option<Findings> {
         self.0.borrow_mut().take_findings()
     }

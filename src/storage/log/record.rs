@@ -56,7 +56,7 @@ pub(crate) enum Probe<'a> {
     Valid(Record<'a>),
     /// An intact record whose entry has a kind or version that only a newer Keva knows.
     Newer,
-    /// Anything else.
+    /// Bytes that are not an intact record for this offset and segment.
     Invalid,
 }
 
@@ -191,7 +191,7 @@ mod tests {
         assert!(crcs[0] != crcs[1] && crcs[1] != crcs[2] && crcs[0] != crcs[2], "{crcs:?}");
     }
 
-    /// The beginning of an interrupted write tells its length.
+    /// A partly written record is recognized, with its full length, if its prefix and entry header are intact.
     #[test]
     fn a_begun_record_is_noticed() {
         let mut bytes = sample(b"hello, world, and much more");

@@ -30,7 +30,7 @@ pub const REUSED_SEGMENTS_MIN: usize = 3;
 /// A cap on the estimate of how many segment files to keep for reuse when a snapshot is mostly old versions of keys.
 /// The log then grows longer between snapshots, up to three times the default `snapshot_log_size`.
 pub const REUSED_FOR_VERSIONS_MAX: usize = 6;
-/// While the disk is full, only one in this many calls that need space tries to allocate it again.
+/// While the disk is full, only one in this many requests for a new spare file leads to an attempt to allocate it.
 pub const RESERVE_TRIES_APART: u32 = 100;
 
 const NAME_PREFIX: &str = "spare-";
@@ -64,7 +64,7 @@ pub(crate) struct SpareFiles<D: Directory> {
     files_max: usize,
     /// The number in the name of the next file.
     next: u64,
-    /// The larger file, if there is one.
+    /// The file for an entry that does not fit in a usual segment, if there is one.
     large: Option<LargeFile>,
     /// Whether new segments avoid files with old content. Set while forgotten values are erased from the disk: such a
     /// file may contain them, and it could leave the log only after another snapshot.
@@ -126,7 +126,7 @@ pub(crate) struct NewFile<D: Directory> {
 struct NoSpace {
     /// The smallest file size that failed, in bytes.
     size: usize,
-    /// How many calls since then were refused without a new attempt.
+    /// How many requests for a new file have come since the last attempt to allocate one.
     calls: u32,
 }
 
@@ -173,7 +173,7 @@ impl<D: Directory> SpareFiles<D> {
         name
     }
 
-    /// Adopts a file from the last process. Its name is durable.
+    /// Adopts a spare file that the node's previous run has left. Its name is already durable.
     pub(crate) fn keep(&mut self, number: u64) {
         self.next = self.next.max(number + 1);
         let stage = SpareStage::Used { end: self.usual };
@@ -222,7 +222,7 @@ impl<D: Directory> SpareFiles<D> {
         Ok(())
     }
 
-    /// Removes files until at most `left` remain. Returns whether any was removed.
+    /// Removes spare files until at most `left` remain. Returns whether any was removed.
     pub(crate) fn shorten(&mut self, left: usize) -> Result<bool, StorageError> {
         let had_more = self.files.len() > left;
         while self.files.len() > left {
@@ -299,7 +299,7 @@ impl<D: Directory> SpareFiles<D> {
         Ok(true)
     }
 
-    /// Whether there is a large file of at least `size`.
+    /// Whether the spare file for an oversized entry exists, and has at least `size` bytes.
     fn has_large(&self, size: usize) -> bool {
         self.large.as_ref().is_some_and(|large| large.size >= size)
     }
@@ -415,7 +415,7 @@ impl<D: Directory> SpareFiles<D> {
         Ok(false)
     }
 
-    /// Whether there is a file of the usual size.
+    /// Whether there is a spare file of the usual segment size.
     pub(crate) fn has_any(&self) -> bool {
         !self.files.is_empty()
     }

@@ -49,7 +49,7 @@ impl<D: Directory> LogStorage<D> {
         self.snapshots.begin(last, bytes, self.erasure.is_due)
     }
 
-    /// Frees all space that can be freed, and tries again to begin the draft.
+    /// Frees as much disk space as possible, and tries again to begin the file of a new snapshot.
     fn begin_draft_on_full_disk(&mut self, last: EntryId, bytes: u64) -> Result<bool, StorageError> {
         if self.is_freeing || self.background.has_changes() {
             self.settle()?;
@@ -99,7 +99,7 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// Completes a draft whose rename is already queued: that cannot be undone.
+    /// Completes the unfinished snapshot if the rename of its file is already queued, which cannot be undone.
     pub(super) fn finish_rename(&mut self) -> Result<(), StorageError> {
         if self.snapshots.is_at(DraftStage::Name) {
             self.background.settle()?;
@@ -108,7 +108,7 @@ impl<D: Directory> LogStorage<D> {
         Ok(())
     }
 
-    /// Begins the next stage of finishing the draft. `expected` is set only for a snapshot from the leader.
+    /// Begins the next stage of finishing a new snapshot file. `expected` is set only for a snapshot from the leader.
     fn advance_finish(&mut self, expected: Option<SnapshotMeta>) -> Result<SnapshotProgress, StorageError> {
         let owner = self.log.maker.owner;
         let is_received = expected.is_some();

@@ -232,7 +232,7 @@ impl<D: Directory> LogStorage<D> {
         }
     }
 
-    /// Waits for both helpers.
+    /// Waits until the log's helper thread and the background one have executed all queued changes.
     fn settle(&mut self) -> Result<(), StorageError> {
         self.is_freeing = false;
         self.background.settle()?;

@@ -25,7 +25,7 @@ pub(crate) const SNAPSHOT_HEADER_BYTES: usize = 4096;
 const MAGIC: [u8; 8] = *b"KEVASNAP";
 const NAME_PREFIX: &str = "snap-";
 const NAME_SUFFIX: &str = ".snap";
-/// The table begins at a multiple of this.
+/// A snapshot's table of checksums begins at a multiple of this.
 const TABLE_ALIGN_BYTES: usize = 8;
 const CRC_BYTES: usize = 4;
 
@@ -97,7 +97,8 @@ pub(crate) fn content_offset(offset: u64) -> usize {
     SNAPSHOT_HEADER_BYTES + offset
 }
 
-/// The offset and the bytes of the table of these crcs, for a content of `bytes`.
+/// Encodes the checksums of a snapshot's chunks, and returns them with their file offset. `bytes` is the size of the
+/// snapshot's content.
 pub(crate) fn encode_table(crcs: &[u32], bytes: u64) -> (usize, Vec<u8>) {
     let table = crcs.iter().flat_map(|crc| crc.to_le_bytes()).collect();
     (table_offset(bytes), table)

@@ -41,7 +41,7 @@ pub(crate) struct Snapshots<D: Directory> {
     corrupt_file: Option<String>,
 }
 
-/// The closed file that the next draft will use.
+/// The closed file that the next snapshot will use.
 #[derive(Debug)]
 struct Reserve {
     name: String,
@@ -76,7 +76,7 @@ impl<D: Directory> Snapshots<D> {
         Snapshots { background, newest, draft: None, reserve: None, is_corrupt: false, corrupt_file: None }
     }
 
-    /// Adopts a temporary file from the last process as the file for the next snapshot, or removes it.
+    /// Adopts a temporary file from the node's previous run as the file for the next snapshot, or removes it.
     pub(crate) fn keep(&mut self, name: &str) -> Result<(), StorageError> {
         let size = match self.background.open_unread(name) {
             Ok(file) => file.size(),
@@ -337,8 +337,8 @@ impl<D: Directory> Snapshots<D> {
         self.background.sync_names()
     }
 
-    /// Drops a draft that failed verification. Its file is kept, so that the next draft does not get the same
-    /// blocks.
+    /// Drops an unfinished snapshot that failed verification. Its file is kept, so that the next attempt is not written
+    /// to the same disk blocks.
     pub(crate) fn drop_corrupt(&mut self) {
         self.is_corrupt = false;
         self.corrupt_file = self.draft.take().map(|draft| draft.file.name);
