@@ -80,8 +80,8 @@ impl Client {
         self.nodes.cluster_switches()
     }
 
-    /// Whether the client's own cluster failed to serve the last call, while a different cluster answered at one of the
-    /// known addresses, as after a restore. A call with a longer timeout would switch to that cluster.
+    /// Whether the client's own cluster failed to serve the last request, while a different cluster answered at one of
+    /// the known addresses, as after a restore. A call with a longer timeout would switch to that cluster.
     pub(crate) fn may_switch_soon(&self) -> bool {
         self.nodes.has_successor()
     }

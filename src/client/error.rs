@@ -1,6 +1,6 @@
 //! The client's errors. Each tells why a call failed, and whether its write may have been applied.
 
-/// The error of a call.
+/// The error of a client operation, such as a read or a write.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{reason}")]
 pub struct Error {
@@ -90,7 +90,7 @@ impl Error {
         matches!(self.kind, ErrorKind::Refused(Refusal::Unauthorized | Refusal::Forbidden))
     }
 
-    /// Whether the call has ended without a final reply.
+    /// Whether the operation has ended without a final reply.
     #[must_use]
     pub fn is_unanswered(&self) -> bool {
         matches!(self.kind, ErrorKind::NotApplied | ErrorKind::Unknown)

@@ -154,7 +154,7 @@ mod tests {
     const A: &str = r#"{"key":"a\n","revision":2,"size":1,"writer":"w","value":"1"}"#;
     const B: &str = r#"{"key":"b","revision":3,"size":1,"ttl":5,"written":"now","value_base64":"/w=="}"#;
 
-    /// Records the revision and the objects, as lines.
+    /// A sink for tests, which records the listing's revision and each key's JSON object as lines of text.
     #[derive(Default)]
     struct Recorder {
         pending: String,

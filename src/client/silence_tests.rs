@@ -56,7 +56,8 @@ fn a_silent_node_leaves_time_for_the_next_even_with_a_short_timeout() {
     client.call().within(Duration::from_secs(1)).put(Put::new("k", "v")).expect("the second node works");
 }
 
-/// With multicast DNS, a host answers lookups of its own name, so a lookup hangs while the host is down.
+/// A name lookup that hangs must delay the failover to the next node only briefly. With multicast DNS, a host answers
+/// lookups of its own name, so a lookup hangs while the host is down.
 #[test]
 fn a_name_that_hangs_costs_as_little() {
     let host = cluster([PROMPT; 3], DONE);
@@ -113,7 +114,8 @@ fn wait_at_a(endpoints: &[&str], listed_node: &str, prepare: impl FnOnce(&mut Wo
     host
 }
 
-/// The leader drops the waiters of a node that has been silent for three seconds.
+/// A client that is queued for a lock must quickly move to another node when its own goes silent. After three seconds,
+/// the leader removes that node's clients from the queue.
 #[test]
 fn a_waiter_leaves_a_silent_node_in_time() {
     for at in (1..12_000).step_by(170).map(millis) {

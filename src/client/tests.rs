@@ -45,7 +45,8 @@ fn take_lock(client: &mut Client, slots: Option<u32>) -> Result<bool, Error> {
     lock.take(&mut client.call(), Some(Duration::ZERO), &mut |_| {})
 }
 
-/// After the suspend, the cluster has forgotten the idempotency key, and would apply the write again.
+/// A write whose reply was lost must not be retried after the client's host was suspended for an hour. The cluster has
+/// forgotten the idempotency key by then, so it would apply a retry as a new write.
 #[test]
 fn a_write_is_not_retried_after_a_long_suspend() {
     for first in [BROKEN, Step { reply_after: HOUR, ..BROKEN }] {
@@ -104,7 +105,8 @@ fn a_lock_whose_grant_cannot_be_confirmed_or_released_is_not_denied() {
     assert_eq!(kind_of(take_lock(&mut client, None)), Some(ErrorKind::Unknown));
 }
 
-/// The other node may accept the token as soon as it has a leader.
+/// If one of two nodes refuses the token and the other has no leader, the client must keep trying. The second node may
+/// accept the token as soon as it has a leader.
 #[test]
 fn half_of_the_nodes_cannot_refuse_a_token() {
     let host = FakeHost::default();
@@ -115,8 +117,8 @@ fn half_of_the_nodes_cannot_refuse_a_token() {
     assert!(host.now().0 > Duration::from_secs(10), "it asks until its timeout");
 }
 
-/// The node that asks for an upgrade may lag behind, or the earlier attempt may arrive after an upgrade. So the write's
-/// outcome stays unknown.
+/// If an attempt of a write got no reply, its outcome stays unknown even when a retry is refused because the cluster
+/// needs an upgrade. The refusing node may lag behind, or the first attempt may arrive after an upgrade.
 #[test]
 fn a_missing_upgrade_settles_no_doubt() {
     let (_, mut client) = start(&[BROKEN, TOO_OLD]);
@@ -154,7 +156,8 @@ fn a_place_in_line_settles_no_doubt() {
     assert_eq!(put_queued(&[BROKEN, lost_place, LISTED]), Some(ErrorKind::Unknown));
 }
 
-/// With another idempotency key, a late copy of the first attempt could take the lock again after its release.
+/// When a client cannot queue for a lock and tries to take it directly, it must reuse the idempotency key of its write
+/// whose outcome is unknown. With a new key, a delayed first attempt could take the lock again after its release.
 #[test]
 fn a_race_retries_the_write_that_is_in_doubt() {
     let (host, mut client) = start(&[BROKEN, FULL, FULL, Step::reply(204, ""), DONE]);
@@ -217,7 +220,8 @@ fn only_the_503_of_a_node_says_that_nothing_was_applied() {
     }
 }
 
-/// A newer holder may write the key between the read and the write.
+/// When `keva hold` finds its key gone, it must write it again only with `if_absent`. Another client may have written
+/// the key in the meantime.
 #[test]
 fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
     // The first reply has no `ETag`, so the client does not know the key as its own.
@@ -230,7 +234,8 @@ fn a_held_key_that_was_lost_is_written_again_only_if_absent() {
     assert!(!requests[0].contains("if_absent") && requests[2].contains("if_absent"), "{requests:?}");
 }
 
-/// The cluster may have applied the first attempt, and remembers its idempotency key only from then.
+/// The time limit for retrying a write must count from the first attempt that got no reply. The cluster may have
+/// applied that attempt, and forgets the idempotency key a fixed time later.
 #[test]
 fn further_lost_replies_do_not_extend_the_retries_of_a_write() {
     let (host, mut client) = start(&vec![Step { reply_after: TTL, ..BROKEN }; 2_000]);

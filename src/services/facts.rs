@@ -14,7 +14,8 @@ pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
 /// The shortest time for which a host counts as flapping (failing repeatedly) after its last failure. A monitor waits
 /// longer than this before it alerts, so a short burst of failures causes no alert.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
-/// After a run of this length, exit code 0 is no failure. Some workers exit regularly, to free their memory.
+/// A service that exits with code 0 after running at least this long has not failed. Some workers exit regularly, to
+/// free their memory.
 pub(crate) const LONG_RUN_S: u64 = 60;
 /// How far the clocks of two nodes may differ.
 const SKEW_MAX_S: u64 = 2 * 60;
@@ -86,13 +87,13 @@ pub struct Report {
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Candidacy {
-    /// Whether the process gives up the lock when a host of higher rank waits for it.
+    /// Whether this `keva lock` gives up the lock when a host of higher rank (priority) waits for it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub yields: bool,
-    /// The process has `--prefer` with the name of its own host.
+    /// Whether this `keva lock` was given `--prefer` with the name of its own host.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_preferred: bool,
-    /// The process runs a command or units, and not only addresses.
+    /// Whether this `keva lock` runs a command or systemd units, and does not only hold floating IP addresses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_program: bool,
 }
@@ -110,7 +111,7 @@ pub struct Marks {
     pub drained_at: Option<u64>,
 }
 
-/// The lock that a process has, or waits for.
+/// The lock that a reporting `keva` process holds, or waits for.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct LockUse {
     /// The key of the lock, or the prefix of its slots.
@@ -129,7 +130,8 @@ pub struct Record {
     pub has_failed_start: bool,
     /// When the host was last active. `None` if no run of it has worked.
     pub active_at: Option<u64>,
-    /// Whether the open run is the host's first active one. If its start fails, `active_at` is cleared.
+    /// Whether the run in progress is the first in which the service became active on this host. If its start fails,
+    /// `active_at` is cleared.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_first_run: bool,
     /// The times of the last [`CRASH_LOOP_FAILURES`] failures, oldest first.
@@ -161,8 +163,8 @@ pub struct End {
     pub ran_s: Option<u64>,
     /// The revision that orders the runs of a job: see [`OpenRun::revision`].
     pub revision: Option<u64>,
-    /// The process whose run has ended. By this and `number`, a process recognizes an end that it has already recorded
-    /// with a write whose reply was lost.
+    /// The `keva` process whose run has ended. If the reply to its write is lost, the process can tell by this name and
+    /// `number` that it has already recorded this end.
     pub process: String,
     pub number: u64,
 }
@@ -182,12 +184,12 @@ pub struct JobRecord {
     pub success: Option<JobCall>,
     /// The last period in which this host ran the job. The names of periods sort by time.
     pub run_period: Option<String>,
-    /// Whether the job's program was missing or not executable at the last call.
+    /// Whether the job's program was missing or not executable at the last invocation of `keva once`.
     #[serde(default)]
     pub lacks_program: bool,
 }
 
-/// The time and the period of a call of `keva once`, or of its success.
+/// The time and the period of an invocation of `keva once`, or of its success.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct JobCall {
     pub at: u64,
@@ -244,7 +246,8 @@ impl Record {
         }
     }
 
-    /// Stores `end` as the last end, unless the stored one is from a run that began later. Runs of a job can overlap.
+    /// Records how a run has ended, unless the record already has the end of a run that began later. Runs of a job can
+    /// overlap.
     pub fn set_end(&mut self, end: End) {
         if self.last_end.as_ref().is_none_or(|last| last.revision <= end.revision) {
             self.last_end = Some(end);

@@ -4,13 +4,14 @@ use crate::services::facts::Record;
 
 /// Failures of two hosts that are at most this far apart probably have the same cause.
 const SAME_CAUSE_S: u64 = 60;
-/// The time for which one of those hosts must have been active again before the cause counts as over.
+/// When two hosts have failed at about the same time, one must be active again for this long before their common cause
+/// counts as over.
 const RECOVERY_S: u64 = 2 * 60;
 
 /// What is known about the runs of one host of a service.
 pub(crate) struct HostRuns<'a> {
     pub(crate) record: &'a Record,
-    /// When its current run became active. `None` if the host is not active.
+    /// When the host's current run of the service became active. `None` if the host is not active.
     pub(crate) active_since: Option<u64>,
 }
 

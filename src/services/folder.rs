@@ -117,8 +117,8 @@ impl<'a> Folder<'a> {
         self.hosts.entry(name).or_insert(HostFacts { record: Record::new(kind), processes: Vec::new() })
     }
 
-    /// Corrects the facts that dead processes have left. If any process of a host holds or awaits the lock, the host's
-    /// other reports are dropped. An open run without a live process ends as `Vanished`.
+    /// Corrects the reports and records that dead `keva` processes have left. If any process of a host holds or awaits
+    /// the lock, the host's other reports are dropped. An unfinished run without a live process ends as `Vanished`.
     pub(super) fn account_for_dead_processes(&mut self) {
         for HostFacts { record, processes } in self.hosts.values_mut() {
             if processes.iter().any(Process::uses_lock) {

@@ -78,7 +78,7 @@ pub struct ShownEnd {
 pub enum HostState {
     Active,
     Ready,
-    /// The host calls its job on schedule, but does not run it now.
+    /// The host invokes `keva once` on schedule, but is not running the job now.
     Idle,
     /// The service runs, but without the newest values of its keys.
     Outdated,

@@ -47,7 +47,8 @@ pub(crate) enum Unfitness {
 }
 
 impl Rank {
-    /// The rank of the process with this lock value, on a host with these marks.
+    /// Computes a host's priority for a service from the operator's drain or move (`marks`), from the lock value of its
+    /// `keva lock`, and from `--prefer`.
     pub(crate) fn of(marks: &Marks, value: Option<&str>, is_preferred: bool) -> Rank {
         if marks.drained_at.is_some() {
             Rank::Drained

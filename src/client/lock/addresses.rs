@@ -27,7 +27,7 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// to whole seconds, so this is just early enough for a lifetime of one second.
 const LAST_REFRESH_AHEAD: Duration = Duration::from_millis(1_050);
 
-/// Why this host cannot have the addresses, in words for the user.
+/// Why this host cannot have the floating IP addresses, in words for the user.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Obstacle {
     /// A problem that may go away by itself, such as a missing carrier.
@@ -51,14 +51,14 @@ pub enum AddressEvent {
     Removed,
     /// The address was due for removal, and was gone already.
     Vanished,
-    /// The address was removed, because an earlier process had left it behind.
+    /// The address was removed, because an earlier `keva` process had left it behind.
     RemovedLeftover,
 }
 
 /// Whether a floating address is on an interface, as far as this process knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Presence {
-    /// Not checked yet. An earlier process may have left the address behind.
+    /// Not checked yet. An earlier `keva` process may have left the address behind.
     Unknown,
     Absent,
     /// This process has added the address. `kill_at` is the lock's deadline as it was at the last refresh.
@@ -191,7 +191,7 @@ impl Step<'_> {
         own.map(|own| own.interface_index).collect()
     }
 
-    /// Whether the host has the address from another source.
+    /// Whether the host has this IP address, but not as a floating address that Keva has added.
     fn is_foreign(&self, address: IpAddr) -> bool {
         self.assigned.iter().any(|other| other.address == address && !self.is_floating(other))
     }

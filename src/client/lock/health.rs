@@ -33,7 +33,8 @@ pub struct Health {
     interval: Duration,
     failures_max: u32,
     stage: HealthStage,
-    /// The failures in a row that count, up to `failures_max`.
+    /// The number of consecutive failed checks, up to `failures_max`. Failures that are ignored while the service
+    /// starts do not count.
     failures: u32,
     due_at: BootTime,
 }
@@ -98,7 +99,8 @@ impl Health {
         self.stage = HealthStage::Starting { until: due_at + start_time };
     }
 
-    /// Forgets the tolerated failures. The next check is due after the interval, and at least after a second.
+    /// Resets the count of failed health checks. The next check is due after the interval, but no sooner than in a
+    /// second.
     pub fn postpone(&mut self, now: BootTime) {
         self.due_at = now + self.interval.max(RETRY_PAUSE_MAX);
         self.failures = 0;

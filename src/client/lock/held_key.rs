@@ -85,7 +85,7 @@ impl HeldKey {
         call.check_write(self.put())
     }
 
-    /// Whether the key was this client's own at the last reply.
+    /// Whether the cluster's last reply showed that the key is still the one that this client wrote.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.has_written && self.revision.is_some()

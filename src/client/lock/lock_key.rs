@@ -27,9 +27,9 @@ use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
 use crate::util::holder_name::plain_name;
 
-/// Timeout for deleting the key after a signal or a failure, while the user waits.
+/// Timeout for deleting a lock's key after a signal or a failure, while the user waits.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after a temporary error, such as a full disk.
+/// The pause before a lock's renewal is retried after a temporary error, such as a full disk.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// A holder reads or renews its key this often, so that it notices a deletion within a second. A watch would be
@@ -70,7 +70,7 @@ pub struct Deadlines {
     pub expires_at: BootTime,
 }
 
-/// The user of a lock, as [`LockKey::keep_while_needed`] sees it.
+/// The work that a lock protects. It tells [`LockKey::keep_while_needed`] whether the lock is still needed.
 pub trait Holder {
     /// Waits for up to `time`, including any time in which the host is suspended. Returns `None` while the lock is
     /// still needed, and otherwise how long to try to release it.

@@ -15,7 +15,7 @@ use crate::client::lock::waiting::{Position, WaitPhase};
 /// How often an unhealthy standby checks whether it has recovered.
 const SICK_PAUSE: Duration = Duration::from_millis(500);
 
-/// The process that waits, as [`Standby::take`] sees it.
+/// The process that waits for a lock. It tells [`Standby::take`] whether its host is healthy.
 pub trait Candidate {
     /// Whether this host could serve now: its network interfaces are usable, and its health checks pass.
     fn is_well(&self) -> bool;

@@ -68,7 +68,7 @@ pub enum RenewerStage {
     Renewing,
     /// The renewals have failed. The lock can still be released.
     Failed,
-    /// The key is gone, or the release has ended.
+    /// The lock's key is gone, or the attempt to release the lock has ended.
     Ended,
 }
 
@@ -106,9 +106,9 @@ impl TenureFacts {
 pub enum TenureEnd {
     /// The command has ended, by itself or after a signal.
     Exited,
-    /// The command cannot be started, or the lock has come too late for that.
+    /// The command cannot be started, or the lock was too close to expiring to start it safely.
     NotStarted,
-    /// A signal has come while there was no command.
+    /// `keva` received a signal while it ran no command.
     Signal,
     Sick,
     Obstacle(Obstacle),
@@ -121,7 +121,7 @@ pub enum TenureEnd {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hindrance {
     StopFailed,
-    /// The stop command has succeeded only after the lock could expire.
+    /// The stop command succeeded, but so late that the lock may already have expired.
     StopTooLate,
     AddressesStay,
     /// Keva had to stop the command with SIGKILL, and no stop command has cleaned up after it. Letting the lock expire
@@ -247,7 +247,7 @@ impl Tenure {
         }
     }
 
-    /// Whether the addresses are added and the command, if any, has started.
+    /// Whether the floating IP addresses are added and the command, if any, has started.
     pub(in crate::client) fn is_serving(&self, facts: &TenureFacts) -> bool {
         self.stage == TenureStage::Serving && facts.command.is_some() == self.options.has_command
     }
@@ -293,7 +293,7 @@ impl Tenure {
         self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.look_at))
     }
 
-    /// Stops all processes of the command (step 3).
+    /// Stops all processes of the command (step 3 in the module's table).
     fn stop(&mut self, now: BootTime, facts: &TenureFacts, end: TenureEnd) -> TenureStep {
         self.stage = TenureStage::Stopping(end.clone());
         let Some(command) = facts.command else { return self.remove(now, end, None) };
@@ -351,7 +351,7 @@ impl Tenure {
         self.stop_schedule.next_step(now, facts.has_processes(), facts.deadlines.expires_at)
     }
 
-    /// Begins to remove the addresses (step 5).
+    /// Begins to remove the floating IP addresses from this host (step 5 in the module's table).
     fn remove(&mut self, now: BootTime, end: TenureEnd, hindrance: Option<Hindrance>) -> TenureStep {
         let outcome = TenureOutcome { end, hindrance };
         self.stage = TenureStage::Removing { outcome: outcome.clone(), since: now };

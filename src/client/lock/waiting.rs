@@ -29,11 +29,11 @@ const CONFIRMATIONS_MAX: usize = 2;
 /// The progress that [`LockKey::take`] reports to its caller.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WaitPhase {
-    /// A write may be pending. If the process ended now, its key could block other clients.
+    /// A write of the lock's key may be pending. If `keva` exited now, that key could block other clients.
     Writing,
     /// No lock is held, and no write is pending.
     Idle,
-    /// The wait has failed, and the write is being taken back.
+    /// The wait for the lock has failed, and the client is undoing its write of the lock's key.
     Withdrawing,
     /// Another client has the lock. This is only a notice: the previous phase continues.
     Blocked(Position),
@@ -116,10 +116,12 @@ impl LockKey {
         self.conclude(call, &mut write, result)
     }
 
-    /// Waits once in the queue, or races the other clients once if there is no queue. Returns whether the key was
-    /// written.
+    /// Makes one attempt to get the lock, and returns whether its key was written. The client waits in the lock's
+    /// queue. If there is no queue, it waits for the key to disappear, and competes with other clients to write it
+    /// first.
     ///
-    /// If the queue, the disk or the memory is full, clients race too, and a wait for a slot fails.
+    /// It also competes in that way if the queue, the disk or the memory is full. A wait for a semaphore slot then
+    /// fails.
     fn wait_for_grant(
         &mut self,
         call: &mut Call<'_>,
@@ -246,7 +248,8 @@ impl LockKey {
     }
 }
 
-/// Creates a short call for cleaning up after the call `failed`. It runs even if `failed` was cancelled.
+/// Creates a `Call` with a short timeout, for the requests that clean up after `failed`. They are sent even if `failed`
+/// was cancelled.
 fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
     let call = failed.client.call().in_same_cluster().within(timeout);
     if failed.policy.is_single_round { call.single_round() } else { call }

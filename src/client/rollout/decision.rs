@@ -16,7 +16,8 @@ pub(super) struct RolloutFacts {
     pub(super) stop: Option<StopFacts>,
     /// The host is up to date: the current keys would change none of its files or variables.
     pub(super) has_keys: bool,
-    /// The host has failed with these keys because it is sick or had an I/O error, and its pause is not over.
+    /// Whether the host is still pausing after it failed to apply the current change, because its service was already
+    /// unhealthy or it had an I/O error.
     pub(super) is_backing_off: bool,
     pub(super) health: ServiceHealth,
 }

@@ -20,7 +20,7 @@ use crate::client::rollout::service::{Service, Step, Test, finish, perform};
 use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
 use crate::client::watch::Values;
 
-/// How often a host that lacks the change checks whether it may try again.
+/// How often a host that has not applied the current change checks whether it may try that change again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before a host takes the rollout lock again after a request has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);

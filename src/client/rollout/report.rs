@@ -33,9 +33,9 @@ pub struct Fault {
 pub enum FaultKind {
     /// An I/O error, as on a full disk. Nothing was activated, and the old files are in place.
     Io,
-    /// Any other failure before the service has seen the change.
+    /// A failure other than an I/O error, before the service has seen the change.
     BeforeActivation,
-    /// The service may have seen the change.
+    /// A failure at a point where the service may already have seen the change.
     #[default]
     Other,
 }
@@ -44,7 +44,7 @@ pub enum FaultKind {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum HostState {
-    /// The host waits for the rollout lock, or for the owner of the stop key to try these keys first.
+    /// The host waits for the rollout lock, or for the host that halted the rollout to try the change first.
     Waiting,
     /// The host holds the rollout lock.
     Trying,
@@ -62,7 +62,8 @@ pub struct RolloutReport {
     pub member: Member,
     /// The hash of the keys that `state` refers to. `None` until the host has first held the rollout lock.
     pub content_hash: Option<String>,
-    /// The ID of the stop key's value that has caused `state`. The state is outdated once that value is gone.
+    /// If the stop key, which halts the rollout, has caused `state`: the ID of that key's value. The state is outdated
+    /// once that value is gone.
     pub stop: Option<String>,
     #[serde(flatten)]
     pub state: HostState,

@@ -12,7 +12,7 @@ use crate::client::rollout::report::REPORT_TTL;
 /// How long the write of a newer report may delay the renewal of the old one.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 3);
 
-/// Writes and renews a report.
+/// Writes and renews the key in which a host reports its progress in a rollout.
 ///
 /// Nodes with full disks refuse a report that is longer than the old one. Then the old one is renewed, because a host
 /// without a report counts as gone: `keva rollout` would not wait for it, and another host could delete its stop key.

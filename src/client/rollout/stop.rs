@@ -35,7 +35,7 @@ pub(super) struct Trial {
     pub(super) turn: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) suspects: Option<Suspects>,
-    /// The hash of the owner's templates.
+    /// The hash of the templates of the host that runs the trial.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) templates: Option<String>,
 }

@@ -33,13 +33,13 @@ pub struct OwnStatus {
     has_exited: bool,
 }
 
-/// A call of `keva once`.
+/// One invocation of `keva once`, whether it runs the job or skips it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct OwnCall {
     pub(super) at: BootTime,
     pub(super) period: String,
     pub(super) limit: Duration,
-    /// The revision at which this call created the job's key. `None` if the call skips the command.
+    /// The revision at which this invocation of `keva once` created the job's key. `None` if it skips the job.
     pub(super) revision: Option<u64>,
 }
 
@@ -185,7 +185,7 @@ impl OwnStatus {
         self.ends.back().map_or(0, |end| end.number)
     }
 
-    /// Whether there is anything to report. A call of `keva once` that has not reached the cluster must not be
+    /// Whether there is anything to report. An invocation of `keva once` that has not reached the cluster must not be
     /// recorded.
     #[must_use]
     pub fn has_facts(&self) -> bool {

@@ -42,7 +42,7 @@ pub struct Placement {
     goal: Goal,
     service: String,
     host: String,
-    /// The host that was active at the beginning.
+    /// The host that ran the service when the move, drain or undrain began.
     origin: Option<String>,
     /// How the last run on `host` had ended when the operation began. It distinguishes new failures from old ones.
     known_end: Option<End>,
@@ -51,7 +51,7 @@ pub struct Placement {
     active: Option<ActiveRun>,
 }
 
-/// The run of the service that was seen last.
+/// The run of the service that was in progress when its state was last read.
 #[derive(Debug)]
 struct ActiveRun {
     host: String,

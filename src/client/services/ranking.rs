@@ -98,7 +98,7 @@ mod tests {
     const NOW: u64 = 1_000_000;
     const CLAIM: &str = "web1+preferred:1:a";
 
-    /// A host whose record and report both get the `changes`.
+    /// Builds a host for a test, with the JSON fields of `changes` set in both its record and its report.
     fn host(value: &str, has_program: bool, changes: &Value) -> RosterHost {
         let mut fields = json!({
             "kind": "lock", "has_failed_start": false, "failures": [], "state": "waiting", "since": 0,

@@ -18,7 +18,7 @@ use crate::client::transaction::{Condition, Operation, transaction};
 use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, Record, folder_of};
 use crate::util::holder_name::plain_name;
 
-/// The pause between two rounds while nothing changes, and after an error.
+/// The pause between two updates of a service's report while nothing changes, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of reports of earlier processes that one write deletes. Any others expire.
 const LEFTOVERS_MAX: usize = 16;
@@ -28,7 +28,7 @@ const LEFTOVERS_MAX: usize = 16;
 pub struct Reporter {
     folder: String,
     host: String,
-    /// The name of the report.
+    /// The name of this process's report, which is the last part of its key.
     process: String,
     /// The status that was last written. `None` before the first write, and while the success of a write is not
     /// confirmed.
@@ -220,7 +220,8 @@ mod tests {
     use super::*;
     use crate::client::fake_host::{A, FakeHost};
 
-    /// The listing for `host` also has the keys of all hosts whose names begin with that.
+    /// A starting wrapper must delete only the old reports of its own host. It lists them by prefix, so the listing for
+    /// `host` also has the reports of `host-b` and `host0`.
     #[test]
     fn a_start_deletes_only_the_reports_of_its_own_host() {
         let report = r#"{"kind": "hold", "state": "active", "since": 0}"#;

@@ -58,7 +58,8 @@ pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<(Vec<KeyJs
     Ok((reply.parse::<PageJson<KeyJson>>()?.keys, reply.date()?.as_secs()))
 }
 
-/// The operation that writes a record or a report. Fails for one that the nodes would call invalid.
+/// Builds the transaction operation that writes a host's record or a process's report. Fails if the nodes would
+/// consider the value invalid.
 pub(super) fn put_fact(key: &str, value: &impl Serialize, ttl: Duration) -> Result<Operation, Error> {
     let json = serde_json::to_vec(value).expect("it has only text and numbers");
     if Fact::parse(key, &json).is_none() {

@@ -39,7 +39,7 @@ pub(super) struct Exchange<'a> {
     has_begun: bool,
     /// The next attempt goes to the next node, not to the current one.
     pub(super) moves_on: bool,
-    /// Since when the nodes refuse a token that has worked before.
+    /// The time at which the nodes began to refuse a token that they had accepted before.
     pub(super) token_refused_at: Option<BootTime>,
     /// Whether a node was unreachable. A node whose TLS key is not pinned does not count.
     pub(super) has_missed_node: bool,
@@ -65,7 +65,7 @@ impl Exchange<'_> {
             && self.retry.is_in_doubt(self.has_open())
     }
 
-    /// Lets the latest attempt wait for `pause` longer before the next one begins.
+    /// Postpones the next attempt by `pause`, which gives the latest attempt more time for its reply.
     pub(super) fn delay_next_attempt(&mut self, pause: Duration) {
         self.next_at = self.next_at + pause;
     }
@@ -78,7 +78,7 @@ impl Exchange<'_> {
         open.ends_at = now + pause + times.reply;
     }
 
-    /// Makes another attempt at the same node due now. The latest one stays open.
+    /// Makes another attempt at the same node due now. The latest attempt keeps waiting for its reply.
     pub(super) fn overlap_latest(&mut self) {
         self.latest = None;
         self.watchdog = None;
@@ -102,7 +102,7 @@ impl Exchange<'_> {
     }
 
     /// Returns whether an attempt of the write may have been applied, or may still be. If so, records that in the
-    /// prepared request, for later calls that send it again.
+    /// prepared request, in case the caller sends it again later.
     pub(super) fn record_doubt(&mut self) -> bool {
         for open in &self.open {
             self.retry.on_unknown(open.attempt);

@@ -48,7 +48,7 @@ impl Call<'_> {
         self.fetch_unless_gone(write)?.map(Reply::success).transpose()
     }
 
-    /// Like [`Call::fetch`], for a write that a later call may send again.
+    /// Like [`Call::fetch`], for a write that the caller may send again later, with the same idempotency key.
     pub(in crate::client) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
         let (reply, connection) = self.ask(prepared, false)?;
         if let Some(connection) = connection {

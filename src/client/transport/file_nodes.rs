@@ -71,7 +71,8 @@ impl FileNodes {
         self.current().iter().any(|node| sent.has_host_of(node))
     }
 
-    /// Reads the file's list and the cache again. Another process may have learned more than this one.
+    /// Reloads the nodes from the access file and from the cache. Another `keva` process may have cached a newer member
+    /// list.
     pub(super) fn reload(&mut self, host: &dyn Host, file: &AccessFile) {
         let Ok(mut new) = FileNodes::new(host, file) else { return };
         if new.is_empty() {
@@ -199,7 +200,7 @@ impl FileNodes {
         endpoints
     }
 
-    /// All addresses and names in the file's list.
+    /// All addresses and names in the access file's list of nodes.
     fn listed_hosts(&self) -> Vec<String> {
         remote_hosts(self.listed.iter().flat_map(|node| iter::once(&node.address).chain(&node.name)))
     }

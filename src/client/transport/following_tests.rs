@@ -152,7 +152,8 @@ fn a_name_is_looked_up_only_when_its_address_fails() {
     assert_eq!(host.get(), [C]);
 }
 
-/// If the name counted as a node that is down, the client would wait for it, because that node might have free space.
+/// A node's host name that does not resolve must not count as a further node that is down. If it did, the client would
+/// not report a full cluster, but wait for that node, which might have free space.
 #[test]
 fn a_name_that_does_not_resolve_is_no_node() {
     let host = FakeHost::listing(&[&named(A, "a")]);

@@ -30,7 +30,7 @@ impl NamedCluster {
     }
 }
 
-/// The cluster that the clients of a command use, and what they have seen of other clusters.
+/// The cluster that all `Client`s of one `keva` command use, and what they have seen of other clusters.
 #[derive(Clone, Copy, Debug, Default)]
 struct Choice {
     id: Option<u64>,
@@ -57,8 +57,8 @@ pub(super) struct KnownCluster {
     is_follower: bool,
     /// The address that has last served this client, and when.
     last_served: Option<(SocketAddr, BootTime)>,
-    /// The time from the first to the latest failed attempt since a request was last served. It spans calls, because
-    /// many calls have a short timeout.
+    /// The time from the first to the latest failed attempt since a request was last served. It spans several requests,
+    /// because many requests have a short timeout.
     outage: Option<Range<BootTime>>,
     /// An endpoint where another cluster has answered since a request was last served. The client would switch to that
     /// cluster as a last resort.
@@ -100,7 +100,8 @@ impl KnownCluster {
         self.successor.is_some()
     }
 
-    /// Like [`KnownCluster::has_successor`], for any client of the command at any time.
+    /// Whether any `Client` of this `keva` command has ever been refused by another cluster that may have replaced its
+    /// own.
     pub(super) fn has_met_successor(&self) -> bool {
         self.lock().has_met_successor
     }
@@ -123,7 +124,7 @@ impl KnownCluster {
         !self.was_heard
     }
 
-    /// Adopts the cluster that another client of the command may have switched to.
+    /// Adopts the cluster that another `Client` of this `keva` command may have switched to.
     pub(super) fn catch_up(&mut self) {
         let shared = *self.lock();
         self.own = shared;

@@ -38,7 +38,8 @@ pub(crate) struct Nodes {
     pub(super) reuse_until: BootTime,
     /// The path of the access file, which is read again when its credentials or nodes stop working.
     access_path: Option<PathBuf>,
-    /// The source of `endpoints`. `None`: the user has named them.
+    /// The nodes from the access file and the cluster, from which `endpoints` is built. `None` if the user has named
+    /// the endpoints.
     file_nodes: Option<FileNodes>,
     /// Whether former members are tried too, because the current members have failed in this request. Until then they
     /// are skipped, so that a host that was removed and switched off costs no time.
@@ -371,8 +372,8 @@ impl Nodes {
         has_changed
     }
 
-    /// Replaces the endpoints if the file or the cluster names other nodes now. Returns whether it did. No attempt may
-    /// be open, because an attempt identifies its node by an index in the list.
+    /// Replaces the endpoints if the access file or the cluster names other nodes now. Returns whether it did. No
+    /// attempt may be open, because an attempt identifies its node by an index in the list.
     fn update_endpoints(&mut self) -> bool {
         let Some(nodes) = &self.file_nodes else { return false };
         let mut endpoints = nodes.endpoints(self.current().access.as_ref());

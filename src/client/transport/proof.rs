@@ -13,7 +13,8 @@ use crate::client::transport::connection::CONNECT_TIMEOUT;
 use crate::client::transport::request::Request;
 use crate::client::transport::retry::AttemptTimes;
 
-/// The timeouts of a probe. They are short, because a node answers both probes without asking other nodes.
+/// The timeouts of a probe, which is a request that verifies that Keva is behind an address. They are short, because a
+/// node answers probes without asking other nodes.
 const PROBE_TIMES: AttemptTimes = AttemptTimes {
     connect: CONNECT_TIMEOUT,
     silence: Duration::from_secs(1),

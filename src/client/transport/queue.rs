@@ -27,9 +27,10 @@ use crate::client::transport::exchange::{Exchange, ExchangeState, PAUSE};
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, key_path};
 
-/// The pause before each read of the queue, until the write appears in it. Most waits end sooner than this.
+/// The pause before each read of a lock's queue, until this client's write appears in it. Most waits end sooner than
+/// this.
 const FIRST_PROBE_PAUSE: Duration = Duration::from_millis(250);
-/// The longest pause between two reads of the queue, once the write has appeared in it.
+/// The longest pause between two reads of a lock's queue, once this client's write has appeared in it.
 const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The key that a write may have to queue for, and how long it waits.
@@ -78,9 +79,10 @@ impl Waiter<'_> {
 /// Periodically reads the queue at the node of one attempt, to verify that the write still waits there.
 struct Probe {
     attempt: Attempt,
-    /// When the next read is due. While a read is in progress, this is a lower bound on when it began.
+    /// When the next read of the lock's queue is due. While a read is in progress, this is a lower bound on when it
+    /// began.
     due_at: BootTime,
-    /// The pause after a read that gave no sign that the write still waits.
+    /// The pause after a read of the lock's queue that gave no sign that this client's write is still queued.
     short_pause: Duration,
     channel: Channel,
     /// The names of the nodes behind the attempt's address, as the last read showed them. Different names reveal a load
@@ -95,7 +97,7 @@ struct Probe {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum HolderCheck {
     NotYet,
-    /// The next read is of the key, not of the queue.
+    /// The check is due: the client next reads the lock's key instead of its queue.
     Due,
     Done,
 }
@@ -120,8 +122,8 @@ impl Probe {
         })
     }
 
-    /// Sends a read if one is due, and returns its reply once that has arrived. Also returns a time from before the
-    /// read was sent, because the reply may be old if the host was suspended.
+    /// Sends a read of the lock's queue or key if one is due, and returns its reply once that has arrived. Also returns
+    /// a time from before the read was sent, because the reply may be old if the host was suspended.
     fn advance(
         &mut self,
         call: &mut Call<'_>,
@@ -173,8 +175,10 @@ impl Call<'_> {
     /// Sends a conditional write, and keeps it in the key's queue until it is granted or the deadline passes.
     /// `on_place` is called with its position from time to time.
     ///
-    /// A `412` can come even before the deadline; the caller then needs a new idempotency key to try again. Once there
-    /// is a sign that the write is queued, this call retries through outages, even in its later requests.
+    /// A `412` can come even before the deadline; the caller then needs a new idempotency key to try again.
+    ///
+    /// Any sign that the write is queued changes the retry policy of `self`: this request and all later ones are then
+    /// retried through outages, until one timeout after the waiter's deadline, if it has one.
     pub(crate) fn wait_in_queue(
         &mut self,
         write: &mut Prepared,
@@ -393,8 +397,8 @@ mod tests {
         assert_eq!(waiting.join().expect("it ends"), (200, vec![2]));
     }
 
-    /// In this test, the client sends the write again as soon as the node counts as alive. If the node did not count as
-    /// alive, the client would retry the read instead.
+    /// A node that refuses a read of the lock's queue because it is at its connection limit must count as alive. The
+    /// test sees this by the client's next request: it sends the queued write again, instead of retrying the read.
     #[test]
     fn a_node_without_a_spare_connection_counts_as_alive() {
         let (node, waiting) = start(Duration::ZERO);

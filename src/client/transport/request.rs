@@ -40,7 +40,7 @@ pub(crate) struct Request {
     pub(super) is_answer_optional: bool,
 }
 
-/// A request with its idempotency key. However many calls send it, it takes effect once.
+/// A request with its idempotency key. However often it is sent, it takes effect once.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(super) request: Request,
@@ -116,8 +116,8 @@ impl Request {
         Request { needs_idempotency_key: true, ..Request::new(method, path, body) }
     }
 
-    /// Marks the write as harmless to apply twice. A later call may then retry it even if the cluster may have
-    /// forgotten its idempotency key.
+    /// Marks the write as harmless to apply twice. The caller may then send it again later, even if the cluster may
+    /// have forgotten its idempotency key.
     pub(crate) fn harmless_twice(self) -> Request {
         Request { is_harmless_twice: true, ..self }
     }

@@ -28,7 +28,7 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// The statuses for "no leader" and "no reply from the leader in time".
 const LEADERLESS: [u16; 2] = [503, 504];
 
-/// How long the requests of one call are retried.
+/// How long the requests of one `Call` are retried.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetryPolicy {
     /// How long each request is retried.
@@ -65,7 +65,8 @@ impl RetryPolicy {
         self.at_least_until = deadline.map_or(BootTime::NEVER, |deadline| deadline + self.timeout);
     }
 
-    /// Whether the extended deadline that [`RetryPolicy::outlast_outages`] has set is more than one timeout away.
+    /// Whether requests are still retried beyond their usual timeout, because [`RetryPolicy::outlast_outages`] has set
+    /// a later deadline.
     pub(crate) fn outlasts_outages(&self, now: BootTime) -> bool {
         self.at_least_until.since(now) > self.timeout
     }
@@ -132,7 +133,7 @@ pub(crate) struct RetryState {
     poll_until: Option<BootTime>,
     pub(super) timeout: Duration,
     deadline: BootTime,
-    /// When half of the timeout has passed.
+    /// The time at which half of the request's timeout has passed.
     half_time: BootTime,
     /// The number of attempts that have begun.
     pub(crate) count: usize,
@@ -144,7 +145,7 @@ pub(crate) struct RetryState {
     /// The last time at which the write was known not to be applied, because it was seen in a lock's queue.
     unapplied_at: BootTime,
     verdicts: BTreeMap<NodePosition, AttemptResult>,
-    /// The nodes that may no longer be chosen as an alternate node, because they were slow or were chosen before.
+    /// The nodes that may no longer get a hedged request, because they were slow or were already chosen for one.
     pub(super) spent_alternates: BTreeSet<NodePosition>,
     /// The most informative refusal so far, as ranked by [`weight_of`].
     refusal: Option<Reply>,
@@ -230,7 +231,8 @@ impl RetryState {
         }
     }
 
-    /// Records that a node has not replied within its share of the time.
+    /// Records that a node is slow: it has not replied within the part of the request's timeout that was allotted to
+    /// it.
     pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
         // A wait above the timeout means that this host was suspended.
         self.slowest = self.slowest.max(waited).min(self.timeout);

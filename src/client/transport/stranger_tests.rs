@@ -78,7 +78,8 @@ fn another_cluster_is_only_a_last_resort() {
     }
 }
 
-/// Monitoring checks and `keva hold` make calls with short timeouts.
+/// A short timeout, as monitoring checks and `keva hold` use, must not make the client switch to another cluster
+/// sooner.
 #[test]
 fn short_calls_take_another_cluster_no_sooner_than_long_ones() {
     let host = FakeHost::in_cluster_7();

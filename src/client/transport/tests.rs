@@ -73,7 +73,8 @@ fn the_timeout_of_a_proxy_is_no_refusal() {
     assert_eq!(error.kind, ErrorKind::Unknown);
 }
 
-/// A node of the same version knows every path and parameter that a command uses.
+/// If a node does not know a parameter, or its reply cannot be parsed, the error must advise updating the nodes. A node
+/// of the client's own version knows every path and parameter that a command uses.
 #[test]
 fn a_node_of_another_version_is_named() {
     let unknown = "HTTP/1.1 400 x\r\nKeva-Node: a\r\nContent-Length: 45\r\n\r\n{\"detail\":\"what?\",\"code\":\"unknown-parameter\"}";
@@ -113,8 +114,8 @@ fn a_refusal_by_all_nodes_is_final() {
     assert!(failure.to_string().contains("whether it was done is unknown"), "{failure}");
 }
 
-/// One unreachable node must not cause a large value to be sent repeatedly. But after 507, that node may
-/// return with free space.
+/// If all reachable nodes refuse a value as too large (413), the client must give up rather than send it repeatedly
+/// while one node is down. If they are out of space (507), it must retry, because that node may return with free space.
 #[test]
 fn a_refusal_does_not_wait_for_a_node_that_is_gone() {
     for (status, end, gone) in [(413, 413, 0), (413, 413, 1), (413, 413, 2), (507, 200, 0), (507, 200, 1)] {
@@ -242,7 +243,8 @@ fn a_connection_that_was_closed_is_replaced() {
     assert!(nodes[1].requests().is_empty());
 }
 
-/// The node may have applied the request on the old connection, whatever it says on the new one.
+/// If a connection breaks after a write was sent, the outcome stays unknown even when the node refuses the retry as out
+/// of space. The node may have applied the first attempt.
 #[test]
 fn a_refusal_after_a_broken_connection_settles_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -279,7 +281,8 @@ fn a_conflict_of_the_moment_is_final_only_without_doubt() {
     }
 }
 
-/// The first node replies only when the second one has been asked.
+/// The client must still accept a slow node's reply after it has sent the request to a second node. In this test, the
+/// first node replies only then.
 #[test]
 fn a_slow_node_is_still_heard_when_the_next_is_asked() {
     let slow = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -301,7 +304,8 @@ fn a_slow_node_is_still_heard_when_the_next_is_asked() {
     drop(nodes);
 }
 
-/// `keva access` tries its next token after a refusal, even while one node cannot tell.
+/// A request ends with 401 once most nodes refuse the token, but not if only one of three does. `keva access` needs
+/// that refusal to try its next token, even while one node is unavailable.
 #[test]
 fn a_token_is_refused_by_most_nodes_but_not_by_one() {
     let unknown = refusal(401, "who?");
@@ -325,7 +329,7 @@ fn each_address_of_a_name_is_a_node() {
     }
 }
 
-/// A router may have dropped the state of an idle connection.
+/// The client must not reuse a connection that was idle for long, because a router may have dropped its state.
 #[test]
 fn a_connection_that_was_idle_for_long_is_replaced() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");

@@ -209,7 +209,8 @@ mod tests {
     use super::*;
     use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
-    /// If the line were cut, every new stream would start with it again, and the watch would never advance.
+    /// The client must read even the longest possible watch event whole. If it cut the event off, every new stream
+    /// would start with that event again, and the watch would never advance.
     #[test]
     fn the_longest_key_and_value_are_one_event() {
         // A control character takes six bytes in JSON.

@@ -120,9 +120,10 @@ struct Past {
     exited_at: Option<BootTime>,
     /// The command has exited by itself, so its children may go on.
     is_detached: bool,
-    /// A run of the stop command that began after the last exit has ended.
+    /// Whether the stop command was started after the main command's last process exited, and has ended.
     has_tried_stop: bool,
-    /// A run of the stop command that began after the last exit has succeeded before the lock could expire.
+    /// Whether the stop command was started after the main command's last process exited, and succeeded before the lock
+    /// could expire.
     has_stopped: bool,
 }
 
@@ -133,7 +134,7 @@ struct World {
     tenure: Tenure,
     facts: TenureFacts,
     now: BootTime,
-    /// The end of the caller's wait.
+    /// The time until which the simulated lock holder sleeps.
     wake_at: BootTime,
     /// A signal that was not passed on yet.
     signal: Option<ExitSignal>,
@@ -142,7 +143,7 @@ struct World {
     has_exited: bool,
     remains: Remains,
     stop_run: Option<StopRun>,
-    /// Whether the stop command has succeeded, until the caller takes that result.
+    /// Whether the stop command has succeeded. Set from its exit until the simulated lock holder reads the result.
     stop_result: Option<bool>,
     past: Past,
 }
@@ -383,7 +384,7 @@ struct Search {
 }
 
 impl Search {
-    /// Lets the caller react to the last event, and goes on from there.
+    /// Lets the simulated lock holder react to the last event, and continues the search from the resulting state.
     fn explore(&mut self, mut world: World, events_left: usize) {
         if let Err(rule) = world.advance() {
             panic!(
