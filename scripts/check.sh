@@ -96,7 +96,8 @@ Stages. Where a script is named, it has --help and options for longer runs.
            package-faults the same faults, with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)
            web-servers    the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)
            libraries      the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)
-           hosts          bare hosts in network namespaces follow README, become a cluster, and move; needs root (tests/hosts)
+           hosts          bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
+                          keva service install under a real systemd; needs root
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)

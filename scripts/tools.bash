@@ -84,6 +84,7 @@ packages_of() {
     *:promtool) echo prometheus ;;
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
+    *:systemd-analyze) echo systemd ;;
     *:node) echo nodejs ;;
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;

@@ -25,6 +25,8 @@ check_hosts() {
     tests/hosts/founding.sh
     tests/hosts/following.sh
     tests/hosts/own_certificate.sh
+    require 'the installation of services' systemd-analyze strace
+    cargo_test_waiting --test=process -- --ignored install:: groups::
 }
 
 check_arm() {

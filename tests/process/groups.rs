@@ -242,6 +242,7 @@ fn a_mount_that_systemd_has_missed_keeps_the_lock() {
 }
 
 #[test]
+#[ignore = "needs a loop device: scripts/check.sh hosts"]
 fn a_container_with_the_disk_keeps_the_lock() {
     let Some(host) = Host::new() else { return };
     if exit_code(host.start("mkfs.ext4 -qF disk 8M >&2; mount -o loop disk data; umount data")) != Some(0) {

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::cli::failure::Failure;
 use crate::util::holder_name::is_plain;
 
-/// See the module documentation.
+/// The options that belong to `keva service install` itself.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct InstallOptions {
     /// Run the service as this user, who must exist [default: root]
