@@ -422,9 +422,12 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
         return format!("there is no command '{word}'; did you mean {meant}? See keva --help");
     }
 
-    if error.kind() == ErrorKind::InvalidSubcommand
-        && matches!(word, "rename" | "mv" | "move" | "cp" | "copy")
-    {
+    if error.kind() == ErrorKind::InvalidSubcommand && word == "move" {
+        return String::from(
+            "there is no command 'move'; keva service move moves a service, and keva get OLD | keva put NEW copies a key",
+        );
+    }
+    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "rename" | "mv" | "cp" | "copy") {
         return format!(
             "there is no command '{word}'; keva get OLD | keva put NEW copies a key. See keva --help"
         );

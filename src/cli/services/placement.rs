@@ -88,7 +88,11 @@ impl Move {
         }
         let verdicts = [verdict];
         let Some(host) = self.target.find_host(&verdicts)? else {
-            return Err(self.target.unknown_host(&verdicts));
+            let hosts = describe_hosts(&verdicts);
+            return Err(Failure::failed(format!(
+                "{name} is not installed on {:?}; {hosts}",
+                self.target.host
+            )));
         };
 
         let mut placements = prepare(&mut client, Goal::Move, &verdicts, host)?;
@@ -96,7 +100,7 @@ impl Move {
         if result.is_err() {
             match placements[0].abandon(&mut client.call()) {
                 Ok(true) => warn(
-                    "the move is cancelled; if the service has begun to stop, the next waiting host takes over",
+                    "no host is chosen now, so --prefer applies again; a stop or a start that has begun goes on",
                 ),
                 _ => warn(&format!(
                     "cannot cancel the move, so {name} may still move to {host}; see keva services"
@@ -148,10 +152,6 @@ impl HostArguments {
         Ok(similar.first().copied())
     }
 
-    fn unknown_host(&self, verdicts: &[Verdict]) -> Failure {
-        Failure::failed(format!("no host reports as {:?}; {}", self.host, describe_hosts(verdicts)))
-    }
-
     /// Prepares the drain or undrain of the host, for each of its services. The list is empty if the host's name is
     /// that of a node without services.
     fn prepare_all(&self, client: &mut Client, goal: Goal) -> Result<Vec<Placement>, Failure> {
@@ -165,7 +165,11 @@ impl HostArguments {
 
         let members = client.call().cluster()?.members;
         if !members.iter().any(|member| is_same_host(&member.identity, &self.host)) {
-            return Err(self.unknown_host(&verdicts));
+            return Err(Failure::failed(format!(
+                "no host reports as {:?}; {}",
+                self.host,
+                describe_hosts(&verdicts)
+            )));
         }
         // A node need not have the name of its host, so the operator must see the other names.
         print_line(&format!("the node {} reports no services; {}", self.host, describe_hosts(&verdicts)));

@@ -146,6 +146,7 @@ fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone() {
         "the node host1 reports no services; the known hosts are host2\n"
     );
     site.check_failure("drain host22", "no host reports as \"host22\"");
+    site.check_failure("service move s host1", "s is not installed on");
     site.check_failure("service move typo host2", "there is no service typo");
     site.check_failure("service move s host2", "without --slots");
     site.hosts[0].keva("usage", "lock k --prefer host1 -- true").check_failure("--service");
