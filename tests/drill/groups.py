@@ -17,8 +17,8 @@ from timing import NOTICE_SECONDS_MAX
 SLOW_START_SECONDS = 45
 IDLE_SECONDS = 60
 IDLE_PERCENT_MAX = 0.3
-# Like a login shell, it ignores SIGTERM.
-SHELL = f"--working-directory {MOUNT_POINT} env --ignore-signal=TERM sleep infinity"
+# Like a login shell, it ignores SIGTERM, and systemd does not know that it needs the mount.
+SHELL = f"env --chdir {MOUNT_POINT} --ignore-signal=TERM sleep infinity"
 
 
 @contextmanager
