@@ -227,8 +227,8 @@ step_break_stop() {
     local setting=/run/systemd/system/app.service.d/z-broken.conf
     mkdir -p "${setting%/*}"
     case $1-$2 in
-    container-fails) mv /run/docker.sock /run/docker.sock.away ;;
-    container-hangs) systemctl kill --kill-who=main --signal=STOP docker ;;
+    keva-container-fails) mv /run/docker.sock /run/docker.sock.away ;;
+    keva-container-hangs) systemctl kill --kill-who=main --signal=STOP docker ;;
     packaged-fails) printf '[Unit]\nRefuseManualStop=yes\n' >"$setting" ;;
     packaged-hangs)
         printf '[Service]\nTimeoutStopSec=infinity\nExecStop=sh -c "while test -e %s; do sleep 0.1; done"\n' "$setting" >"$setting"
@@ -239,8 +239,8 @@ step_break_stop() {
 
 step_mend_stop() {
     case $1-$2 in
-    container-fails) mv /run/docker.sock.away /run/docker.sock ;;
-    container-hangs) systemctl kill --kill-who=main --signal=CONT docker ;;
+    keva-container-fails) mv /run/docker.sock.away /run/docker.sock ;;
+    keva-container-hangs) systemctl kill --kill-who=main --signal=CONT docker ;;
     packaged-*) rm /run/systemd/system/app.service.d/z-broken.conf ;;
     esac
     systemctl daemon-reload
