@@ -46,7 +46,9 @@ impl Host {
 
     /// Starts a script in the namespace. Its standard error goes to the file `log`.
     fn start(&self, script: &str) -> Running {
-        let mut command = launch::command("nsenter");
+        // It must die with the test: after a mere SIGTERM, keva would try to stop the units for ever.
+        let mut command = launch::command("setpriv");
+        command.args(["--pdeathsig", "KILL", "nsenter"]);
         command.args(["--mount", "--wd", "--target", &self.namespace.0.id().to_string(), "sh", "-ec"]);
         command.arg(format!("exec 2>>log; PATH=$PWD/bin:$PATH; {script}"));
         Running(command.env("KEVA_ENDPOINT", &self.caller.endpoints).spawn().expect("it starts"))
