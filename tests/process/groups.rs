@@ -163,15 +163,19 @@ fn silence_proves_no_stop() {
     host.await_text("log", "keeping the lock");
     assert!(is_held(&host.caller));
     host.run("rm silent");
-    host.assert_released(lock, 1);
+    host.assert_released(lock, 0);
+    host.assert_events(&WHOLE_RUN);
 }
 
 #[test]
 fn after_sigkill_the_stop_command_kills_the_service() {
     let Some(host) = Host::new() else { return };
-    host.start_active("").send(Signal::KILL);
+    let lock = host.start_active("");
+    let _shell = host.start_sleeper("cd data; exec sleep 600");
+    lock.send(Signal::KILL);
     host.run("flock /run/keva-web/runner.lock true; keva unit-group stop web data.mount app.service");
     host.assert_events(&KILLED_RUN);
+    assert!(host.text("log").contains("busy; sent it SIGKILL"), "{}", host.text("log"));
 }
 
 #[test]
@@ -198,6 +202,7 @@ fn misuse_touches_no_unit() {
         (format!("rm guard; {LOCK} --wait 0s"), 125, "data.mount has no guard"),
         (format!("{LOCK} -- true"), 125, "cannot be used with"),
         ("keva lock seat --unit app.service".into(), 125, "--service"),
+        (LOCK.replace("10h", "3s"), 125, "--ttl must be at least 12s"),
         ("keva unit-group run web app.service".into(), 2, "only keva lock --unit"),
     ] {
         assert_eq!(exit_code(host.start(&script)), Some(code), "{script}");
@@ -240,7 +245,7 @@ fn a_mount_that_systemd_has_missed_keeps_the_lock() {
     host.await_text("log", "data is still mounted");
     assert!(is_held(&host.caller));
     host.run("umount data");
-    host.assert_released(lock, 1);
+    host.assert_released(lock, 0);
 }
 
 #[test]
@@ -260,5 +265,5 @@ fn a_container_with_the_disk_keeps_the_lock() {
     host.await_text("log", "keeping the lock");
     assert!(is_held(&host.caller));
     drop(container);
-    host.assert_released(lock, 1);
+    host.assert_released(lock, 0);
 }

@@ -19,10 +19,15 @@ use crate::cli::process::worker::IdleWorker;
 use crate::cli::services::reporting::{exit_by, report};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
-use crate::client::lock::{LockKey, Tenure, TenureFacts, TenureOptions, TenureOutcome, TenureStep};
+use crate::client::lock::{
+    LockKey, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+};
 use crate::client::services::Ranking;
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
 use crate::services::Reason;
+
+/// The default of `--grace` when a group moves. It is so long that only the time limits of the units themselves apply.
+const GROUP_MOVE_GRACE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What a host runs while it holds the lock: addresses, command, health checks and stop command.
 #[derive(Default)]
@@ -126,7 +131,7 @@ impl<'a> Holding<'a> {
                 TenureStep::AddAddresses => self.add_addresses(),
                 TenureStep::StartCommand => self.start_command(),
                 TenureStep::Wait(until) => self.wait(until, &facts),
-                TenureStep::TerminateCommand { default_grace } => self.job.terminate(default_grace),
+                TenureStep::TerminateCommand { default_grace } => self.terminate(default_grace),
                 TenureStep::StopCommand { kill_at } => self.job.stop(kill_at),
                 TenureStep::RunStop => self.stop_command().start(),
                 TenureStep::KillStop => self.stop_command().kill(),
@@ -161,6 +166,11 @@ impl<'a> Holding<'a> {
             None => self.job.exit().map(|exit| exit.reason()),
         };
         report(|status, now| status.follow(now, &self.tenure, facts, is_ready, command_end));
+    }
+
+    fn terminate(&mut self, default_grace: Duration) {
+        let is_group_move = self.duties.group.is_some() && self.tenure.end() == Some(&TenureEnd::Claimed);
+        self.job.terminate(if is_group_move { GROUP_MOVE_GRACE } else { default_grace });
     }
 
     fn add_addresses(&self) {

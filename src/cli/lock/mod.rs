@@ -39,6 +39,8 @@ use crate::client::services::{OwnStatus, Ranking};
 use crate::limits::SLOTS_MAX;
 use crate::services::Kind;
 
+/// The least `--ttl` with `--unit`. After a lost lock, a sixth of it is left to kill the services and unmount the disk.
+const GROUP_TTL_MIN: Duration = Duration::from_secs(12);
 /// The default of `--ttl` with a command.
 const COMMAND_TTL: Duration = Duration::from_secs(30);
 /// The minimum for the default interval and timeout of a health check with `--address`, where the TTL is short.
@@ -71,7 +73,7 @@ keva help floating-address.
 
 With --unit, systemd units take the place of the command. keva starts them in order, stops them in reverse order, \
 and keeps the lock until all have stopped. It kills the processes that keep a listed mount busy. Each unit needs a \
-guard, which keva service install adds. See keva help groups.
+guard drop-in, which keva service install adds. See keva help groups.
 
 A container is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
@@ -164,6 +166,7 @@ pub struct Lock {
 impl Lock {
     /// Takes the lock, and holds it while the command runs or this host has the floating addresses.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.check_group_ttl()?;
         let mut lock = self.clone();
         if let Some(group) = self.group() {
             lock.command = group.runner_command();
@@ -209,8 +212,19 @@ impl Lock {
         self.ttl.unwrap_or(if self.command.is_empty() { ADDRESS_TTL_MIN } else { COMMAND_TTL })
     }
 
-    /// Fails if this host could not take the addresses now. It changes nothing.
-    pub(in crate::cli) fn check_addresses(&self, client: &Client) -> Result<(), Failure> {
+    fn check_group_ttl(&self) -> Result<(), Failure> {
+        if !self.units.is_empty() && self.ttl.is_some_and(|ttl| ttl < GROUP_TTL_MIN) {
+            return Err(Failure::usage(format!(
+                "with --unit, --ttl must be at least {}s, so that the units stop before a lost lock expires",
+                GROUP_TTL_MIN.as_secs()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if `--ttl` is too short, or if this host could not take the addresses now. It changes nothing.
+    pub(in crate::cli) fn check_setup(&self, client: &Client) -> Result<(), Failure> {
+        self.check_group_ttl()?;
         self.floating.check(client, self.ttl())
     }
 

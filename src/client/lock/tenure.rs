@@ -239,7 +239,7 @@ impl Tenure {
     }
 
     /// Why the lock is being given up. `None` until that begins.
-    pub(in crate::client) fn end(&self) -> Option<&TenureEnd> {
+    pub(crate) fn end(&self) -> Option<&TenureEnd> {
         match &self.stage {
             TenureStage::Granted | TenureStage::Adding | TenureStage::Serving => None,
             TenureStage::Stopping(end) | TenureStage::Releasing { end, .. } => Some(end),

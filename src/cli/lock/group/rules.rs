@@ -24,6 +24,8 @@ const ESSENTIAL_UNITS: [&str; 15] = [
     "systemd-networkd",
     "systemd-resolved",
 ];
+/// The programs whose containers run outside the unit that has started them.
+const CONTAINER_CLIENTS: [&str; 4] = ["docker", "docker-compose", "podman", "podman-compose"];
 /// The directories of the units that packages bring.
 const PACKAGE_DIRECTORIES: [&str; 2] = ["/lib/", "/usr/lib/"];
 /// The end of the path of the guard that users of `packaged.service` write by hand.
@@ -53,6 +55,15 @@ pub(super) enum GroupRefusal {
     Order { unit: String, later: String },
     #[error("{0} ends right after its start; give it RemainAfterExit=yes, or run it with keva once")]
     Oneshot(String),
+    #[error(
+        "the container of {0} would keep running after a kill, because systemd then skips ExecStop=; remove the \
+         container in ExecStopPost=, as with docker rm -f"
+    )]
+    Container(String),
+    #[error(
+        "keva cannot find the disk of {0} by a tag; in its unit, write a path such as /dev/disk/by-label/NAME"
+    )]
+    TaggedDisk(String),
     #[error(
         "{0} has no guard, so it could start without the lock; set the group up with keva service install: see \
          keva help groups"
@@ -208,7 +219,7 @@ impl GroupFacts {
         if unit.text("RemainAfterExit") == "yes" {
             let part = unit.list("ConsistsOf").into_iter().find(|part| !self.lists(part));
             warnings.push(match part {
-                Some(part) => format!("{name} only stands for other units, which get no guard; list {part} instead"),
+                Some(part) => format!("{name} only starts other units, which get no guard; list {part} instead"),
                 None => format!(
                     "{name} stays active after a crash, and counts as stopped even if its ExecStop= fails; add a \
                      --check, or list the unit that runs the server"
@@ -241,11 +252,22 @@ fn check_unit(unit: &Unit) -> Result<(), GroupRefusal> {
     if unit.text("Type") == "oneshot" && unit.text("RemainAfterExit") != "yes" {
         return Err(GroupRefusal::Oneshot(name));
     }
+    if may_leave_container(unit) {
+        return Err(GroupRefusal::Container(name));
+    }
     match unit.text("LoadState") {
         "loaded" => Ok(()),
         "not-found" => Err(GroupRefusal::Missing(name)),
         _ => Err(GroupRefusal::NotLoaded(name)),
     }
+}
+
+/// Whether a service only runs the client of a container engine, so that killing it would not stop the container.
+fn may_leave_container(unit: &Unit) -> bool {
+    let mut programs =
+        unit.text("ExecStart").split(' ').filter_map(|word| word.strip_prefix("path=")?.rsplit('/').next());
+    let runs_client = programs.any(|program| CONTAINER_CLIENTS.contains(&program));
+    runs_client && unit.text("Type") != "oneshot" && unit.text("ExecStopPost").is_empty()
 }
 
 fn check_order(unit: &Unit, later_members: &[Member]) -> Result<(), GroupRefusal> {
@@ -268,6 +290,10 @@ fn check_mount(unit: &Unit) -> Result<(), GroupRefusal> {
     }
     if starts_at_boot(unit) {
         return Err(GroupRefusal::MountedAtBoot(mount_point));
+    }
+    // systemd replaces the tags in /etc/fstab with paths, but not those in a handwritten unit.
+    if matches!(unit.text("What").split_once('='), Some(("LABEL" | "UUID" | "PARTLABEL" | "PARTUUID", _))) {
+        return Err(GroupRefusal::TaggedDisk(mount_point));
     }
     if unit.text("LazyUnmount") == "yes" {
         return Err(GroupRefusal::LazyUnmount(mount_point));
@@ -327,6 +353,7 @@ mod tests {
             ("app.service", "LoadState=not-found", GroupRefusal::Missing),
             ("app.service", "LoadState=masked", GroupRefusal::NotLoaded),
             ("app.service", "Type=oneshot", GroupRefusal::Oneshot),
+            ("app.service", "ExecStart=path=/usr/bin/docker", GroupRefusal::Container),
             ("data.mount", "FragmentPath=", GroupRefusal::MissingMount),
         ] {
             let facts = group(&[&format!("Id={name} {properties}")]);
@@ -343,6 +370,7 @@ mod tests {
     fn a_mount_that_a_standby_could_touch_is_refused() {
         for (property, refusal) in [
             ("RequiredBy=local-fs.target", GroupRefusal::MountedAtBoot as fn(String) -> GroupRefusal),
+            ("What=LABEL=data", GroupRefusal::TaggedDisk),
             ("WantedBy=remote-fs.target", GroupRefusal::MountedAtBoot),
             ("TriggeredBy=data.automount", GroupRefusal::Automount),
             ("LazyUnmount=yes", GroupRefusal::LazyUnmount),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::stop::{poll_pause, stop_units};
+use crate::cli::lock::group::unmount::StopMode;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
@@ -35,7 +36,11 @@ pub(super) fn run(directory: &GroupDirectory, units: &[String], signals: &Signal
         warn(&failure.reason);
     }
     directory.clear(Marker::Held)?;
-    stop_units(units, signals)?;
+    directory.clear(Marker::Started)?;
+    // An exit now would make the stop command kill the services. `keva lock` kills this process if the lock is lost.
+    while let Err(failure) = stop_units(units, StopMode::Orderly, signals) {
+        warn(&format!("{failure}; keeping the lock and trying again"));
+    }
     directory.clear(Marker::Unfinished)?;
     result.map_err(|_| Failure::failed("stopped the whole group, so that another host can take over"))
 }

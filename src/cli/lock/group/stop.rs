@@ -7,14 +7,14 @@ use rustix::process::Signal;
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
-use crate::cli::lock::group::unmount::{check_unmounted, signal_users};
+use crate::cli::lock::group::unmount::{StopMode, check_unmounted, signal_users};
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::Unit;
 use crate::cli::terminal::output::warn;
 
-/// How often the stop of one unit is tried. After that, `keva lock` repeats the whole stop command.
+/// How often the stop of one unit is tried. After that, the failure is logged, and the stop of the group begins again.
 const ATTEMPTS_MAX: u32 = 8;
 /// The pause between two attempts.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
@@ -39,11 +39,12 @@ pub(super) fn clean_up(
     let Some(_exclusion) = directory.exclude_runner()? else { return Ok(()) };
     directory.clear(Marker::Held)?;
     directory.clear(Marker::Started)?;
+    let mut mode = StopMode::Orderly;
     if directory.has(Marker::Unfinished) {
-        // The runner was killed or has given up, so the lock may be about to expire.
+        mode = StopMode::Urgent;
         kill_services(units, Systemctl::new(signals));
     }
-    stop_units(units, signals)?;
+    stop_units(units, mode, signals)?;
     directory.clear(Marker::Unfinished)
 }
 
@@ -59,10 +60,13 @@ fn kill_services(units: &[String], systemctl: Systemctl<'_>) {
     }
 }
 
-/// Whether SIGKILL speeds up the stop of a unit. For a mount or a oneshot service, it would hit the very command that
-/// stops it.
+/// Whether SIGKILL speeds up the stop of a unit. For a mount, a oneshot service, or a service that runs its
+/// `ExecStopPost=`, the signal would hit the very command that stops the unit.
 fn needs_kill(unit: &Unit) -> bool {
-    unit.is_service() && unit.text("Type") != "oneshot" && !has_stopped(unit)
+    unit.is_service()
+        && unit.text("Type") != "oneshot"
+        && unit.text("SubState") != "stop-post"
+        && !has_stopped(unit)
 }
 
 /// Whether nothing is left of a unit. systemd gives up on processes that survive SIGKILL, as on a hanging disk.
@@ -75,10 +79,10 @@ fn has_stopped(unit: &Unit) -> bool {
 }
 
 /// Stops all units. It ends at the first one that does not stop, because that one may still need the earlier ones.
-pub(super) fn stop_units(units: &[String], signals: &Signals) -> Result<(), Failure> {
+pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) -> Result<(), Failure> {
     let systemctl = Systemctl::new(signals);
     for (position, name) in units.iter().enumerate().rev() {
-        UnitStop { name, earlier_units: &units[..position], systemctl, failed_unmounts: 0 }.run()?;
+        UnitStop { name, earlier_units: &units[..position], mode, systemctl, failed_unmounts: 0 }.run()?;
     }
     Ok(())
 }
@@ -89,6 +93,7 @@ struct UnitStop<'a> {
     /// The units that start before this one, and so still run.
     earlier_units: &'a [String],
     systemctl: Systemctl<'a>,
+    mode: StopMode,
     failed_unmounts: u32,
 }
 
@@ -145,10 +150,10 @@ impl UnitStop<'_> {
 
     fn on_failed_unmount(&mut self, mount_point: &str) {
         self.failed_unmounts += 1;
-        if self.failed_unmounts == 1 {
-            signal_users(mount_point, Signal::TERM);
-        } else if self.failed_unmounts >= UNMOUNTS_BEFORE_KILL {
-            signal_users(mount_point, Signal::KILL);
+        if self.mode == StopMode::Urgent || self.failed_unmounts >= UNMOUNTS_BEFORE_KILL {
+            signal_users(mount_point, Signal::KILL, self.mode);
+        } else if self.failed_unmounts == 1 {
+            signal_users(mount_point, Signal::TERM, self.mode);
         }
     }
 }
@@ -172,6 +177,7 @@ mod tests {
         for (properties, is_stopped, is_killed) in [
             ("Id=a.service ActiveState=deactivating", false, true),
             ("Id=a.service ActiveState=deactivating Type=oneshot", false, false),
+            ("Id=a.service ActiveState=deactivating SubState=stop-post", false, false),
             ("Id=a.mount ActiveState=deactivating", false, false),
             ("Id=a.service ActiveState=failed TasksCurrent=1", false, true),
             ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", true, false),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use rustix::process::{Signal, getpid, kill_process};
+use rustix::process::{Signal, getpid, getppid, kill_process};
 
 use crate::cli::failure::Failure;
 use crate::cli::process::signals::signal_text;
@@ -12,11 +12,20 @@ use crate::cli::terminal::output::warn;
 use crate::os::mounts::{is_mounted, mounts_of_disk, users_of};
 use crate::os::records::NamedProcess;
 
+/// How much time the stop of a group has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StopMode {
+    /// The lock is kept until the stop has ended.
+    Orderly,
+    /// The runner was killed, so the lock may be about to expire, and another host may then mount the disk.
+    Urgent,
+}
+
 /// Sends a signal to the processes that keep a mount busy, and logs each of them.
-pub(super) fn signal_users(mount_point: &str, signal: Signal) {
+pub(super) fn signal_users(mount_point: &str, signal: Signal, mode: StopMode) {
     for user in users_of(Path::new(mount_point)) {
         let finding = format!("process {} ({}) keeps {mount_point} busy", user.pid, user.name);
-        if is_spared(&user) {
+        if is_spared(&user, mode) {
             warn(&format!(
                 "{finding}, and keva does not kill it; move its files or its working directory elsewhere"
             ));
@@ -26,9 +35,11 @@ pub(super) fn signal_users(mount_point: &str, signal: Signal) {
     }
 }
 
-/// Whether a process is systemd or Keva. The end of either would harm more than this one service.
-fn is_spared(process: &NamedProcess) -> bool {
-    process.pid.is_init() || process.pid == getpid() || process.name == "keva"
+/// Whether a process must not be killed. That is always so for systemd and for this group's own `keva`. Another `keva`
+/// may be a node, so it is killed only to prevent a second mount of the disk.
+fn is_spared(process: &NamedProcess, mode: StopMode) -> bool {
+    let is_own = process.pid == getpid() || Some(process.pid) == getppid();
+    process.pid.is_init() || is_own || (process.name == "keva" && mode == StopMode::Orderly)
 }
 
 /// Fails if the kernel still has the file system of a mount unit that systemd has stopped. A container keeps its own
@@ -71,15 +82,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn systemd_and_keva_are_never_killed() {
+    fn another_keva_is_killed_only_in_an_urgent_stop() {
         let other = Pid::from_raw(i32::MAX).expect("it is positive");
         for (pid, name, expected) in [
-            (Pid::INIT, "systemd", true),
-            (getpid(), "exe", true),
-            (other, "keva", true),
-            (other, "bash", false),
+            (Pid::INIT, "systemd", [true, true]),
+            (getpid(), "exe", [true, true]),
+            (other, "keva", [true, false]),
+            (other, "bash", [false, false]),
         ] {
-            assert_eq!(is_spared(&NamedProcess { pid, name: name.to_owned() }), expected, "{name}");
+            let process = NamedProcess { pid, name: name.to_owned() };
+            assert_eq!(
+                [StopMode::Orderly, StopMode::Urgent].map(|mode| is_spared(&process, mode)),
+                expected,
+                "{name}"
+            );
         }
     }
 }

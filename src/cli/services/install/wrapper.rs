@@ -92,7 +92,7 @@ impl Wrapper {
     /// Runs the checks that the wrapper runs at its start. They change nothing.
     pub(super) fn check(&self, client: &Client) -> Result<(), Failure> {
         match &self.parsed {
-            WrapperCommand::Lock(lock) => lock.check_addresses(client),
+            WrapperCommand::Lock(lock) => lock.check_setup(client),
             WrapperCommand::Pull(pull) => pull.check_setup(client),
             WrapperCommand::Env(env) => env.check_trial_options().map(drop),
             WrapperCommand::Hold(_) | WrapperCommand::Once(_) => Ok(()),
