@@ -6,7 +6,7 @@ use super::check::Source;
 use super::file::File;
 use super::path::QUOTES;
 
-/// Most characters of an invalid value that are shown or compared.
+/// The maximum number of characters of an invalid value that are shown or compared.
 const SHOWN_CHARACTERS_MAX: usize = 40;
 /// Each table header, and the words for its position in a message. The empty header is the top level.
 const TABLES: [(&str, &str); 6] = [

@@ -54,7 +54,7 @@ fn section(page: &str, title: &str) -> Option<Section> {
 mod tests {
     use super::*;
 
-    /// Most sections for one term. A longer list is no help.
+    /// The maximum number of sections for one term. A longer list is no help.
     const MEANINGS_MAX: usize = 3;
 
     fn titles(query: &str) -> Vec<String> {

@@ -6,8 +6,8 @@ use crate::help::{HelpPage, PAGES, terminal};
 
 /// The score of a word in the heading of a section. In its text, each occurrence counts 1, except in examples.
 const HEADING_SCORE: usize = 8;
-/// Most occurrences of a word that count towards a section's score. A long section must not win only because it is
-/// long.
+/// The maximum number of occurrences of a word that count towards a section's score. A long section must not win only
+/// because it is long.
 const OCCURRENCES_MAX: usize = 3;
 /// The bonus for a section of a guide. A guide answers the usual question, and the reference the rare ones.
 const GUIDE_SCORE: usize = 4;

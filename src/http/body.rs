@@ -7,9 +7,10 @@ use crate::http::status::Status;
 
 /// Longest chunk-size line including extensions, in bytes.
 pub const CHUNK_LINE_BYTES_MAX: usize = 256;
-/// Most bytes of chunk extensions in one body. They do not count as body, so they need their own limit.
+/// The maximum number of bytes of chunk extensions in one body. They do not count as body, so they need their own
+/// limit.
 pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
-/// Most bytes of trailers after one body. They do not count as body, so they need their own limit.
+/// The maximum number of bytes of trailers after one body. They do not count as body, so they need their own limit.
 pub const TRAILER_BYTES_MAX: usize = 4 << 10;
 
 /// The initial size of a body's buffer. It is small, so that a client cannot use up memory by announcing a large body

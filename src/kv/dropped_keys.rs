@@ -12,7 +12,7 @@ use crate::util::time::LogicalTime;
 
 /// The number of idempotency keys that are remembered before those of the oldest writes may be evicted.
 const KEYS_MIN: usize = 64 << 10;
-/// Most keys in one block. A lookup searches each block, and an insertion moves half of one.
+/// The maximum number of keys in one block. A lookup searches each block, and an insertion moves half of one.
 const BLOCK_KEYS_MAX: usize = 4 << 10;
 /// A block grows by this many keys. Doubling would waste memory that small nodes need for outcomes.
 const GROWTH_KEYS: usize = 256;

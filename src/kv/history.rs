@@ -16,11 +16,11 @@ use crate::kv::range::KeyRange;
 use crate::raft::types::Index;
 use crate::util::cache::touch;
 
-/// Most gaps that the watch history remembers. A gap is a log entry whose changes were too many to keep. When there is
-/// one gap more, the history is cut so that it begins after the oldest gap.
+/// The maximum number of gaps that the watch history remembers. A gap is a log entry whose changes were too many to
+/// keep. When there is one gap more, the history is cut so that it begins after the oldest gap.
 const GAPS_MAX: usize = 16;
-/// Most bytes in the list of forgotten keys and prefixes whose values are still in the history. Above this, one pass
-/// over the history erases all those values.
+/// The maximum number of bytes in the list of forgotten keys and prefixes whose values are still in the history. Above
+/// this, one pass over the history erases all those values.
 const FORGOTTEN_BYTES_MAX: usize = 128 << 10;
 
 /// A change to one key.

@@ -13,10 +13,10 @@ use crate::kv::versions::stored::StoredVersion;
 use crate::limits::KEY_VERSIONS_MAX;
 use crate::raft::types::Index;
 
-/// Most versions that one page looks at. That is more than the default budget holds.
+/// The maximum number of versions that one page looks at. That is more than the default budget holds.
 pub const SCANNED_VERSIONS_MAX: usize = 32 << 10;
-/// Most keys whose versions a page collects through the index by key, and then sorts. If the query covers more keys,
-/// the page scans the list of all versions instead.
+/// The maximum number of keys whose versions a page collects through the index by key, and then sorts. If the query
+/// covers more keys, the page scans the list of all versions instead.
 const SORTED_KEYS_MAX: usize = 1 << 10;
 /// Estimated bytes of metadata for each listed change.
 const CHANGE_OVERHEAD_BYTES: usize = 128;

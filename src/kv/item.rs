@@ -17,7 +17,7 @@ const KEY_OVERHEAD_BYTES: usize = 96;
 const CONTENT_TYPE_OVERHEAD_BYTES: usize = 32;
 const TTL_OVERHEAD_BYTES: usize = 64;
 const LEASE_OVERHEAD_BYTES: usize = 192;
-/// Most bytes of memory that an item needs besides its key, value and content type.
+/// The maximum number of bytes of memory that an item needs besides its key, value and content type.
 pub(crate) const ITEM_MEMORY_OVERHEAD_BYTES_MAX: u64 =
     (KEY_OVERHEAD_BYTES + CONTENT_TYPE_OVERHEAD_BYTES + TTL_OVERHEAD_BYTES) as u64;
 

@@ -14,7 +14,7 @@ use crate::util::time::LogicalTime;
 
 /// Bytes of memory that a stored outcome needs in addition to its size in a snapshot.
 const RECORD_OVERHEAD_BYTES: u64 = 192;
-/// Most bytes of a record in a snapshot, without the keys, names and results in its outcome.
+/// The maximum number of bytes of a record in a snapshot, without the keys, names and results in its outcome.
 const SHORT_RECORD_BYTES_MAX: usize = RECORD_HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + 64;
 
 /// An upper bound on the snapshot size of this command's stored outcome, whatever state the command is applied to.

@@ -9,10 +9,10 @@ use crate::kv::page::{LISTED_OVERHEAD_BYTES, Page};
 use crate::kv::range::KeyRange;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
 
-/// Most bytes of a value that a preview shows.
+/// The maximum number of bytes of a value that a preview shows.
 pub const PREVIEW_BYTES_MAX: usize = 120;
-/// Most bytes of keys that one page looks at, with [`LISTED_OVERHEAD_BYTES`] for each. That is 30,000 keys of
-/// 40 bytes.
+/// The maximum number of bytes of keys that one page looks at, with [`LISTED_OVERHEAD_BYTES`] for each. That is 30,000
+/// keys of 40 bytes.
 pub const SCANNED_BYTES_MAX: usize = 3 << 20;
 /// Bytes that a folder counts for in a page, besides its name.
 const FOLDER_OVERHEAD_BYTES: usize = 32;

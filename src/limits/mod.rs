@@ -36,7 +36,7 @@ pub const KEY_BYTES_MAX: usize = 1024;
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
 /// Longest content type stored with a value, in bytes. Type and subtype have at most 127 characters each.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 256;
-/// Most revisions in one `If-Match` or `If-None-Match` header. They are part of
+/// The maximum number of revisions in one `If-Match` or `If-None-Match` header. They are part of
 /// [`COMMAND_OVERHEAD_BYTES_MAX`].
 pub const CONDITION_REVISIONS_MAX: usize = 16;
 /// Longest `Idempotency-Key`, in bytes. A UUID or a SHA-256 in hexadecimal fits.
@@ -44,29 +44,33 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 /// How long an outcome is kept under its idempotency key, in milliseconds of logical time, unless a limit on the number
 /// or size of outcomes evicts it first. Clients must stop retrying before then.
 pub const IDEMPOTENCY_MS_MIN: u64 = 10 * 60 * 1000;
-/// Most outcomes of writes that are stored under idempotency keys, to bound memory and snapshots. Above this, the
-/// oldest is evicted. At up to 109 such writes per second, each outcome is kept for the full ten minutes.
+/// The maximum number of outcomes of writes that are stored under idempotency keys, to bound memory and snapshots.
+/// Above this, the oldest is evicted. At up to 109 such writes per second, each outcome is kept for the full ten
+/// minutes.
 pub const IDEMPOTENCY_RECORDS_MAX: usize = 64 << 10;
-/// Most bytes of all outcomes that are stored under idempotency keys. Above this, the oldest is evicted.
+/// The maximum number of bytes of all outcomes that are stored under idempotency keys. Above this, the oldest is
+/// evicted.
 pub const IDEMPOTENCY_BYTES_MAX: usize = 16 << 20;
 /// Largest stored outcome, in bytes, so that one outcome cannot evict all others. A transaction with an
 /// idempotency key that would read more is refused.
 pub const IDEMPOTENT_OUTCOME_BYTES_MAX: usize = 2 << 20;
 /// Longest time to live, in milliseconds: ten years.
 pub const TTL_MS_MAX: u64 = 10 * 365 * 24 * 3600 * 1000;
-/// Most keys that one entry expires, so that it is applied quickly. Further keys go into the next entry.
+/// The maximum number of keys that one entry expires, so that it is applied quickly. Further keys go into the next
+/// entry.
 pub const EXPIRIES_MAX: usize = 256;
-/// Most keys that one renewal renews. One entry can expire them all.
+/// The maximum number of keys that one renewal renews. One entry can expire them all.
 pub const RENEWED_KEYS_MAX: usize = EXPIRIES_MAX;
-/// Most keys, with or without a time to live, below a prefix that is renewed.
+/// The maximum number of keys, with or without a time to live, below a prefix that is renewed.
 pub const RENEWED_PREFIX_KEYS_MAX: usize = 10_000;
 /// For this many milliseconds after a renewal was logged, the leader renews the key in memory.
 pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
-/// Most slots of one lock, that is, most holders at a time.
+/// The maximum number of slots of one lock, that is, most holders at a time.
 pub const SLOTS_MAX: u32 = 1_000;
-/// Most waiters in the queue of one lock.
+/// The maximum number of waiters in the queue of one lock.
 pub const LINE_WAITERS_MAX: usize = 1_024;
-/// Most bytes of memory for the waiters of all locks. A single log entry may grant all of them their locks.
+/// The maximum number of bytes of memory for the waiters of all locks. A single log entry may grant all of them their
+/// locks.
 pub const LINES_BYTES_MAX: u64 = 4 << 20;
 /// How many of the latest grants of locks to waiters can be undone because their client is gone. The key of an older
 /// one stays until it expires.
@@ -77,21 +81,21 @@ pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
 pub const VERSIONS_BYTES_MAX: u64 = 256 << 20;
 /// Bytes of memory that a version needs besides its key, value and content type.
 pub const VERSION_OVERHEAD_BYTES: u64 = 320;
-/// Most versions of one key.
+/// The maximum number of versions of one key.
 pub const KEY_VERSIONS_MAX: usize = 10;
-/// Most tokens that a cluster stores, not counting root.
+/// The maximum number of tokens that a cluster stores, not counting root.
 pub const TOKENS_MAX: usize = 1_000;
-/// Most prefixes in the rights of one stored token.
+/// The maximum number of prefixes in the rights of one stored token.
 pub const TOKEN_PREFIXES_MAX: usize = 64;
-/// Most bytes in all prefixes of one stored token.
+/// The maximum number of bytes in all prefixes of one stored token.
 pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
-/// Most operations in a transaction (`then` and `else` together), and most conditions. A transaction is
-/// applied in one step.
+/// The maximum number of operations in a transaction (`then` and `else` together), and most conditions. A transaction
+/// is applied in one step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
-/// Most bytes of values that one transaction may read. The largest value fits.
+/// The maximum number of bytes of values that one transaction may read. The largest value fits.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
-/// Most bytes that a command adds to its key, value and content type: numbers, field names, conditions, the
-/// idempotency key, the attribution.
+/// The maximum number of bytes that a command adds to its key, value and content type: numbers, field names,
+/// conditions, the idempotency key, the attribution.
 pub const COMMAND_OVERHEAD_BYTES_MAX: usize = 1024;
 /// Largest payload of a log entry, in bytes: a write of the largest key and value.
 pub const PAYLOAD_BYTES_MAX: usize =
@@ -109,11 +113,11 @@ pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
 pub const TRANSACTION_BODY_BYTES_MIN: usize = 1 << 20;
 /// Default number of keys in one page of a listing.
 pub const PAGE_KEYS_DEFAULT: usize = 1000;
-/// Most keys that a client may request in one page. A page is built in one turn.
+/// The maximum number of keys that a client may request in one page. A page is built in one turn.
 pub const PAGE_KEYS_MAX: usize = 10_000;
-/// Most bytes of a key range that is read whole, at one revision. The limit applies both to the keys and values,
-/// counted as for a page, and to the response. The largest value fits, and the response is no larger than the memory
-/// that a node reserves for uses other than keys.
+/// The maximum number of bytes of a key range that is read whole, at one revision. The limit applies both to the keys
+/// and values, counted as for a page, and to the response. The largest value fits, and the response is no larger than
+/// the memory that a node reserves for uses other than keys.
 pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// Most bytes of old versions of keys that are kept while a member's disk is full.
 pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
@@ -124,12 +128,13 @@ pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
 /// Smallest `history_size`, in bytes.
 pub const HISTORY_BYTES_MIN: usize = 64 << 10;
 
-/// Most nodes in a cluster. Each further voter makes writes slower.
+/// The maximum number of nodes in a cluster. Each further voter makes writes slower.
 pub const NODES_MAX: usize = 9;
-/// Most members in one configuration. While nodes are being replaced, it holds both the old and the new ones.
+/// The maximum number of members in one configuration. While nodes are being replaced, it holds both the old and the
+/// new ones.
 pub const MEMBERS_MAX: usize = 2 * NODES_MAX;
-/// Most peers that a node lists when it reports its links to other nodes, and most peers whose reports it passes on.
-/// All fit in a frame's header.
+/// The maximum number of peers that a node lists when it reports its links to other nodes, and most peers whose reports
+/// it passes on. All fit in a frame's header.
 pub const REPORTED_PEERS_MAX: usize = MEMBERS_MAX - 1;
 /// Longest node identity, in bytes. Any host name fits.
 pub const IDENTITY_BYTES_MAX: usize = 255;
@@ -138,8 +143,8 @@ pub const KEVA_PORT_DEFAULT: u16 = 8370;
 /// The default port for HTTP clients.
 pub const USER_PORT_DEFAULT: u16 = 8380;
 
-/// Most bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger entry is
-/// sent alone.
+/// The maximum number of bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger
+/// entry is sent alone.
 pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
 /// Most unacknowledged bytes of entries for one peer. One message is always allowed. Must stay well below
 /// [`PEER_SEND_BYTES_MAX`].
@@ -148,21 +153,21 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 pub const READ_CONTEXTS_MAX: usize = 64;
 /// Most ReadIndex contexts that one node has open. Reads that arrive meanwhile share the next context.
 pub const READ_CONTEXTS_ASKED_MAX: usize = 8;
-/// Most bytes of forwarded proposals in one message. A larger proposal is sent alone.
+/// The maximum number of bytes of forwarded proposals in one message. A larger proposal is sent alone.
 pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 
 /// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
 /// must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// Most bytes for a write to count as small, including the estimated work of applying it. A larger write may have to
-/// wait in the queue of large writes.
+/// The maximum number of bytes for a write to count as small, including the estimated work of applying it. A larger
+/// write may have to wait in the queue of large writes.
 pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
 /// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
 /// Most payload bytes of forwarded writes that a leader holds while it cannot propose them. More are dropped.
 pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
-/// Most bytes of committed entries applied in one turn, to keep turns short. At least one entry is always
-/// applied.
+/// The maximum number of bytes of committed entries applied in one turn, to keep turns short. At least one entry is
+/// always applied.
 pub const APPLY_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// Each key that an entry changes counts as at least this many bytes of `APPLY_BYTES_PER_TURN_MAX`.
 pub(crate) const APPLY_BYTES_PER_CHANGED_KEY: usize = 1 << 10;
@@ -174,7 +179,7 @@ pub const REQUEST_HEAD_BYTES_MAX: usize = 16 << 10;
 /// Longest request line, in bytes without CRLF. Above this, clients get 414. A listing names up to four keys,
 /// and percent-encoding triples their length, so every page can be requested.
 pub const REQUEST_LINE_BYTES_MAX: usize = 4 * 3 * KEY_BYTES_MAX + (1 << 10);
-/// Most headers in a request. Above this, clients get 431. Browsers and proxies send far fewer.
+/// The maximum number of headers in a request. Above this, clients get 431. Browsers and proxies send far fewer.
 pub const REQUEST_HEADERS_MAX: usize = 64;
 /// Most unanswered requests on one connection. Above this, the node stops reading from it.
 pub const PIPELINED_REQUESTS_MAX: usize = 64;
@@ -227,24 +232,25 @@ pub const PEER_SILENCE_FACTOR_MAX: u64 = 3;
 /// Milliseconds that a client connection above the connection limit gets for its handshake and request, while further
 /// connections wait to be accepted.
 pub const SURPLUS_TIMEOUT_MS: u64 = 200;
-/// Most bytes read from all clients in one turn. Peers are served first, so this bounds how long they wait.
+/// The maximum number of bytes read from all clients in one turn. Peers are served first, so this bounds how long they
+/// wait.
 pub const CLIENTS_READ_BYTES_PER_TURN_MAX: usize = 4 << 20;
-/// Most bytes written to one client in one turn, so that one client cannot delay the others.
+/// The maximum number of bytes written to one client in one turn, so that one client cannot delay the others.
 pub const CLIENT_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
-/// Most connections above the configured limit that are accepted to get an error. Further ones wait in the
-/// listen queue.
+/// The maximum number of connections above the configured limit that are accepted to get an error. Further ones wait in
+/// the listen queue.
 pub const CLIENTS_REFUSED_MAX: usize = 64;
-/// Most bytes of unsent events for one watcher. Further events stay in the history until the watcher reads. A
-/// larger event is sent alone.
+/// The maximum number of bytes of unsent events for one watcher. Further events stay in the history until the watcher
+/// reads. A larger event is sent alone.
 pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Most bytes of events delivered to all watchers in one turn, counting [`WATCH_CHANGE_BYTES`] for each
-/// change examined.
+/// The maximum number of bytes of events delivered to all watchers in one turn, counting [`WATCH_CHANGE_BYTES`] for
+/// each change examined.
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The cost of examining one change, in bytes of `WATCH_BYTES_PER_TURN_MAX`.
 pub const WATCH_CHANGE_BYTES: usize = 64;
-/// Most streams written and long polls answered in one turn. Each needs a system call.
+/// The maximum number of streams written and long polls answered in one turn. Each needs a system call.
 pub const WATCHERS_PER_TURN_MAX: usize = 256;
-/// Most changes that one lagging watcher examines before the next watcher is served.
+/// The maximum number of changes that one lagging watcher examines before the next watcher is served.
 pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
 /// A watch stream that was idle for this many milliseconds gets a keepalive: a comment line with the revision. Users
 /// rely on one within 15 seconds.
@@ -256,11 +262,12 @@ pub(crate) const WATCH_HEARTBEAT_MS: u64 = 750;
 pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 /// Bytes of a backup or a streamed listing that are encoded at once. One large value can exceed this.
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
-/// Most watches and long polls on one node. Above this, clients get 503. Every connection must be able to watch.
+/// The maximum number of watches and long polls on one node. Above this, clients get 503. Every connection must be able
+/// to watch.
 pub const WATCHERS_MAX: usize = 128 << 10;
 /// Longest time that a request may wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 300_000;
-/// Most bytes read with one system call.
+/// The maximum number of bytes read with one system call.
 pub const READ_BYTES_MAX: usize = 64 << 10;
 /// Interval between two rounds of maintenance, in milliseconds.
 pub const MAINTENANCE_PAUSE_MS: u64 = 1_000;
@@ -272,8 +279,9 @@ pub const SHUTDOWN_MS_MAX: u64 = 8_000;
 /// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is
 /// already on its way then gets a reply instead of an unknown outcome.
 pub const SHUTDOWN_GRACE_MS: u64 = 200;
-/// Most entries in each list of problem peers, such as nodes whose link was refused by either side, or nodes of another
-/// cluster that began with the same data (`keva recover`). It bounds the memory that unknown nodes can use.
+/// The maximum number of entries in each list of problem peers, such as nodes whose link was refused by either side, or
+/// nodes of another cluster that began with the same data (`keva recover`). It bounds the memory that unknown nodes can
+/// use.
 pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
 /// Most unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a new one.
@@ -291,7 +299,7 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 pub const REFUSAL_PAUSE_MS_MIN: u64 = 100;
 /// Bytes of a new snapshot that one turn normally writes. This needs at most one sync.
 pub const SNAPSHOT_SLICE_BYTES: usize = 256 << 10;
-/// Most bytes of a new snapshot that one turn writes while the log grows fast.
+/// The maximum number of bytes of a new snapshot that one turn writes while the log grows fast.
 pub const SNAPSHOT_PART_BYTES_MAX: usize = 1 << 20;
 /// At least this many bytes of a new snapshot are written for each byte of log growth, so that the snapshot
 /// keeps up.
@@ -305,8 +313,8 @@ pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
 /// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of
 /// the data size. With two snapshots and further log growth, disk use stays within three times the data.
 pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
-/// Most doublings of the backoff after snapshots fail verification. A retry waits for a pause and for the log to grow.
-/// Each further failure doubles both, up to 17 minutes and 64 MiB.
+/// The maximum number of doublings of the backoff after snapshots fail verification. A retry waits for a pause and for
+/// the log to grow. Each further failure doubles both, up to 17 minutes and 64 MiB.
 pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 /// Smallest `snapshot_log_size`, in bytes.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 1 << 20;
@@ -348,8 +356,8 @@ pub const CLIENT_TIMEOUT_MS_MIN: u64 = 100;
 /// Largest idle, head or stall timeout, in milliseconds.
 pub const CLIENT_TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// Most bytes of appended records that are buffered for the turn's single write. Above this, they are written
-/// at once.
+/// The maximum number of bytes of appended records that are buffered for the turn's single write. Above this, they are
+/// written at once.
 pub const LOG_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// Smallest `wait_time`, the base of the election timeout, in milliseconds.

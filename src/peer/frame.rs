@@ -33,8 +33,8 @@ use crate::util::pack::unpack_compact;
 /// Bytes before a frame's header.
 pub const FRAME_PREFIX_BYTES: usize = 12;
 const PAYLOAD_PREFIX_BYTES: usize = 8;
-/// Most bytes of a frame's length fields and header that are copied into one buffer, so that a single call computes
-/// their checksum. This is enough for any header in the short form.
+/// The maximum number of bytes of a frame's length fields and header that are copied into one buffer, so that a single
+/// call computes their checksum. This is enough for any header in the short form.
 const JOINED_CRC_BYTES_MAX: usize = 64;
 
 /// Why bytes are not a valid frame. The link must be closed, because the start of the next frame is unknown.

@@ -31,7 +31,7 @@ use crate::util::time::Millis;
 
 /// Most accepted peer links that wait for their greeting. Above this, one of them is closed.
 pub const PEER_GREETINGS_MAX: usize = 32;
-/// Most bytes read from one peer in one turn, so that one peer cannot delay the others.
+/// The maximum number of bytes read from one peer in one turn, so that one peer cannot delay the others.
 pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// Shortest time that a link waits for the peer's host to acknowledge data, in milliseconds: see
 /// [`PEER_SILENCE_HEARTBEATS`]. A link should survive a few lost packets or a brief pause.

@@ -25,8 +25,8 @@ const UNUSUAL_TICKS_MIN: u64 = 5;
 /// A heartbeat's delay is unusual if it is this many times the longest recent delay. A factor of two would be reached
 /// by just one more lost packet, because TCP doubles its retransmission timeout with each loss in a row.
 const DELAY_FACTOR: u64 = 3;
-/// Most ticks that are counted in one silence. They cover two election timeouts, after which the election
-/// timers of all voters have fired.
+/// The maximum number of ticks that are counted in one silence. They cover two election timeouts, after which the
+/// election timers of all voters have fired.
 const TICKS_MAX: u64 = 2 * HEARTBEATS_PER_ELECTION_TIMEOUT * TICKS_PER_HEARTBEAT;
 /// The length of the periods for which the longest heartbeat delay is recorded, in election timeouts. The current and
 /// the previous period count, so by default a delay is remembered for two to four minutes.
@@ -50,7 +50,8 @@ pub(super) struct FailureDetector {
     patience_ticks: u64,
     /// The leader that this node has agreed to replace, and when it was last heard from.
     replaced: Option<(NodeId, Millis)>,
-    /// The longest delay of the current period and of the one before, in ticks.
+    /// The longest delay of the leader's heartbeats, in ticks, in the current and the previous measuring period: see
+    /// [`PERIOD_TIMEOUTS`].
     longest_delays: [u64; 2],
     period_ends_at: Millis,
 }

@@ -15,7 +15,7 @@ use crate::raft::types::Index;
 use crate::replica::applying::{APPLY_BYTES_PER_ENTRY_MIN, decode_committed};
 use crate::replica::replica::Replica;
 
-/// Most bytes of memory for the names of the keys that unapplied entries change. Above this, names are
+/// The maximum number of bytes of memory for the names of the keys that unapplied entries change. Above this, names are
 /// shortened to prefixes.
 const CHANGED_BYTES_MAX: usize = 1 << 20;
 

@@ -10,7 +10,8 @@ use crate::kv::store::Store;
 
 /// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
-/// Most bytes of key, value and content type of a lock that may use reserved space when the disk or the memory is full.
+/// The maximum number of bytes of key, value and content type of a lock that may use reserved space when the disk or
+/// the memory is full.
 const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
 /// The longest TTL with which a put-if-absent counts as a lock. Clients also use put-if-absent to mark a job as
 /// finished, and only the marker's much longer TTL tells the two apart.

@@ -7,7 +7,7 @@ use crate::raft::types::Index;
 use crate::replica::replica::Replica;
 use crate::util::cache::{BATCH_LEN_MAX, BATCH_LEN_MIN, Batch};
 
-/// Most bytes in a batch of entries. Their values are all in memory at once.
+/// The maximum number of bytes in a batch of entries. Their values are all in memory at once.
 const BATCH_BYTES_MAX: u64 = 64 << 10;
 
 impl<S: NodeStorage> Replica<S> {

@@ -17,7 +17,7 @@ use crate::replica::io::{NotApplied, Outcome, Ticket};
 use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
-/// Most bytes of the unapplied log that one turn searches, from its end.
+/// The maximum number of bytes of the unapplied log that one turn searches, from its end.
 const SEARCH_BYTES_MAX: usize = APPLY_BYTES_PER_TURN_MAX;
 
 impl<S: NodeStorage> Replica<S> {

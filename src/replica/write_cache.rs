@@ -8,7 +8,7 @@ use crate::kv::command::Command;
 /// Most cached commands, and most cached buffers. Together they stay below 512 KiB, which counts as the
 /// program's own memory.
 const WRITES_MAX: usize = 128;
-/// Most bytes in the value of a cached command, and in a cached buffer.
+/// The maximum number of bytes in the value of a cached command, and in a cached buffer.
 const BYTES_MAX: usize = 1 << 10;
 
 /// The decoded commands and the reusable buffers of this node's small writes.

@@ -15,8 +15,8 @@ use crate::util::files::{
 };
 use crate::util::text::decode;
 
-/// Most secrets of a cluster: the new one, the old one, and one more for a second rotation before the first
-/// is complete.
+/// The maximum number of secrets of a cluster: the new one, the old one, and one more for a second rotation before the
+/// first is complete.
 pub const SECRETS_MAX: usize = 3;
 
 /// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A

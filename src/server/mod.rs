@@ -47,9 +47,9 @@ use crate::server::system::signals::Signals;
 use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
 
-/// Most connections accepted from one listening socket in one turn, to keep turns short.
+/// The maximum number of connections accepted from one listening socket in one turn, to keep turns short.
 pub const ACCEPTS_PER_TURN_MAX: usize = 64;
-/// Most events from one poll. The next poll reports the rest.
+/// The maximum number of events from one poll. The next poll reports the rest.
 pub const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock`

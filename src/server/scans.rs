@@ -15,10 +15,10 @@ use crate::replica::replica::Replica;
 use crate::util::time::{LogicalTime, Millis};
 use crate::watch::Outlets;
 
-/// Most listings that a node streams at once. Above this, clients get 503. Each open listing adds work to writes,
-/// because it is notified of every changed key.
+/// The maximum number of listings that a node streams at once. Above this, clients get 503. Each open listing adds work
+/// to writes, because it is notified of every changed key.
 pub const LISTINGS_MAX: usize = 64;
-/// Most pieces that one turn produces, so that many streams do not delay other requests.
+/// The maximum number of pieces that one turn produces, so that many streams do not delay other requests.
 const PIECES_PER_TURN_MAX: usize = 4;
 /// The minimum number of bytes that one key counts towards the size of a stream's piece. Encoding a shorter line takes
 /// about as much work.

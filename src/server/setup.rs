@@ -26,8 +26,8 @@ use crate::util::rng::Rng;
 /// entries: see [`Config`](crate::raft::raft::Config). Under load this saves most commit-only messages, and the turns
 /// that peers spend on them.
 pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
-/// Most keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes 1 to 2
-/// ms.
+/// The maximum number of keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes
+/// 1 to 2 ms.
 pub const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
 pub const DESCRIPTORS_RESERVED: u64 = 128;

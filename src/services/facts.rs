@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A host with this many failures within [`CRASH_LOOP_S`] is in a crash loop, and reports rarely. Nodes of 0.5.0 use
+/// A host with this many failures within five minutes is in a crash loop, and reports rarely. Nodes of 0.5.0 use
 /// the same two numbers to detect a crash loop, so they must not change.
 pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
@@ -189,7 +189,7 @@ pub struct JobRecord {
     pub lacks_program: bool,
 }
 
-/// The time and the period of an invocation of `keva once`, or of its success.
+/// When `keva once` was called, or when its job succeeded, and which period that call was for.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct JobCall {
     pub at: u64,

@@ -106,8 +106,8 @@ impl<D: Directory> Hints<D> {
         self.write(self.commit, log, slot)
     }
 
-    /// Makes the kernel flush the hints once they have been cached for long enough. Reading them back drops
-    /// the cached page, so the kernel begins to write it. Nothing waits for that.
+    /// Starts the writeback of the hints after `WRITE_BACK_ROUNDS` maintenance rounds, without waiting for it. `check`
+    /// is called for its side effect: it asks the kernel to drop the cached page, so the kernel begins to write that.
     fn maybe_write_back(&mut self) -> Result<(), StorageError> {
         let (Some(rounds), Some(file)) = (&mut self.cached_rounds, &mut self.file) else { return Ok(()) };
         *rounds += 1;

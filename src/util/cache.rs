@@ -12,7 +12,7 @@ use std::hint::black_box;
 
 use arrayvec::ArrayVec;
 
-/// Most lookups that are prefetched together. Their memory must stay in the cache until they are done.
+/// The maximum number of lookups that are prefetched together. Their memory must stay in the cache until they are done.
 pub(crate) const BATCH_LEN_MAX: usize = 32;
 /// Fewest lookups that are prefetched together. With fewer, prefetching costs more time than it saves.
 pub(crate) const BATCH_LEN_MIN: usize = 4;

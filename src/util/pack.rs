@@ -15,8 +15,8 @@ pub use crate::compat::pack::unpack;
 const DEPTH_MAX: usize = 32;
 /// The size of the length before each element of a list, a little-endian `u32`.
 const LENGTH_BYTES: usize = 4;
-/// Most elements for which memory is reserved in advance. A [`short_list`] usually has one element for each node at
-/// most.
+/// The maximum number of elements for which memory is reserved in advance. A [`short_list`] usually has one element for
+/// each node at most.
 const RESERVED_ELEMENTS_MAX: usize = 9;
 
 type SliceDecoder<'a> = rmp_serde::Deserializer<ReadRefReader<'a, [u8]>>;

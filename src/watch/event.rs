@@ -19,7 +19,7 @@ use crate::http::json::{write_attribution, write_string, write_value};
 use crate::raft::types::Index;
 use crate::replica::io::{Attribution, Change, ChangeKind, Item};
 
-/// Most bytes of encoded events that are cached for other lagging watchers.
+/// The maximum number of bytes of encoded events that are cached for other lagging watchers.
 pub const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// How events are written.

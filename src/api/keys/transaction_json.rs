@@ -150,7 +150,8 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Field<T> {
 /// The error in one element, without its position.
 type ElementError = (Status, String);
 
-/// Most characters of a parser's error message. Longer ones are shortened, because they may quote the client's input.
+/// The maximum number of characters of a parser's error message. Longer ones are shortened, because they may quote the
+/// client's input.
 const ERROR_CHARS_MAX: usize = 300;
 
 /// Parses a transaction whose values may have at most `value_bytes_max` bytes.

@@ -15,10 +15,10 @@ use crate::metrics::Responses;
 /// The parameters of `/help`.
 pub(super) const PARAMETERS: [&str; 2] = ["search", "timeout"];
 
-/// Most searches of the help per second, for all clients together. The limit is needed because a search requires no
-/// token, and blocks the poll loop while it reads the whole manual.
+/// The maximum number of searches of the help per second, for all clients together. The limit is needed because a
+/// search requires no token, and blocks the poll loop while it reads the whole manual.
 const SEARCHES_PER_SECOND_MAX: u32 = 8;
-/// Most words in a search. Each word is one more pass over the manual.
+/// The maximum number of words in a search. Each word is one more pass over the manual.
 const WORDS_MAX: usize = 10;
 const RESULTS_MAX: usize = 20;
 const EXCERPT_WORDS_MAX: usize = 30;

@@ -21,9 +21,9 @@ use crate::services::{
     Cluster, FOLDER, LockPosition, LockUse, NAME_RULE, Overview, ServiceKey, folder_of, is_name, judge,
 };
 
-/// Most names in one request.
+/// The maximum number of names in one request.
 const NAMES_MAX: usize = 100;
-/// Most problems in the error of `?strict`.
+/// The maximum number of problems in the error of `?strict`.
 const PROBLEMS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug)]

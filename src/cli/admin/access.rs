@@ -366,8 +366,8 @@ impl Add {
     }
 }
 
-/// Warns that the pinned TLS keys were only copied from the access file in use. A run that changes neither the token
-/// nor its rights is meant to update those pins, and the newest ones can be derived only from the cluster's secret.
+/// Warns that the TLS pins were copied from the access file in use, and may be out of date. A user who keeps the token
+/// and specifies no rights probably wants to refresh the pins, which needs the cluster's secret.
 fn warn_of_copied_pins(path: &Path) {
     warn(&format!(
         "without the secret, {} gets only the pinned keys of the access file in use. To update it for a new \

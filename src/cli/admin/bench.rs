@@ -21,7 +21,7 @@ use crate::client::transport::request::{Request, in_millis, key_path};
 use crate::client::{Client, Error, ErrorKind};
 use crate::limits::VALUE_BYTES_MAX;
 
-/// Most keys that one connection writes in a loop. Each connection has its own keys, at least one.
+/// The maximum number of keys that one connection writes in a loop. Each connection has its own keys, at least one.
 const KEYS_MAX: usize = 100;
 /// Approximate size of all values together, so that large values do not fill the nodes' memory.
 const DATA_BYTES: usize = 16 << 20;

@@ -21,7 +21,8 @@ use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
 /// The most revisions by which a restore raises the cluster's revision to that of the backup, using empty transactions.
 pub(crate) const GAP_MAX: u64 = 100_000;
-/// Most connections that send empty transactions. Together they use half of a node's limit on writes in flight.
+/// The maximum number of connections that send empty transactions. Together they use half of a node's limit on writes
+/// in flight.
 const WRITERS_MAX: u64 = WRITES_IN_FLIGHT_MAX as u64 / 2 / PIPELINE_DEPTH;
 /// Empty transactions that one connection sends before it reads their replies.
 const PIPELINE_DEPTH: u64 = PIPELINED_REQUESTS_MAX as u64;

@@ -11,7 +11,7 @@ use crate::cli::terminal::output::{has_colours, print, warn};
 use crate::client::Client;
 use crate::client::transaction::Operation;
 
-/// Most warnings that name skipped keys.
+/// The maximum number of warnings that name skipped keys.
 const WARNINGS_MAX: u64 = 100;
 /// The maximum number of warnings about keys that are created with a time to live. The same limit applies separately to
 /// overwritten keys that had one.

@@ -22,7 +22,7 @@ use crate::client::Client;
 use crate::client::batch::{BATCH_BYTES, Batcher, Size};
 use crate::client::transaction::Operation;
 
-/// Most batches in flight. Each needs a connection.
+/// The maximum number of batches in flight. Each needs a connection.
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// Open files that the command needs besides the connections of its batches.
 const OTHER_FILES_MAX: u64 = 16;

@@ -16,7 +16,7 @@ use crate::client::history::Query;
 use crate::http::time::time_text;
 use crate::limits::KEY_VERSIONS_MAX;
 
-/// Most writers that a message lists.
+/// The maximum number of writers that a message lists.
 const WRITERS_SHOWN_MAX: usize = 5;
 
 /// Selects changes by `--since` and `--writer`. It also notes signs that the history is incomplete, for later warnings.

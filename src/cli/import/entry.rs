@@ -1,6 +1,6 @@
 //! What the readers of all formats return: keys with their values, and what else the file says about them.
 
-/// Most keys of a file. Each takes some hundred bytes of memory, however short its line is.
+/// The maximum number of keys of a file. Each takes some hundred bytes of memory, however short its line is.
 pub(super) const ENTRIES_MAX: usize = 1_000_000;
 
 /// Fails if `count`, the number of keys read so far, exceeds `ENTRIES_MAX`.

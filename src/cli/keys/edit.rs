@@ -25,7 +25,7 @@ use crate::util::entropy::random_name;
 use crate::util::files::create_private;
 
 const EDITOR: &str = "vi";
-/// Most bytes of the key in the name of the editor's file.
+/// The maximum number of bytes of the key in the name of the editor's file.
 const NAME_BYTES_MAX: usize = 100;
 /// The content types that a node reports for values that were stored without one.
 const GUESSED_TYPES: [&str; 3] =

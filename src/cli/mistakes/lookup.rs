@@ -5,7 +5,7 @@
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::{Call, Client, Error};
 
-/// Most keys that are searched for one that the user may have meant.
+/// The maximum number of keys that are searched for one that the user may have meant.
 pub(crate) const NEIGHBOURS_MAX: usize = 100;
 
 /// Lists one page of keys for a warning, before the command's write. Fails only if no node can answer, so that an

@@ -91,8 +91,8 @@ impl Witnesses {
         }
     }
 
-    /// Waits up to `delay` for a signal to reach the witnesses, and then for their reports of all signals so far. All
-    /// that takes at most `time_left`. Returns whether there is a report.
+    /// Waits up to `delay` for the witness shells to report a signal, then asks each for signals that it has not
+    /// reported yet. Takes at most `time_left` in total. Returns whether any has recently reported a signal.
     pub(super) fn collect(&mut self, delay: Duration, time_left: Duration) -> bool {
         let now = BootTime::now();
         for witness in &mut self.all {

@@ -2,7 +2,7 @@
 
 /// The cell for a value that is not known, or does not exist.
 pub(crate) const UNKNOWN: &str = "-";
-/// Most names in one message.
+/// The maximum number of names in one message.
 const NAMES_MAX: usize = 3;
 
 /// Quotes and escapes text that could be misread in a list, or could control the terminal.

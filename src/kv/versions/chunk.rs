@@ -13,15 +13,15 @@ use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 use crate::util::cache::{Batch, touch, touch_slice};
 
-/// Most bytes in a chunk. Removing a version copies at most so many.
+/// The maximum number of bytes in a chunk. Removing a version copies at most so many.
 pub(super) const CHUNK_BYTES_MAX: usize = 32 << 10;
-/// Most versions in a chunk. Removing one moves the spans of the later ones.
+/// The maximum number of versions in a chunk. Removing one moves the spans of the later ones.
 const CHUNK_VERSIONS_MAX: usize = 512;
-/// Most bytes in a value that is copied into a chunk. A longer value keeps its own allocation. If a short value did so
-/// too, it could keep a mostly empty page of memory from being released.
+/// The maximum number of bytes in a value that is copied into a chunk. A longer value keeps its own allocation. If a
+/// short value did so too, it could keep a mostly empty page of memory from being released.
 const PACKED_VALUE_BYTES_MAX: usize = 4 << 10;
-/// Most bytes in a version's two writer names (of the change and of the replaced item) for it to be copied into a
-/// chunk. With longer names, the copy would need more memory than the version is charged for.
+/// The maximum number of bytes in a version's two writer names (of the change and of the replaced item) for it to be
+/// copied into a chunk. With longer names, the copy would need more memory than the version is charged for.
 const PACKED_WRITERS_BYTES_MAX: usize = 112;
 /// What a version needs in the indexes besides its key, in bytes.
 const INDEX_BYTES: usize = 72;

@@ -15,8 +15,8 @@ use crate::kv::versions::Versions;
 use crate::kv::views::count::Count;
 use crate::kv::views::frozen_view::FrozenView;
 
-/// Most bytes of keys and values that are kept for the backup and all listings, because they changed before a
-/// client received them. Above this, a scan is cancelled: its client is too slow for the write rate.
+/// The maximum number of bytes of keys and values that are kept for the backup and all listings, because they changed
+/// before a client received them. Above this, a scan is cancelled: its client is too slow for the write rate.
 pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 
 /// Names a scan: a reader that sends the keys of one revision to a client.

@@ -11,8 +11,8 @@ use crate::util::time::LogicalTime;
 
 /// Bytes of memory for each renewal in addition to its payload.
 const RENEWAL_OVERHEAD_BYTES: usize = 256;
-/// Most keys that the waiting renewals of one client may cover. Expiries wait for earlier renewals, and this limit
-/// keeps that delay to a few dozen turns of the poll loop.
+/// The maximum number of keys that the waiting renewals of one client may cover. Expiries wait for earlier renewals,
+/// and this limit keeps that delay to a few dozen turns of the poll loop.
 const CLIENT_KEYS_MAX: usize = 128 << 10;
 
 /// A renewal that a node has sent to the leader.

@@ -25,9 +25,9 @@ use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
-/// Most bytes read from one client in one turn, so that one client cannot delay the others.
+/// The maximum number of bytes read from one client in one turn, so that one client cannot delay the others.
 pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
-/// Most bytes of memory for all client connections, on a node with plenty of it.
+/// The maximum number of bytes of memory for all client connections, on a node with plenty of it.
 pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
 /// When there are too many connections, one that has been idle for this many milliseconds may be closed.
 pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
@@ -36,7 +36,7 @@ pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 /// one request at a time. So pipelining cannot fill the replica's queues, or delay other requests by more than a few
 /// turns.
 const PIPELINED_IN_PROGRESS_MAX: usize = 2_048;
-/// Most responses with the node's status or metrics in one turn.
+/// The maximum number of responses with the node's status or metrics in one turn.
 const DESCRIPTIONS_PER_TURN_MAX: usize = 64;
 /// About this many bytes are written to all clients in one turn.
 const CLIENTS_WRITE_BYTES_PER_TURN: usize = 16 << 20;

@@ -76,8 +76,8 @@ struct Sender {
 }
 
 impl Heartbeats {
-    /// Counts a request with `Keva-Waiter` as a heartbeat. If the request `waits`, also records its promise of further
-    /// heartbeats.
+    /// Counts a request with `Keva-Waiter` as a heartbeat from its client. If the request `waits` and the header gives
+    /// `silence_ms`, also starts a timer that detects when the client has been silent for that long.
     pub(super) fn on_request(&mut self, now: Millis, ticket: Ticket, header: WaiterHeader, waits: bool) {
         let WaiterHeader { name, silence_ms } = header;
         if waits && let Some(silence_ms) = silence_ms {

@@ -24,7 +24,7 @@ use crate::server::client::pace::Pace;
 use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 
-/// Most bytes of an unwanted body that are read to keep the connection open. For a longer body, the
+/// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
 pub const DRAIN_BYTES_MAX: usize = 64 << 10;
 

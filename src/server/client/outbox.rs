@@ -18,8 +18,8 @@ use crate::server::client::inbox::ResponseForm;
 use crate::server::client::pace::Pace;
 use crate::util::time::Millis;
 
-/// Most bytes of unsent responses and pending values on one connection. Above this, the node stops reading
-/// from it.
+/// The maximum number of bytes of unsent responses and pending values on one connection. Above this, the node stops
+/// reading from it.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 
 /// A body up to this length is copied after its head, so that one write sends both. A longer body is sent

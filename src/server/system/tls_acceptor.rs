@@ -16,7 +16,7 @@ use crate::util::time::Millis;
 
 /// Shortest interval between two checks of the operator's certificate files, in milliseconds.
 pub const CERTIFICATE_PAUSE_MS: u64 = 60_000;
-/// Most names and addresses in a certificate that the node generates, to keep the handshake small.
+/// The maximum number of names and addresses in a certificate that the node generates, to keep the handshake small.
 pub const CERTIFICATE_NAMES_MAX: usize = 100;
 
 /// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a

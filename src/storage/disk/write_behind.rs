@@ -24,7 +24,7 @@ use crate::storage::disk::queue::Queue;
 
 use crate::storage::disk::region::{Region, Unreadable, chunks};
 
-/// Most bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
+/// The maximum number of bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
 /// hanging disk cannot fill the memory.
 pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 

@@ -345,8 +345,8 @@ impl<D: Directory> Segment<D> {
     pub(crate) fn write(&mut self) -> Result<(), StorageError> {
         /// The capacity of the next buffer, as a multiple of the last batch. Growing a buffer would copy it.
         const HEADROOM: usize = 2;
-        /// The largest capacity that a new buffer gets. The limit is checked after a record is added, so the
-        /// buffer can exceed it by its last record.
+        /// The maximum initial capacity of a buffer. It is an eighth above `LOG_BUFFER_BYTES_MAX`, because the last
+        /// record added can take the buffer past that limit.
         const CAPACITY_MAX: usize = LOG_BUFFER_BYTES_MAX + LOG_BUFFER_BYTES_MAX / 8;
 
         let capacity = CAPACITY_MAX.min(HEADROOM * self.unwritten.len());

@@ -24,8 +24,8 @@ const ATTRIBUTE_HEADER_BYTES: usize = 4;
 const ALIGNMENT: usize = 4;
 /// The size of the receive buffer. The kernel puts at most 32 KiB of a list into one datagram.
 const DATAGRAM_BYTES_MAX: usize = 64 << 10;
-/// Most attempts to read a list from the kernel. A list is read again if it has changed meanwhile, because it may lack
-/// entries.
+/// The maximum number of attempts to read a list from the kernel. A list is read again if it has changed meanwhile,
+/// because it may lack entries.
 const LIST_ATTEMPTS_MAX: u32 = 100;
 
 /// Constants from linux/if_addr.h and linux/if_link.h.
