@@ -326,7 +326,8 @@ fn has_failed_start(unit: &Unit) -> Known {
         let newer = Known::between(facts.outcome() == Some(Outcome::FailedToStart), false);
         let is_sent = facts.is_end_sent || facts.is_start_sent && facts.outcome() == Some(Outcome::Killed);
         let may_be_held_back = failures >= CRASH_LOOP_FAILURES && !facts.was_terminated;
-        known = if is_sent && !may_be_held_back { newer } else { known.or(newer) };
+        // A run without a reported end looks as if it was killed, which is no failed start.
+        known = if is_sent && !may_be_held_back { newer } else { known.or(newer).or(Known::No) };
         failures += usize::from(failed_at(&facts).is_some());
     }
     known
