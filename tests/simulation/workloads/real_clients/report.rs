@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::failover::FailoverReport;
-use super::rollout::RolloutReport;
+use super::rollout::RolloutEvent;
 use crate::checks::stream::Subject;
 use crate::runner::marks::Mark;
 
@@ -32,7 +32,7 @@ pub(super) enum Report {
     },
     Watch(WatchReport),
     Failover(FailoverReport),
-    Rollout(RolloutReport),
+    Rollout(RolloutEvent),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use keva::client::keys::{Put, Versions};
 use keva::client::rollout::{RolloutChange, StopScope};
 use keva::client::{Client, Error};
 
-use super::{CONFIG_KEY, Flaw, HELD_KEY, OTHER_KEYS, RolloutReport, rollout};
+use super::{CONFIG_KEY, Flaw, HELD_KEY, OTHER_KEYS, RolloutEvent, rollout};
 use crate::runner::marks::Mark;
 use crate::workloads::real_clients::host::SimHost;
 use crate::workloads::real_clients::jobs::{Job, effect_of};
@@ -117,7 +117,7 @@ fn push(client: &mut Client, config: String, pushed: &mut Vec<String>) -> Result
 /// Reads the keys as `keva rollout` does, and has the checks survey them from now on.
 fn read_change(host: &SimHost, client: &mut Client) -> Result<RolloutChange, Error> {
     let change = rollout().read_change(&mut client.call())?;
-    host.report(Report::Rollout(RolloutReport::Surveys(change.clone())));
+    host.report(Report::Rollout(RolloutEvent::Surveys(change.clone())));
     Ok(change)
 }
 

@@ -10,7 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{HostState, Report, RolloutChange, RolloutVerdict, Stop, StopScope, Survey};
+use keva::client::rollout::{
+    HostState, RolloutChange, RolloutReport, RolloutVerdict, Stop, StopScope, Survey,
+};
 use keva::client::watch::Values;
 
 use super::spread::Load;
@@ -22,7 +24,7 @@ use crate::runner::marks::Mark;
 
 /// What a host or the author does.
 #[derive(Debug)]
-pub(in crate::workloads::real_clients) enum RolloutReport {
+pub(in crate::workloads::real_clients) enum RolloutEvent {
     Loads(Load),
     /// The program fails with its cached keys too, so its trial at this revision has disturbed nothing.
     CannotStart(u64),
@@ -31,7 +33,7 @@ pub(in crate::workloads::real_clients) enum RolloutReport {
     Kept(Values),
     Publishes {
         key: String,
-        report: Report,
+        report: RolloutReport,
     },
     /// The author has read these keys.
     Surveys(RolloutChange),
@@ -41,7 +43,7 @@ pub(in crate::workloads::real_clients) enum RolloutReport {
 struct HostRecord {
     kept: Values,
     /// The last one, with its key.
-    report: Option<(String, Report)>,
+    report: Option<(String, RolloutReport)>,
     /// The `stop` of its earlier process, until the present one has had a turn.
     inherited_stop: Option<Stop>,
 }
@@ -61,33 +63,33 @@ impl RolloutChecks {
         &mut self,
         env: &mut Env,
         client: usize,
-        report: RolloutReport,
+        report: RolloutEvent,
     ) {
         match report {
-            RolloutReport::Loads(load) => self.check_load(env, load),
-            RolloutReport::CannotStart(revision) => {
+            RolloutEvent::Loads(load) => self.check_load(env, load),
+            RolloutEvent::CannotStart(revision) => {
                 for loads in self.loads.values_mut() {
                     loads.retain(|load| load.set.revision != revision);
                 }
             }
-            RolloutReport::HasWithdrawn => {
+            RolloutEvent::HasWithdrawn => {
                 let (_, report) = self.hosts[&client].report.as_ref().expect("it has had a turn");
                 assert!(own_stop(env, report).is_none(), "client{client} fails anyway, and leaves its stop");
                 env.mark(Mark::StopWithdrawn);
             }
-            RolloutReport::Kept(values) => {
+            RolloutEvent::Kept(values) => {
                 if let Some(flaw) = Flaw::of(&values) {
                     panic!("client{client} keeps a change with the flaw {flaw:?}");
                 }
                 self.hosts.entry(client).or_default().kept = values;
                 env.mark(Mark::ChangeKept);
             }
-            RolloutReport::Publishes { key, report } => {
+            RolloutEvent::Publishes { key, report } => {
                 let host = self.hosts.entry(client).or_default();
                 host.check_report(env, &report);
                 host.report = Some((key, report));
             }
-            RolloutReport::Surveys(change) => self.surveyed = Some(change),
+            RolloutEvent::Surveys(change) => self.surveyed = Some(change),
         }
         self.check_survey(env);
     }
@@ -163,7 +165,7 @@ impl RolloutChecks {
 }
 
 impl HostRecord {
-    fn check_report(&mut self, env: &mut Env, report: &Report) {
+    fn check_report(&mut self, env: &mut Env, report: &RolloutReport) {
         let own_stop = own_stop(env, report);
         if report.state == HostState::Current {
             assert!(own_stop.is_none(), "{} has the keys, and leaves its stop", report.member.host);
@@ -187,7 +189,7 @@ impl HostRecord {
     }
 }
 
-fn own_stop(env: &Env, report: &Report) -> Option<Stop> {
+fn own_stop(env: &Env, report: &RolloutReport) -> Option<Stop> {
     let content = env.checks.record.model.at(&rollout().stop_key(), u64::MAX)?;
     Some(Stop::parse(&content.value)).filter(|stop| stop.owner() == Some(&report.member))
 }

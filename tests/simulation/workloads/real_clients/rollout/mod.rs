@@ -18,7 +18,7 @@ mod spread;
 use keva::client::rollout::Rollout;
 use keva::client::watch::Values;
 
-pub(super) use self::checks::{RolloutChecks, RolloutReport};
+pub(super) use self::checks::{RolloutChecks, RolloutEvent};
 pub(super) use self::service::Server;
 use crate::checks::model::Model;
 

@@ -14,7 +14,7 @@ use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
 
 use super::spread::Load;
-use super::{Flaw, PREFIX, RolloutReport, newest_values, rollout};
+use super::{Flaw, PREFIX, RolloutEvent, newest_values, rollout};
 use crate::cluster::env::Env;
 use crate::runner::marks::Mark;
 use crate::runner::plan::{Plan, exponential, stream};
@@ -150,7 +150,7 @@ struct TurnRecord {
 }
 
 impl SimService<'_> {
-    fn tell_checks(&self, report: RolloutReport) {
+    fn tell_checks(&self, report: RolloutEvent) {
         self.host.report(Report::Rollout(report));
     }
 
@@ -184,7 +184,8 @@ impl SimService<'_> {
         }
         self.renews_at = self.host.true_time() + micros(REPORT_TTL) / 3;
         let member = self.server.lock().member.clone();
-        let report = protocol::Report { member, content_hash: None, stop: None, state: HostState::Waiting };
+        let report =
+            protocol::RolloutReport { member, content_hash: None, stop: None, state: HostState::Waiting };
         let value = format!(r#"{{"tag":{},{}"#, self.host.next_tag(), &report.to_json()[1..]);
         let put = Put { ttl: Some(REPORT_TTL), ..Put::new(&self.report_key, value) };
         if let Err(error) = self.reporter.call().put(put) {
@@ -222,7 +223,7 @@ impl SimService<'_> {
         if self.turn.serves.unwrap_or_else(|| self.is_healthy()) {
             let host = self.server.lock().member.host.clone();
             let kept = if self.knows_kept { Some(self.server.lock().kept.clone()) } else { None };
-            self.tell_checks(RolloutReport::Loads(Load { host, set: set.clone(), kept }));
+            self.tell_checks(RolloutEvent::Loads(Load { host, set: set.clone(), kept }));
         } else {
             self.host.mark(Mark::SickHostTried);
         }
@@ -237,7 +238,7 @@ impl SimService<'_> {
             Test::Starts if passes => {}
             Test::Starts => {
                 self.must_withdraw = true;
-                self.tell_checks(RolloutReport::CannotStart(self.turn.revision));
+                self.tell_checks(RolloutEvent::CannotStart(self.turn.revision));
             }
         }
         passes
@@ -294,7 +295,7 @@ impl SimService<'_> {
 
         let values = self.server.lock().placed.take().expect("only a trial is kept");
         self.server.lock().kept = values.clone();
-        self.tell_checks(RolloutReport::Kept(values));
+        self.tell_checks(RolloutEvent::Kept(values));
         if self.draw_fault() {
             self.crash();
         }
@@ -344,7 +345,7 @@ impl Service for SimService<'_> {
 
     fn await_other_keys(&mut self, known: &Values, time: Duration) -> bool {
         if mem::take(&mut self.must_withdraw) {
-            self.tell_checks(RolloutReport::HasWithdrawn);
+            self.tell_checks(RolloutEvent::HasWithdrawn);
         }
         self.renew_report();
         self.host.pause(time);
@@ -363,7 +364,7 @@ impl Service for SimService<'_> {
         true
     }
 
-    fn report(&mut self, report: &protocol::Report) {
+    fn report(&mut self, report: &protocol::RolloutReport) {
         if report.state == HostState::Current {
             assert!(
                 !(self.has_broken_service && self.is_broken()),
@@ -371,7 +372,7 @@ impl Service for SimService<'_> {
             );
             self.knows_kept = true;
         }
-        self.tell_checks(RolloutReport::Publishes { key: self.report_key.clone(), report: report.clone() });
+        self.tell_checks(RolloutEvent::Publishes { key: self.report_key.clone(), report: report.clone() });
     }
 
     fn on_error(&mut self, error: &Error) {
