@@ -186,7 +186,7 @@ impl Lock {
         let has_program = !self.command.is_empty();
         if self.prefer.is_given() && has_program && service.is_none() {
             return Err(Failure::usage(
-                "with a command, --prefer needs --service NAME, which records whether the command works on that host",
+                "--prefer cannot be used with a command unless you add --service NAME, which records where the command fails",
             ));
         }
         if self.slots.is_some() || service.is_none() && !self.prefer.is_given() {
