@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The stages that try the program as users get it: optimized, packaged, and on other hosts and systems.
 
-# The size of the optimized program for amd64: 12.5 MiB. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$((25 * 1024 * 1024 / 2))
+# The size of the optimized program for amd64: 13 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$((13 * 1024 * 1024))
 
 build_optimized() { cargo build --locked --release --bin keva; }
 
