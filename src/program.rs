@@ -4,8 +4,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::cli::ClusterFiles;
 #[cfg(feature = "tls")]
+use crate::cli::ClusterFiles;
 use crate::cli::lock::group;
 use crate::cli::{Command, Failure, Invocation};
 use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
