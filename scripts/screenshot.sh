@@ -83,6 +83,6 @@ export KEVA_ACCESS_FILE=$SCRATCH/root.access
 run_services >>commands.log 2>&1
 token=$(keva access show root.access --token)
 # Virtual time stands still during a request. It ends before the page refreshes itself.
-timeout --verbose "$PATIENCE" chromium --headless --no-sandbox --disable-gpu --hide-scrollbars --user-data-dir=profile --window-size=1200,530 \
+timeout --verbose "$PATIENCE" chromium --headless --no-sandbox --disable-gpu --hide-scrollbars --user-data-dir=profile --window-size=1200,550 \
     --virtual-time-budget=400 --screenshot="$picture" "http://root:$token@$NETWORK.1:8380/#/services" >chromium.log 2>&1
 echo "$picture"
