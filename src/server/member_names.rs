@@ -149,7 +149,8 @@ impl<S: NodeStorage> Node<S> {
         }
         names.published = index;
         names.publish_at = self.now.after(PUBLISH_PAUSE_MS);
-        names.assign(self.now, self.tracker.members(), raft.id());
+        // Right after the founding, the tracker of a follower may not have the members of this configuration yet.
+        names.assign(self.now, raft.configuration().members(), raft.id());
 
         let mut nodes = Vec::new();
         for member in self.view().members {
