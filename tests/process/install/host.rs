@@ -102,7 +102,7 @@ impl Drop for BootedHost {
     fn drop(&mut self) {
         let group = &self.control_group;
         fs::write(group.join("cgroup.kill"), "1").expect("the group exists");
-        wait_until("the system is off", || read(&group.join("cgroup.events")).contains("populated 0"));
+        wait_until("the system is off", || read(group.join("cgroup.events")).contains("populated 0"));
         launch::output_of(Command::new("find").arg(group).args(["-depth", "-type", "d", "-delete"]));
     }
 }
