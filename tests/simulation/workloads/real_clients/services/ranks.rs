@@ -100,7 +100,12 @@ impl World {
     fn try_last_order(&mut self, holder: usize) {
         let workers = self.workers();
         let other = (holder + 1) % workers.len();
+        let was_drained = self.marks_of(workers[other]).drained_at.is_some();
         self.expect_success(Goal::Undrain, other);
+        if was_drained {
+            // The worker may return to that host now, and a move refuses a host that is starting.
+            self.settle();
+        }
         if self.services().rng.bool() {
             self.expect_success(Goal::Move, other);
             assert_eq!(self.settle(), other, "the worker does not stay on the chosen host");
