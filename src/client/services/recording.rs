@@ -285,6 +285,17 @@ mod tests {
     }
 
     #[test]
+    fn a_clean_exit_is_a_failure_only_within_the_first_minute() {
+        for (run_s, failures) in [(59, 1), (60, 0)] {
+            let mut record = Record::new(Kind::Lock);
+            let mut status = started(0, ReportedState::Active);
+            status.end(at(run_s), Reason::SUCCESS);
+            assert!(write(&mut record, &status, run_s));
+            assert_eq!(record.failures.len(), failures, "after {run_s} s");
+        }
+    }
+
+    #[test]
     fn each_period_has_its_own_first_skipped_call() {
         let mut record = Record::new(Kind::Once);
         for (second, period, first_skip_at) in [(10, "1", 10), (20, "1", 10), (30, "2", 30)] {
