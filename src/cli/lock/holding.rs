@@ -81,14 +81,13 @@ impl<'a> Holding<'a> {
         signals: &'a Signals,
     ) -> Holding<'a> {
         lock.stops_at_once = duties.command.is_empty();
-        let lookout = duties
-            .ranking
-            .and_then(|ranking| Lookout::start(ranking, &lock.value, client.another(), signals));
+        let lookout =
+            duties.ranking.and_then(|ranking| Lookout::start(ranking, &lock, client.another(), signals));
         let options = TenureOptions {
             ttl: lock.ttl,
             has_command: !duties.command.is_empty(),
             has_stop_command: duties.stop_command.is_some(),
-            may_yield: lookout.is_some(),
+            first_look_time: lookout.as_ref().map(|lookout| lookout.first_look_time),
             timeout: client.timeout(),
             release_timeout: duties.release_timeout,
         };

@@ -10,7 +10,7 @@ use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::{IdleWorker, Shared, Worker};
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
-use crate::client::lock::{Preference, RANK_POLL_INTERVAL};
+use crate::client::lock::{LockKey, Preference, RANK_POLL_INTERVAL};
 use crate::client::services::Ranking;
 use crate::services::Rank;
 
@@ -58,6 +58,8 @@ fn host_name(text: &str) -> Result<String, String> {
 /// the supervision of the command.
 pub(super) struct Lookout {
     worker: Worker<Look>,
+    /// How long the start of the service waits for the first answer.
+    pub(super) first_look_time: Duration,
 }
 
 /// The stage of the current lookup of a waiter of higher rank.
@@ -70,16 +72,18 @@ enum Look {
 }
 
 impl Lookout {
-    /// Starts the thread for the holder with this lock value. If no thread can be started, it warns and returns `None`,
+    /// Starts the thread for the holder of this lock. If no thread can be started, it warns and returns `None`,
     /// and the holder keeps serving.
     pub(super) fn start(
         ranking: &Ranking,
-        value: &str,
+        lock: &LockKey,
         client: Client,
         signals: &Signals,
     ) -> Option<Lookout> {
         let ranking = ranking.clone();
-        let value = value.to_owned();
+        let value = lock.value.clone();
+        let first_look_time = ranking.first_look_time(lock.ttl);
+        let timeout = first_look_time.max(RANK_POLL_INTERVAL);
         let worker = match IdleWorker::start(signals.waker()) {
             Ok(worker) => worker,
             Err(failure) => {
@@ -87,9 +91,9 @@ impl Lookout {
                 return None;
             }
         };
-        Some(Lookout {
-            worker: worker.run(Look::Idle, move |shared| answer_looks(&ranking, &value, client, shared)),
-        })
+        let worker =
+            worker.run(Look::Idle, move |shared| answer_looks(&ranking, &value, timeout, client, shared));
+        Some(Lookout { worker, first_look_time })
     }
 
     pub(super) fn ask(&self) {
@@ -114,11 +118,17 @@ impl Lookout {
     }
 }
 
-fn answer_looks(ranking: &Ranking, value: &str, mut client: Client, shared: &Shared<Look>) {
+fn answer_looks(
+    ranking: &Ranking,
+    value: &str,
+    timeout: Duration,
+    mut client: Client,
+    shared: &Shared<Look>,
+) {
     let is_dismissed = || shared.is_dismissed();
     while !is_dismissed() {
         if *shared.lock() == Look::Asked {
-            let mut call = client.call().within(RANK_POLL_INTERVAL).unless(&is_dismissed);
+            let mut call = client.call().within(timeout).unless(&is_dismissed);
             // Without an answer, it is better to serve than to give way.
             let rank = ranking.look(&mut call, value).unwrap_or_default();
             shared.tell_main(|look| *look = Look::Answered(rank));

@@ -36,9 +36,6 @@ use crate::client::shutdown::{CommandStage, Shutdown};
 /// How often a holder checks whether it must give way to a waiting host of higher priority, such as the one that
 /// `--prefer` names. It must poll, because the lock's queue cannot be watched.
 pub const RANK_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a new holder waits to learn whether it must give way to a host of higher priority. Without an answer by
-/// then, it adds its addresses and starts its command anyway.
-const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 /// The default of `--grace` (the time from SIGTERM to SIGKILL) for a planned move of the service to another host. It
 /// equals systemd's default stop timeout.
 const MOVE_GRACE: Duration = Duration::from_secs(90);
@@ -54,8 +51,9 @@ pub struct TenureOptions {
     pub ttl: Duration,
     pub has_command: bool,
     pub has_stop_command: bool,
-    /// Whether the holder gives up the lock for a waiter of higher rank.
-    pub may_yield: bool,
+    /// How long a new holder waits to learn whether it must give way to a waiter of higher rank. Without an answer by
+    /// then, it adds its addresses and starts its command anyway. `None` if the holder never gives way.
+    pub first_look_time: Option<Duration>,
     /// How long to try to release the lock after the command has exited by itself.
     pub timeout: Duration,
     /// How long to try to release the lock after it was lost. `None` means until `kill_at`.
@@ -200,7 +198,7 @@ impl Tenure {
             options,
             stage: TenureStage::Granted,
             stop_schedule: StopSchedule::new(options.ttl),
-            look_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
+            look_at: if options.first_look_time.is_some() { BootTime::default() } else { BootTime::NEVER },
             start_at: BootTime::default(),
             is_outranked: false,
         }
@@ -274,7 +272,7 @@ impl Tenure {
     fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
         if self.look_at <= now {
             self.look_at = BootTime::NEVER;
-            self.start_at = now + FIRST_LOOK_TIME;
+            self.start_at = now + self.options.first_look_time.unwrap_or_default();
             return TenureStep::LookUpRanks;
         }
         if self.stage == TenureStage::Granted {

@@ -1,11 +1,16 @@
 //! Decides whether the holder of a lock must give way. `services/ranks.rs` has the rule.
 
+use std::time::Duration;
+
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::lock::Preference;
 use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
 use crate::services::{Candidacy, Marks, Rank};
+
+/// How long a new holder waits to learn of a move or a drain. Both are rare, so the wait must hardly delay a takeover.
+const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 
 /// The options of `keva lock` that decide which host has priority for the lock.
 #[derive(Clone, Debug)]
@@ -28,6 +33,17 @@ impl Ranking {
         self.preference.as_ref().is_some_and(Preference::is_this_host)
     }
 
+    fn prefers_another_host(&self) -> bool {
+        self.preference.is_some() && !self.is_preferred()
+    }
+
+    /// How long a new holder waits for the result of [`Ranking::look`] before it starts the service anyway. If another
+    /// host is preferred, each failback may pass the lock through this one, so the time suffices for a slow link.
+    #[must_use]
+    pub fn first_look_time(&self, ttl: Duration) -> Duration {
+        if self.prefers_another_host() { ttl / 2 } else { FIRST_LOOK_TIME }
+    }
+
     /// Returns the rank of a waiter to which the holder must give way. `value` is the holder's lock value.
     pub fn look(&self, call: &mut Call<'_>, value: &str) -> Result<Option<Rank>, Error> {
         call.policy.keeps_cluster = true;
@@ -41,7 +57,7 @@ impl Ranking {
         // Usually no waiter can outrank the holder. The start of the service then need not wait for a read of the
         // queue.
         let has_marks = roster.hosts.values().any(|host| host.record.marks != Marks::default());
-        if !has_marks && self.preference.as_ref().is_none_or(Preference::is_this_host) {
+        if !has_marks && !self.prefers_another_host() {
             return Ok(None);
         }
         let queue = call.waiting_values(&self.key)?;
@@ -88,8 +104,6 @@ impl Ranking {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use serde_json::{Value, json};
 
     use super::*;
@@ -150,6 +164,15 @@ mod tests {
             for has_program in [false, true] {
                 assert_eq!(decide(has_program, holder, value, waiter), expected, "{holder} {value} {waiter}");
             }
+        }
+    }
+
+    #[test]
+    fn only_a_host_that_prefers_another_waits_long_for_its_first_look() {
+        for (preferred, seconds) in [(None, 1), (Some("web1"), 1), (Some("web10"), 15)] {
+            let preference = preferred.map(|name| Preference::new("web1", name, Duration::ZERO));
+            let ranking = Ranking { key: String::from("k"), service: None, preference, has_program: false };
+            assert_eq!(ranking.first_look_time(Duration::from_secs(30)).as_secs(), seconds, "{preferred:?}");
         }
     }
 

@@ -165,16 +165,19 @@ fn deadlines_from(renewed_at: BootTime) -> Deadlines {
 
 // ---- The host ---------------------------------------------------------------------------------------
 
+fn options_of(setup: Setup) -> TenureOptions {
+    TenureOptions {
+        ttl: TTL,
+        has_command: setup.has_command,
+        has_stop_command: setup.has_stop_command,
+        first_look_time: if setup.has_addresses { Some(Duration::from_secs(1)) } else { None },
+        timeout: Duration::from_secs(15),
+        release_timeout: None,
+    }
+}
+
 impl World {
     fn new(setup: Setup, now: BootTime) -> World {
-        let options = TenureOptions {
-            ttl: TTL,
-            has_command: setup.has_command,
-            has_stop_command: setup.has_stop_command,
-            may_yield: setup.has_addresses,
-            timeout: Duration::from_secs(15),
-            release_timeout: None,
-        };
         let facts = TenureFacts {
             deadlines: deadlines_from(BootTime::default()),
             renewer: RenewerStage::Renewing,
@@ -187,7 +190,7 @@ impl World {
         };
         World {
             setup,
-            tenure: Tenure::new(options),
+            tenure: Tenure::new(options_of(setup)),
             facts,
             now,
             wake_at: now,
@@ -446,11 +449,13 @@ fn every_order_of_events_keeps_the_rules() {
 }
 
 #[test]
-fn a_look_without_an_answer_delays_the_start_by_one_second() {
+fn a_look_without_an_answer_delays_the_start_only_by_its_time() {
     let at = |seconds| BootTime(Duration::from_secs(seconds));
     let setup = Setup { has_command: true, has_stop_command: false, has_addresses: true, grace: None };
-    let World { mut tenure, facts, .. } = World::new(setup, at(0));
+    let World { facts, .. } = World::new(setup, at(0));
+    let mut tenure =
+        Tenure::new(TenureOptions { first_look_time: Some(Duration::from_secs(7)), ..options_of(setup) });
     assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookUpRanks);
-    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(1)));
-    assert_eq!(tenure.next_step(at(1), &facts), TenureStep::AddAddresses);
+    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(7)));
+    assert_eq!(tenure.next_step(at(7), &facts), TenureStep::AddAddresses);
 }

@@ -121,7 +121,7 @@ impl LockProcess<'_> {
             ttl: scenario.ttl,
             has_command: scenario.has_command,
             has_stop_command: scenario.has_stop_command,
-            may_yield: self.preference.is_some(),
+            first_look_time: self.ranking().map(|ranking| ranking.first_look_time(scenario.ttl)),
             timeout: client.timeout(),
             release_timeout,
         });
@@ -160,9 +160,13 @@ impl LockProcess<'_> {
         }
     }
 
+    fn ranking(&self) -> Option<Ranking> {
+        let preference = self.preference.clone()?;
+        Some(Ranking { key: KEY.to_owned(), service: None, preference: Some(preference), has_program: false })
+    }
+
     fn look_up_ranks(&mut self) {
-        let preference = self.preference.clone();
-        let ranking = Ranking { key: KEY.to_owned(), service: None, preference, has_program: false };
+        let ranking = self.ranking().expect("only a host with a preference gives way");
         self.host.report(Report::Failover(FailoverReport::ReadsLine));
         let mut call = self.line_reader.call().within(CLAIM_LOOK_TIMEOUT);
         // Without a service, the value of the holder has no effect on its rank.

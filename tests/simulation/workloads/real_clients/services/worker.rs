@@ -76,7 +76,7 @@ pub(super) fn serve(
                 return;
             }
         };
-        if !hold(host, &mut client, lock, ranking.is_some(), wrapper) {
+        if !hold(host, &mut client, lock, ranking, wrapper) {
             return;
         }
         host.mark(Mark::LockPassedOn);
@@ -129,12 +129,12 @@ fn hold(
     host: &SimHost,
     client: &mut Client,
     mut lock: LockKey,
-    may_yield: bool,
+    ranking: Option<&Ranking>,
     wrapper: &Shared<Wrapper>,
 ) -> bool {
     wrapper.lock().defers_signal = true;
     wrapper.lock().lock_value = Some(lock.value.clone());
-    let mut holding = Holding::new(host, wrapper, &lock, may_yield, client.timeout());
+    let mut holding = Holding::new(host, wrapper, &lock, ranking, client.timeout());
     holding.on_renewed(lock.deadlines());
     let kept = lock.keep_while_needed(client, &mut holding);
     let within = match kept {
@@ -169,14 +169,14 @@ impl<'a> Holding<'a> {
         host: &'a SimHost,
         wrapper: &'a Shared<Wrapper>,
         lock: &LockKey,
-        may_yield: bool,
+        ranking: Option<&Ranking>,
         timeout: Duration,
     ) -> Holding<'a> {
         let options = TenureOptions {
             ttl: TTL,
             has_command: true,
             has_stop_command: false,
-            may_yield,
+            first_look_time: ranking.map(|ranking| ranking.first_look_time(TTL)),
             timeout,
             release_timeout: None,
         };
