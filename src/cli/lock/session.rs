@@ -79,10 +79,13 @@ impl<'a> Session<'a> {
     fn run_command(&self, mut client: Client) -> Result<(), Failure> {
         let Session { arguments, signals, .. } = *self;
         let group = arguments.group();
-        let _reservation = group.as_ref().map(|group| group.prepare(signals)).transpose()?;
-        match self.stop_command() {
-            Some(mut stop_command) => stop_command.run_first(signals)?,
-            None => warn_of_delegated_service(&arguments.command),
+        let _reservation;
+        if let Some(group) = &group {
+            _reservation = group.prepare(signals)?;
+        } else if let Some(mut stop_command) = self.stop_command() {
+            stop_command.run_first(signals)?;
+        } else {
+            warn_of_delegated_service(&arguments.command);
         }
 
         let is_standby = self.addresses.is_some() || arguments.ready.is_some() || arguments.prefer.is_given();

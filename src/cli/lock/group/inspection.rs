@@ -8,6 +8,7 @@ use crate::cli::lock::group::directory::{DIRECTORY_PREFIX, GroupDirectory, Marke
 use crate::cli::lock::group::rules::{GroupFacts, GuardFile, Member};
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::{Unit, kind_of};
+use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
 
 /// What the installation of a group must do, and tell the user.
@@ -28,7 +29,7 @@ pub(in crate::cli) struct Inspection {
 
 /// The file of the guard that a service gives to a unit.
 pub(in crate::cli) fn guard_path(service: &str, unit: &str) -> PathBuf {
-    PathBuf::from(format!("/etc/systemd/system/{unit}.d/keva-{service}.conf"))
+    unit_path(&format!("{unit}.d/keva-{service}.conf"))
 }
 
 fn guard_text(service: &str, unit: &Unit) -> String {

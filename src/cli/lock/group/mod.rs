@@ -76,7 +76,7 @@ impl Group {
         inspection::check_installed(&self.service, &self.units, Systemctl::new(signals))?;
         let directory = GroupDirectory::of(&self.service);
         let reservation = directory.reserve()?;
-        // The first run of the stop command would give a service that still runs only a third of the TTL.
+        // Unlike a run of the stop command, this call gives a service that still runs all the time that it needs.
         stop::clean_up(&directory, &self.units, signals)?;
         Ok(reservation)
     }

@@ -6,7 +6,8 @@
 use std::fs;
 
 use crate::cli::lock::group::inspection::guard_path;
-use crate::cli::services::install::names::{ServiceName, UNIT_DIRECTORY};
+use crate::cli::services::install::names::ServiceName;
+use crate::cli::systemd::UNIT_DIRECTORY;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::shell_word;
 

@@ -11,9 +11,9 @@ use crate::cli::mistakes::delegated::warn_of_delegated_service;
 use crate::cli::process::capture::capture;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::files::GeneratedUnit;
-use crate::cli::services::install::names::{UNIT_DIRECTORY, unit_path};
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::{UNIT_DIRECTORY, unit_path};
 use crate::services::Kind;
 use crate::util::files::read_small;
 

@@ -1,12 +1,9 @@
 //! The names of a service's units and files.
 
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::cli::services::reporting::service_name;
-
-/// The directory for the administrator's units.
-pub(super) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// The name of a service that can be installed.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,8 +42,4 @@ impl fmt::Display for ServiceName {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(&self.0)
     }
-}
-
-pub(super) fn unit_path(unit: &str) -> PathBuf {
-    Path::new(UNIT_DIRECTORY).join(unit)
 }

@@ -10,10 +10,10 @@ use crate::cli::lock::group::Group;
 use crate::cli::lock::group::inspection::Inspection;
 use crate::cli::services::install::files::PlannedFile;
 use crate::cli::services::install::guards::warn_of_leftover_guards;
-use crate::cli::services::install::names::unit_path;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::unit_text::{service_text, timer_text};
 use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::shell_word;
 

@@ -105,13 +105,12 @@ fn await_service(
 }
 
 fn read_progress(service: &str, host: &str, client: &mut Client) -> StartProgress {
-    let verdicts = match client.call().services(&[service.to_owned()]) {
-        Ok((overview, _)) => overview.services,
+    let verdict = match client.call().verdict(service) {
+        Ok(verdict) => verdict,
         Err(error) => return StartProgress::Pending(error.reason),
     };
-    let hosts = verdicts.iter().flat_map(|verdict| &verdict.hosts);
     let mut has_report = false;
-    for own in hosts.filter(|other| other.name == host) {
+    for own in verdict.hosts.iter().filter(|other| other.name == host) {
         match own.state {
             HostState::Active => return StartProgress::Active,
             HostState::Ready => return StartProgress::Ready,
@@ -119,8 +118,7 @@ fn read_progress(service: &str, host: &str, client: &mut Client) -> StartProgres
         }
     }
 
-    let mut problems = verdicts.iter().flat_map(|verdict| &verdict.problems);
-    match problems.find(|problem| problem.host.as_deref() == Some(host)) {
+    match verdict.problems.iter().find(|problem| problem.host.as_deref() == Some(host)) {
         Some(problem) if has_report => StartProgress::Pending(for_terminal(&problem.text)),
         _ => StartProgress::Pending(format!(
             "{host} has not reported yet; after repeated failures, that takes a minute"
