@@ -112,8 +112,8 @@ impl Applied {
 pub enum WaitEnd {
     /// The write that waited has this outcome.
     Applied(Applied),
-    /// The write waited for a lock or a slot, and the leader has dropped all clients of the write's node from the
-    /// queues. The write had no effect.
+    /// The write waited for a lock or a slot, and the leader has dropped from the queues all writes that came through
+    /// the same incarnation (run) of its node. The write had no effect.
     Dropped,
 }
 

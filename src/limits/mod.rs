@@ -65,7 +65,7 @@ pub const RENEWED_KEYS_MAX: usize = EXPIRIES_MAX;
 pub const RENEWED_PREFIX_KEYS_MAX: usize = 10_000;
 /// For this many milliseconds after a renewal was logged, the leader renews the key in memory.
 pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
-/// The maximum number of slots of one lock, that is, most holders at a time.
+/// The maximum number of slots of one lock, that is, of holders at a time.
 pub const SLOTS_MAX: u32 = 1_000;
 /// The maximum number of waiters in the queue of one lock.
 pub const LINE_WAITERS_MAX: usize = 1_024;
@@ -89,8 +89,8 @@ pub const TOKENS_MAX: usize = 1_000;
 pub const TOKEN_PREFIXES_MAX: usize = 64;
 /// The maximum number of bytes in all prefixes of one stored token.
 pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
-/// The maximum number of operations in a transaction (`then` and `else` together), and most conditions. A transaction
-/// is applied in one step.
+/// The maximum number of operations in a transaction (`then` and `else` together), and also of its conditions. A
+/// transaction is applied in one step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
 /// The maximum number of bytes of values that one transaction may read. The largest value fits.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
@@ -133,8 +133,8 @@ pub const NODES_MAX: usize = 9;
 /// The maximum number of members in one configuration. While nodes are being replaced, it holds both the old and the
 /// new ones.
 pub const MEMBERS_MAX: usize = 2 * NODES_MAX;
-/// The maximum number of peers that a node lists when it reports its links to other nodes, and most peers whose reports
-/// it passes on. All fit in a frame's header.
+/// The maximum number of peers that a node lists when it reports its links to other nodes, and also of peers whose
+/// reports it passes on. All fit in a frame's header.
 pub const REPORTED_PEERS_MAX: usize = MEMBERS_MAX - 1;
 /// Longest node identity, in bytes. Any host name fits.
 pub const IDENTITY_BYTES_MAX: usize = 255;
@@ -313,8 +313,9 @@ pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
 /// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of
 /// the data size. With two snapshots and further log growth, disk use stays within three times the data.
 pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
-/// The maximum number of doublings of the backoff after snapshots fail verification. A retry waits for a pause and for
-/// the log to grow. Each further failure doubles both, up to 17 minutes and 64 MiB.
+/// The maximum number of doublings of the backoff after snapshots fail verification. A retry comes after a pause, or
+/// earlier if the log has grown enough. Each further failure doubles the pause and the required growth, up to 17
+/// minutes and 64 MiB.
 pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 /// Smallest `snapshot_log_size`, in bytes.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 1 << 20;

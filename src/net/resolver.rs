@@ -135,7 +135,8 @@ impl PeerAddress {
         self.trying_since.is_some_and(|since| now - since >= timeout_ms)
     }
 
-    /// Starts the timeout for connecting to this address, unless it is already running.
+    /// Starts the timer for `has_timed_out`, unless it is already running. It spans all attempts to connect to this
+    /// address.
     pub fn begin_attempt(&mut self, now: Millis) {
         if self.trying_since.is_none() {
             self.trying_since = Some(now);
@@ -149,7 +150,7 @@ impl PeerAddress {
         self.current = if self.addresses.is_empty() { 0 } else { (self.current + 1) % self.addresses.len() };
     }
 
-    /// Resets the timeout for connecting to this address. Earlier failures still count towards the next lookup.
+    /// Resets the timer for `has_timed_out`. Earlier failures still count towards the next lookup.
     pub fn reset_timeout(&mut self) {
         self.trying_since = None;
     }

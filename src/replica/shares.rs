@@ -101,9 +101,9 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage_mut().limit_queue(for_writes);
     }
 
-    /// Lets a backup use all memory that is free by measurement, because a backup that is cut off for lack of memory
-    /// cannot resume. Often much more is free than the computed sizes suggest: they count a long value twice if both
-    /// the backup and an old version refer to it.
+    /// Lets a backup use the memory that the process, as measured, leaves free below its `high_water_bytes`, because a
+    /// backup that is cut off for lack of memory cannot resume. Often much more is free than the computed sizes
+    /// suggest: they count a long value twice if both the backup and an old version refer to it.
     fn lend_to_backup(&mut self, memory: MemoryUse) {
         // A node without /proc cannot measure its process.
         if memory.process_bytes == 0 {

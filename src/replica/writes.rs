@@ -32,7 +32,8 @@ use crate::util::time::{LogicalTime, Millis};
 /// How many writes with an unknown outcome a node remembers, to recognize their retries.
 const UNKNOWN_KEYS_MAX: usize = 4_096;
 
-/// The writes that this node has accepted, and whose log entries it has yet to apply.
+/// The writes that this process has accepted, and that still wait for their outcome. A write leaves at its deadline,
+/// even if its log entry may be applied later.
 #[derive(Debug)]
 pub(crate) struct Writes {
     /// This node. With `incarnation` and a sequence number, it forms the ID of a write.

@@ -139,8 +139,8 @@ impl Slot {
         ProcessId { incarnation: self.incarnation, process: self.processes[position(self.incarnation)] }
     }
 
-    /// Whether this run of the node may have used this directory: the run is recorded, or the record for its start is
-    /// unknown or already overwritten.
+    /// Whether the node's run `process_id` may have used this directory: the run is recorded, or the record for its
+    /// start is unknown or already overwritten.
     pub(crate) fn may_have_had(&self, process_id: ProcessId) -> bool {
         if process_id.incarnation > self.incarnation {
             return false;

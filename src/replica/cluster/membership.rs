@@ -235,7 +235,7 @@ impl<S: NodeStorage> Replica<S> {
     /// This node could be wrong, if it runs on an outdated copy of its directory from a time with other members. So it
     /// sends the notice only if it has passed the peer's rollback check, and if this node's log has the configuration
     /// that the peer names. If that entry is compacted, this node relies on the other voters to have detected a copy.
-    /// If it is the only voter, its configuration must list the peer as removed.
+    /// If there are no other voters, its configuration must list the peer as removed instead.
     fn notify_if_removed(&mut self, id: NodeId) -> Result<(), StorageError> {
         let Some(PeerClaim { name, membership: Some(theirs), trusts: true, .. }) =
             self.membership.claims.get(&id)

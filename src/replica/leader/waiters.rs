@@ -23,7 +23,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
     }
 
-    /// Proposes to drop a node's clients from the lock queues if the node's process has ended, or has been silent or
+    /// Proposes to drop from the lock queues the clients of each node process that has ended, or has been silent or
     /// reported as lagging for an election timeout.
     pub(in crate::replica) fn propose_dropping_waiters(&mut self) -> Result<(), StorageError> {
         if self.is_pending(OwnEntry::DropWaiters) || self.is_paused() {

@@ -10,7 +10,7 @@ use crate::replica::io::{Applied, NotApplied, Outcome, Reply, Ticket, WaitCounts
 use crate::replica::writes::{WriteClient, Writes};
 use crate::util::time::Millis;
 
-/// This node's writes that wait for a lock or a slot, by sequence number. The limits of the lock queues bound their
+/// This process's writes that wait for a lock or a slot, by sequence number. The limits of the lock queues bound their
 /// number.
 #[derive(Debug, Default)]
 pub(crate) struct Waits {
@@ -137,8 +137,8 @@ impl Waits {
         self.insert(seq, Wait { client: Some(client), leave_at, leave_seq: None });
     }
 
-    /// Adds a waiter whose client is gone. Its `Leave` command is due at once, and takes it out of the queue or undoes
-    /// its grant.
+    /// Adds a waiter whose client is gone, or is told that the outcome is unknown. Its `Leave` command is due at once,
+    /// and takes it out of the queue or undoes its grant.
     pub(crate) fn add_without_client(&mut self, now: Millis, seq: u64) {
         self.insert(seq, Wait { client: None, leave_at: now, leave_seq: None });
     }

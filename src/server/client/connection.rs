@@ -424,8 +424,8 @@ impl ClientConnection {
         self.inbox.waiter.take()
     }
 
-    /// Whether the connection may be closed to make room as soon as it is idle, because its last request was only a
-    /// heartbeat.
+    /// Whether the connection may be closed to make room as soon as it is idle, because its last request had the header
+    /// `Keva-Heartbeat`. Such a request is cheap to retry on a new connection.
     pub(super) fn is_expendable(&self) -> bool {
         self.inbox.is_expendable
     }

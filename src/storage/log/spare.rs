@@ -126,7 +126,7 @@ pub(crate) struct NewFile<D: Directory> {
 struct NoSpace {
     /// The smallest file size that failed, in bytes.
     size: usize,
-    /// How many requests for a new file have come since the last attempt to allocate one.
+    /// How many requests for a file of at least `size` bytes were refused since the last attempt to allocate one.
     calls: u32,
 }
 
