@@ -14,8 +14,8 @@ pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
 /// The shortest time for which a host counts as flapping (failing repeatedly) after its last failure. A monitor waits
 /// longer than this before it alerts, so a short burst of failures causes no alert.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;
-/// A service that exits with code 0 after running at least this long has not failed. Some workers exit regularly, to
-/// free their memory.
+/// After a run of at least this length, an exit with code 0 does not count towards flapping or a crash loop. Some
+/// workers exit regularly, to free their memory.
 pub(crate) const LONG_RUN_S: u64 = 60;
 /// How far the clocks of two nodes may differ.
 const SKEW_MAX_S: u64 = 2 * 60;

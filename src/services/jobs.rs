@@ -93,9 +93,9 @@ fn has_later_success(folder: &Folder<'_>, job: &JobRecord) -> bool {
     successes.any(|success| job.run_period.as_ref() < Some(&success.period))
 }
 
-/// The time from which `--late-after` counts. That is the last success, or the time when a host first skipped the job
-/// because of that success. For example, a manual run at 09:00 makes the daily run at 23:00 skip. Counted from 09:00,
-/// the job would look late the next morning, before its next run is due.
+/// The time from which `--late-after` counts. That is the last success, or the latest of the times at which each host
+/// first skipped the job in that period. For example, a manual run at 09:00 makes the daily run at 23:00 skip. Counted
+/// from 09:00, the job would look late the next morning, before its next run is due.
 fn start_of_limit(jobs: &[&JobRecord]) -> u64 {
     let successes = jobs.iter().filter_map(|job| job.success.as_ref());
     let Some(success) = successes.max_by_key(|success| success.at) else {

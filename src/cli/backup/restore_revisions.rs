@@ -19,7 +19,8 @@ use crate::client::transport::connection::Connection;
 use crate::client::transport::request::{Request, TXN_PATH};
 use crate::limits::{PIPELINED_REQUESTS_MAX, WRITES_IN_FLIGHT_MAX};
 
-/// The most revisions by which a restore raises the cluster's revision to that of the backup, using empty transactions.
+/// The largest gap between the cluster's revision and the backup's that a restore closes with empty transactions. With
+/// a larger gap, it sends none.
 pub(crate) const GAP_MAX: u64 = 100_000;
 /// The maximum number of connections that send empty transactions. Together they use half of a node's limit on writes
 /// in flight.

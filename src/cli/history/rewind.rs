@@ -128,8 +128,8 @@ fn merge_by_key(changes: Vec<HistoryChange>, revision: u64, is_covered: bool) ->
     keys
 }
 
-/// Checks that the keys that were created after `revision` did not exist at `revision`: the history may have dropped a
-/// deletion in between. It replays the changes with a watch, which delivers all of them, or says that it cannot.
+/// Checks whether each key with a `doubtful_creation` was absent at `revision`: the history may have dropped a deletion
+/// in between. It replays the changes with a watch, which delivers all of them, or says that it cannot.
 fn confirm_creations(
     client: &mut Client,
     watched: Watched<'_>,

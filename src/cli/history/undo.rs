@@ -256,7 +256,7 @@ fn unfinished(
     Failure::caused_by(failure.clone(), format!("{stopped}. {advice}"))
 }
 
-/// Saves the old values that a failed undo has not written as a backup file, and returns advice on using it.
+/// Creates a backup file with the old values that a failed undo has not restored, and returns advice on using it.
 /// `deletions` is the number of keys still to be deleted, which a backup cannot express.
 fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
     let mut caveat = String::new();

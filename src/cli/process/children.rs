@@ -36,7 +36,7 @@ struct Children {
     is_supervised: bool,
 }
 
-/// A child process that has been started, and is not reaped yet.
+/// A process that is not reaped yet: a child of this process or, with `Role::Earlier`, any descendant.
 struct Entry {
     pid: Pid,
     role: Role,

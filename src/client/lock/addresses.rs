@@ -191,7 +191,7 @@ impl Step<'_> {
         own.map(|own| own.interface_index).collect()
     }
 
-    /// Whether the host has this IP address, but not as a floating address that Keva has added.
+    /// Whether the host has this IP address in a form that differs from the one in which Keva adds addresses.
     fn is_foreign(&self, address: IpAddr) -> bool {
         self.assigned.iter().any(|other| other.address == address && !self.is_floating(other))
     }

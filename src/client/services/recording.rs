@@ -6,7 +6,7 @@ use crate::client::host::BootTime;
 use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
 use crate::services::{CRASH_LOOP_FAILURES, End, JobCall, JobRecord, OpenRun, Reason, Record, Report};
 
-/// The pause between two updates of a host's record while its service is in a crash loop.
+/// The pause between two writes of a host's record and report while its service is in a crash loop.
 const CRASH_LOOP_PAUSE_S: u64 = 60;
 /// A host in a crash loop records few of its failures, to spare the disks. But once its oldest recorded failure has
 /// this age, it records a new one at once. Otherwise the record would soon be too old to show the crash loop.

@@ -18,7 +18,7 @@ use crate::client::transaction::{Condition, Operation, transaction};
 use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, Record, folder_of};
 use crate::util::holder_name::plain_name;
 
-/// The pause between two updates of a service's report while nothing changes, and after an error.
+/// The pause between two calls of [`Reporter::advance`] while the status does not change, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of reports of earlier processes that one write deletes. Any others expire.
 const LEFTOVERS_MAX: usize = 16;

@@ -20,8 +20,8 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(60);
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 /// Longest wait for the reply to a small request before the next node is asked too.
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
-/// The assumed transfer rate of a large body. The client waits one second per this many bytes before it asks the next
-/// node too, because each further attempt is replicated to all nodes again.
+/// The assumed transfer rate of a large body. The client waits one second per this many bytes, up to half of its
+/// remaining time, before it asks the next node too. Each further attempt is replicated to all nodes again.
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
 /// The longest extra time that the client waits for a reply after the node's own timeout has passed.
 const GRACE_MAX: Duration = Duration::from_secs(2);
@@ -65,8 +65,8 @@ impl RetryPolicy {
         self.at_least_until = deadline.map_or(BootTime::NEVER, |deadline| deadline + self.timeout);
     }
 
-    /// Whether requests are still retried beyond their usual timeout, because [`RetryPolicy::outlast_outages`] has set
-    /// a later deadline.
+    /// Whether a request that begins `now` is retried beyond its usual timeout, because
+    /// [`RetryPolicy::outlast_outages`] has set a later deadline.
     pub(crate) fn outlasts_outages(&self, now: BootTime) -> bool {
         self.at_least_until.since(now) > self.timeout
     }
@@ -145,7 +145,8 @@ pub(crate) struct RetryState {
     /// The last time at which the write was known not to be applied, because it was seen in a lock's queue.
     unapplied_at: BootTime,
     verdicts: BTreeMap<NodePosition, AttemptResult>,
-    /// The nodes that may no longer get a hedged request, because they were slow or were already chosen for one.
+    /// The nodes that the watchdog may no longer choose as an alternate, because they were slow or were chosen before.
+    /// The usual round over all nodes still includes them.
     pub(super) spent_alternates: BTreeSet<NodePosition>,
     /// The most informative refusal so far, as ranked by [`weight_of`].
     refusal: Option<Reply>,
@@ -231,8 +232,8 @@ impl RetryState {
         }
     }
 
-    /// Records that a node is slow: it has not replied within the part of the request's timeout that was allotted to
-    /// it.
+    /// Records that a node is slow: it has not replied within its share of the request's timeout, or the watchdog has
+    /// found a faster node.
     pub(crate) fn on_slow(&mut self, node: NodePosition, waited: Duration) {
         // A wait above the timeout means that this host was suspended.
         self.slowest = self.slowest.max(waited).min(self.timeout);

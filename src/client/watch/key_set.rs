@@ -16,7 +16,7 @@ use crate::client::value_json::with_value;
 use crate::client::watch::progress::{EventKind, WatchProgress};
 use crate::client::watch::stream::{Event, WatchChange, Watched};
 
-/// The maximum number of bytes of keys and values in a set. A larger one means that the prefix or the directory is
+/// The maximum number of bytes of keys and values in a set. A larger set means that the prefix or the directory is
 /// wrong.
 pub const SET_BYTES_MAX: usize = 1 << 30;
 /// How many times the full listing at the start of a watch may begin without completing, before the client gives up.

@@ -61,7 +61,7 @@ pub(crate) struct WatchProgress {
     pub(crate) since: Option<u64>,
     /// A full listing is in progress.
     pub(super) is_listing: bool,
-    /// The last revision whose events were delivered to the caller. The next field counts those events.
+    /// The last revision of which any events were delivered to the caller, perhaps not all. `delivered` counts them.
     revision: u64,
     delivered: usize,
     /// The number of lines of `revision` that have arrived on the current stream.

@@ -61,8 +61,7 @@ pub(in crate::cli::deliver) enum LinkStage {
     #[default]
     EarlyTrial,
     FirstResult,
-    /// The host has for the first time finished waiting for and trying the newest keys, or the cluster has denied it
-    /// access.
+    /// The host has reached its first result (up to date, failed or stopped), or the cluster has denied it access.
     Following,
 }
 

@@ -425,8 +425,8 @@ fn a_final_newline_is_noticed_only_if_it_changes_the_result() {
     assert_eq!(warnings_of("{{ keys | tojson }}", &many).len(), newlines::NEWLINE_WARNINGS_MAX);
 }
 
-/// No chain of filters may let a value add a line or a directive to the output. The test tries random chains and
-/// values. The template's own text has no forbidden character, so any in the output came from a value.
+/// No chain of the listed filters may let a value add a line or a directive to the output. The test tries random chains
+/// and values. The template's own text has no forbidden character, so any in the output came from a value.
 #[test]
 fn no_value_adds_a_line_or_a_directive() {
     let pieces =

@@ -204,7 +204,7 @@ impl Once {
     }
 
     /// Tells the user why the command was skipped. Without a terminal, as under cron, it warns only of a key that never
-    /// expires or is older than its TTL.
+    /// expires or, without `--every`, is older than `--ttl`.
     fn explain_skip(&self, client: &mut Client, key: &str) {
         let listed = look_after(client, Listing::limited(key, 1));
         let shown = quoted(key);
