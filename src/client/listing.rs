@@ -141,8 +141,8 @@ impl Call<'_> {
         listing: Listing<'_>,
         mut take: impl FnMut(Preview),
     ) -> Result<(), Error> {
-        let (lines, request) = match self.queue_names(listing.prefix) {
-            Ok(lines) => (lines, listing.request().flag("preview")),
+        let (queues, request) = match self.queue_names(listing.prefix) {
+            Ok(queues) => (queues, listing.request().flag("preview")),
             // A cluster that is too old for queues may have nodes that do not support `preview`.
             Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
                 (BTreeSet::new(), listing.request().flag("values"))
@@ -154,7 +154,7 @@ impl Call<'_> {
             for mut preview in page.keys {
                 let key = &preview.listed.key;
                 let folder = key.trim_end_matches(|character| character != '/');
-                preview.is_awaited = lines.contains(key) || lines.contains(folder);
+                preview.is_awaited = queues.contains(key) || queues.contains(folder);
                 take(preview);
             }
             Ok(())
@@ -217,7 +217,7 @@ impl Call<'_> {
         loop {
             let request = Listing::of(prefix).request().flag("waiters").maybe_parameter("after", after);
             let page: QueuesJson = self.execute_at_level_3(request)?.parse()?;
-            names.extend(page.lines.into_iter().map(|line| line.line));
+            names.extend(page.lines.into_iter().map(|queue| queue.line));
             after = page.next;
             if after.is_none() {
                 return Ok(names);

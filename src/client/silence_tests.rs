@@ -105,8 +105,9 @@ fn a_far_node_gets_its_turn_after_near_ones_have_refused() {
 /// Takes a lock by waiting at node A, whose queue lists the waiter as connected to `listed_node`. Any other node grants
 /// the lock at once.
 fn wait_at_a(endpoints: &[&str], listed_node: &str, prepare: impl FnOnce(&mut World)) -> FakeHost {
-    let line = format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
-    let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &line);
+    let queue =
+        format!(r#"{DONE}{{"waiters":[{{"place":1,"key":"k","node":"{listed_node}","value":"v"}}]}}"#);
+    let host = cluster([Step { reply_after: millis(60_000), ..PROMPT }, PROMPT, PROMPT], &queue);
     prepare(&mut host.world());
     let mut lock = LockKey::new(&host, "k", HOUR);
     lock.value = String::from("v");

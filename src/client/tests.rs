@@ -127,7 +127,7 @@ fn a_missing_upgrade_settles_no_doubt() {
 }
 
 #[test]
-fn a_refusal_settles_no_doubt_of_a_put_in_line() {
+fn a_refusal_settles_no_doubt_of_a_put_in_the_queue() {
     assert_eq!(put_queued(&[BROKEN, FULL, FULL]), Some(ErrorKind::Unknown));
 }
 
@@ -151,7 +151,7 @@ fn a_refusal_settles_no_doubt_of_a_held_key() {
 
 /// The outcome stays unknown although a retry was seen in the queue, because the first attempt may still arrive.
 #[test]
-fn a_place_in_line_settles_no_doubt() {
+fn a_place_in_the_queue_settles_no_doubt() {
     let lost_place = Step { reply_after: TTL / 3, ..Step::reply(503, r#"{"code":"lost-place"}"#) };
     assert_eq!(put_queued(&[BROKEN, lost_place, LISTED]), Some(ErrorKind::Unknown));
 }
@@ -205,7 +205,7 @@ fn a_held_key_that_may_remain_is_not_reported_as_deleted() {
 }
 
 #[test]
-fn a_false_condition_settles_the_doubt_of_a_put_in_line() {
+fn a_false_condition_settles_the_doubt_of_a_put_in_the_queue() {
     assert_eq!(put_queued(&[BROKEN, TOO_OLD, Step::reply(412, "")]), Some(ErrorKind::NeedsUpgrade));
 }
 
@@ -319,7 +319,7 @@ fn a_lock_that_is_refused_after_a_lost_reply_is_known_by_its_value() {
 }
 
 #[test]
-fn a_lock_leaves_the_line_only_behind_its_own_key() {
+fn a_lock_leaves_the_queue_only_behind_its_own_key() {
     let late_grant = Step { reply_after: TTL, ..DONE };
     for (holder, writes) in [("v", 4), ("other", 2)] {
         let read = Step::reply(200, holder);

@@ -70,9 +70,9 @@ impl Waiter<'_> {
     /// client then only waits longer: it sends the write again from time to time, and so still fetches a reply that was
     /// lost.
     fn find_in(&self, reply: &Reply, value: &[u8]) -> Option<WaiterJson> {
-        let line: QueueJson = reply.parse().ok()?;
+        let queue: QueueJson = reply.parse().ok()?;
         let value = str::from_utf8(value).ok();
-        line.waiters.into_iter().find(|other| other.key == self.key && other.value.as_deref() == value)
+        queue.waiters.into_iter().find(|other| other.key == self.key && other.value.as_deref() == value)
     }
 }
 
@@ -168,8 +168,8 @@ impl Probe {
 impl Call<'_> {
     /// Reads the values of the writes that are queued for a key. Values that are not text are left out.
     pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
-        let line: QueueJson = self.execute(read_queue(key))?.parse()?;
-        Ok(line.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
+        let queue: QueueJson = self.execute(read_queue(key))?.parse()?;
+        Ok(queue.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
     }
 
     /// Sends a conditional write, and keeps it in the key's queue until it is granted or the deadline passes.
@@ -276,24 +276,24 @@ impl Call<'_> {
             return None;
         }
 
-        let (line, asked_at) = probe.advance(self, waiter, exchange)?;
-        self.learn_from(&line);
-        let Some(listed) = waiter.find_in(&line, &exchange.prepared.request.body) else {
-            let is_only_refused = line.head.status >= 400 && line.shows_life() && !line.is_other_cluster();
+        let (reply, asked_at) = probe.advance(self, waiter, exchange)?;
+        self.learn_from(&reply);
+        let Some(listed) = waiter.find_in(&reply, &exchange.prepared.request.body) else {
+            let is_only_refused = reply.head.status >= 400 && reply.shows_life() && !reply.is_other_cluster();
             if is_only_refused && !self.is_overdue(waiter.deadline) {
                 probe.due_at = self.prolong(exchange, waiter);
             }
             return None;
         };
 
-        if line.needs_proof() {
+        if reply.needs_proof() {
             // Only Keva can list the write, so this reply proves that Keva is behind the address.
             let node = probe.attempt.node;
             self.client.nodes.endpoint_mut(node).trust(node.address);
         }
         self.client.was_accepted = true;
         exchange.on_listed(asked_at);
-        probe.node_names = Vec::from_iter(line.head.header("keva-node").map(String::from));
+        probe.node_names = Vec::from_iter(reply.head.header("keva-node").map(String::from));
         // After several attempts, the listed node may still be that of an earlier attempt.
         if exchange.is_only_attempt() {
             probe.node_names.extend(listed.node);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn a_takeover_counts_as_being_in_line() {
+    fn a_takeover_counts_as_being_in_the_queue() {
         let (node, waiting) = start(Duration::ZERO);
         let (first, ..) = next_request(&node, "PUT");
         answer(next_request(&node, "GET").0, 200, LISTED);
@@ -448,7 +448,7 @@ mod tests {
     /// An unknown outcome is resolved by a retry without `wait`. Without that, `keva lock` would wait for a node that
     /// is too old for queues to decide about an attempt that it never saw.
     #[test]
-    fn a_doubt_is_cleared_up_without_the_line() {
+    fn a_doubt_is_cleared_up_without_the_queue() {
         for (outcome, status) in [(200, 200), (412, 400)] {
             let (node, waiting) = start(Duration::MAX);
             let (broken, _, key) = next_request(&node, "PUT");

@@ -518,7 +518,7 @@ mod tests {
     }
 
     #[test]
-    fn the_window_begins_with_the_earliest_attempt_or_the_last_list_of_the_line() {
+    fn the_window_begins_with_the_earliest_attempt_or_the_last_list_of_the_queue() {
         let at = |seconds| BootTime(Duration::from_secs(seconds));
         let attempt =
             |begun| Attempt { node: NodePosition { endpoint: 0, address: 0 }, begun, is_reused: false };

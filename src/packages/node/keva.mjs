@@ -460,7 +460,8 @@ class Holder {
     try {
       const isCancelled = () => now() >= giveUpAt;
       const trouble = new Trouble(`the wait for the lock ${this.name}`);
-      const { reply } = await this.joinLine({ ...call, signal: this.signal, isCancelled, trouble }, deadline);
+      const waitingCall = { ...call, signal: this.signal, isCancelled, trouble };
+      const { reply } = await this.joinQueue(waitingCall, deadline);
       if (reply.answer.status !== 412 || !reply.isInDoubt) {
         this.unanswered = undefined;
       }
@@ -474,7 +475,7 @@ class Holder {
   }
 
   /** @param {Call} call @param {number} deadline */
-  async joinLine(call, deadline) {
+  async joinQueue(call, deadline) {
     if (now() >= deadline) {
       return this.session.send({ ...call, hedges: true });
     }

@@ -556,7 +556,7 @@ class _LockBlock:
         try:
             if self.loop is not None:
                 _process.blocks.add(self)
-            lock = self.wait_in_line(ttl, math.inf if wait is None else _now() + wait)
+            lock = self.wait_in_queue(ttl, math.inf if wait is None else _now() + wait)
             # The task is passed on, so that the renewals end if its loop is closed.
             keep = functools.partial(contextvars.copy_context().run, lock._keep, self.on_lost)
             threading.Thread(target=keep, name=LOCK_THREAD, daemon=True).start()
@@ -565,7 +565,7 @@ class _LockBlock:
             self.release()
             raise
 
-    def wait_in_line(self, ttl: float, deadline: float) -> Lock:
+    def wait_in_queue(self, ttl: float, deadline: float) -> Lock:
         if not self.keva._was_served:
             # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
             self.keva._send(_Call("GET", key_path(self.name), {}, timeout=self.keva.timeout, hedges=True))
@@ -646,7 +646,7 @@ class Lock:
         call.is_cancelled = lambda: _now() >= give_up_at
         self._unanswered = call
         try:
-            reply = self._join_line(call, deadline)
+            reply = self._join_queue(call, deadline)
         except KevaError as error:
             if error.code == "answer-gone":
                 return None
@@ -655,7 +655,7 @@ class Lock:
             self._unanswered = None
         return reply
 
-    def _join_line(self, call: _Call, deadline: float) -> _Reply:
+    def _join_queue(self, call: _Call, deadline: float) -> _Reply:
         if _now() >= deadline:
             return self._keva._send(replace(call, hedges=True)).reply
         try:
