@@ -20,7 +20,7 @@ pub struct Listing<'a> {
     pub(crate) after: Option<String>,
     /// The exclusive upper bound of the keys to list.
     pub(crate) end: Option<String>,
-    /// Most keys in a page. `None`: the node's default.
+    /// The maximum number of keys in a page. `None`: the node's default.
     pub(crate) limit: Option<usize>,
     pub with_values: bool,
     /// Allows a stale read: the node answers from its local state.

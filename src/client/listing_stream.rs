@@ -19,7 +19,7 @@ use crate::client::value_json::LINE_BYTES_MAX;
 
 /// The read timeout of a streamed listing. A node sends the next keys as soon as the last ones were read.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Most bytes of a stream that are read at once.
+/// The maximum number of bytes of a stream that are read at once.
 const READ_BYTES: usize = 64 << 10;
 
 /// Receives the keys of a listing.

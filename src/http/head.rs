@@ -8,7 +8,7 @@ use crate::http::status::Status;
 use crate::limits::{REQUEST_HEAD_BYTES_MAX, REQUEST_HEADERS_MAX, REQUEST_LINE_BYTES_MAX};
 use crate::net::buffer::Buffer;
 
-/// Most empty lines that are skipped before a request line. Some clients send one after a body.
+/// The maximum number of empty lines that are skipped before a request line. Some clients send one after a body.
 pub const REQUEST_BLANK_LINES_MAX: usize = 4;
 
 /// The first byte of a TLS handshake record.

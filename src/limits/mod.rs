@@ -119,9 +119,9 @@ pub const PAGE_KEYS_MAX: usize = 10_000;
 /// and values, counted as for a page, and to the response. The largest value fits, and the response is no larger than
 /// the memory that a node reserves for uses other than keys.
 pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
-/// Most bytes of old versions of keys that are kept while a member's disk is full.
+/// The maximum number of bytes of old versions of keys that are kept while a member's disk is full.
 pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
-/// Most bytes of old versions of keys that are kept while no voter with free disk space can lead.
+/// The maximum number of bytes of old versions of keys that are kept while no voter with free disk space can lead.
 pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
 pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
@@ -146,25 +146,26 @@ pub const USER_PORT_DEFAULT: u16 = 8380;
 /// The maximum number of bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger
 /// entry is sent alone.
 pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
-/// Most unacknowledged bytes of entries for one peer. One message is always allowed. Must stay well below
-/// [`PEER_SEND_BYTES_MAX`].
+/// The maximum number of unacknowledged bytes of entries for one peer. One message is always allowed. Must stay well
+/// below [`PEER_SEND_BYTES_MAX`].
 pub const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
-/// Most ReadIndex contexts that a leader keeps for each requesting node, to bound its memory.
+/// The maximum number of ReadIndex contexts that a leader keeps for each requesting node, to bound its memory.
 pub const READ_CONTEXTS_MAX: usize = 64;
-/// Most ReadIndex contexts that one node has open. Reads that arrive meanwhile share the next context.
+/// The maximum number of ReadIndex contexts that one node has open. Reads that arrive meanwhile share the next context.
 pub const READ_CONTEXTS_ASKED_MAX: usize = 8;
 /// The maximum number of bytes of forwarded proposals in one message. A larger proposal is sent alone.
 pub const FORWARD_BYTES_MAX: usize = 512 << 10;
 
-/// Most payload bytes of unanswered client writes on one node. Above this, clients get 503. The largest value
-/// must fit.
+/// The maximum number of payload bytes of unanswered client writes on one node. Above this, clients get 503. The
+/// largest value must fit.
 pub const WRITES_IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of bytes for a write to count as small, including the estimated work of applying it. A larger
 /// write may have to wait in the queue of large writes.
 pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
-/// Most unanswered client writes on one node, to bound memory. Above this, clients get 503.
+/// The maximum number of unanswered client writes on one node, to bound memory. Above this, clients get 503.
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
-/// Most payload bytes of forwarded writes that a leader holds while it cannot propose them. More are dropped.
+/// The maximum number of payload bytes of forwarded writes that a leader holds while it cannot propose them. More are
+/// dropped.
 pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of bytes of committed entries applied in one turn, to keep turns short. At least one entry is
 /// always applied.
@@ -181,7 +182,7 @@ pub const REQUEST_HEAD_BYTES_MAX: usize = 16 << 10;
 pub const REQUEST_LINE_BYTES_MAX: usize = 4 * 3 * KEY_BYTES_MAX + (1 << 10);
 /// The maximum number of headers in a request. Above this, clients get 431. Browsers and proxies send far fewer.
 pub const REQUEST_HEADERS_MAX: usize = 64;
-/// Most unanswered requests on one connection. Above this, the node stops reading from it.
+/// The maximum number of unanswered requests on one connection. Above this, the node stops reading from it.
 pub const PIPELINED_REQUESTS_MAX: usize = 64;
 /// After the last response, input is discarded until the client has been silent for this many milliseconds.
 /// Closing earlier could reset the connection before the client reads the response.
@@ -284,7 +285,8 @@ pub const SHUTDOWN_GRACE_MS: u64 = 200;
 /// use.
 pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
-/// Most unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a new one.
+/// The maximum number of unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a
+/// new one.
 pub const PEER_SEND_BYTES_MAX: usize = 64 << 20;
 
 /// Largest snapshot content, in bytes. A larger one is handled like a full disk. Snapshot files are

@@ -12,10 +12,10 @@ use crate::secrets::tls::{ServerConfig, ServerConnection};
 
 /// The maximum number of bytes of a client's TLS handshake. Normal clients need at most 2 KiB.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 16 << 10;
-/// Most TLS bytes accepted from a client without any plaintext. Empty records could otherwise keep the loop
-/// busy forever. The longest record is much shorter.
+/// The maximum number of TLS bytes accepted from a client without any plaintext. Empty records could otherwise keep the
+/// loop busy forever. The longest record is much shorter.
 pub const TLS_OVERHEAD_BYTES_MAX: usize = 64 << 10;
-/// Most TLS handshakes answered in one turn. They take at most 2 ms together.
+/// The maximum number of TLS handshakes answered in one turn. They take at most 2 ms together.
 pub const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
 /// The maximum number of bytes encrypted for a client at once. If its socket is full, this much is buffered in addition
 /// to the response.

@@ -29,7 +29,7 @@ use crate::replica::join_list::ListClaim;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
-/// Most accepted peer links that wait for their greeting. Above this, one of them is closed.
+/// The maximum number of accepted peer links that wait for their greeting. Above this, one of them is closed.
 pub const PEER_GREETINGS_MAX: usize = 32;
 /// The maximum number of bytes read from one peer in one turn, so that one peer cannot delay the others.
 pub const PEER_READ_BYTES_PER_TURN_MAX: usize = 1 << 20;

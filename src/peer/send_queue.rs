@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use crate::net::buffer::Buffer;
 
-/// Most bytes of a large value that are copied into a link's send buffer at once. A shorter value is copied whole,
-/// because sharing it between links would gain nothing.
+/// The maximum number of bytes of a large value that are copied into a link's send buffer at once. A shorter value is
+/// copied whole, because sharing it between links would gain nothing.
 pub(super) const SEND_SLICE_BYTES: usize = 128 << 10;
 
 /// A queue of bytes: first `front`, then each of `shared`.

@@ -28,7 +28,7 @@ use crate::raft::storage::SnapshotMeta;
 use crate::raft::types::Index;
 use crate::util::time::Millis;
 
-/// Most unacknowledged AppendEntries for one peer: the window for pipelining.
+/// The maximum number of unacknowledged AppendEntries for one peer: the window for pipelining.
 pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 
 /// The leader's replication state for one peer. It lasts for one term.

@@ -89,7 +89,8 @@ pub struct Synced {
 #[derive(Clone, Debug)]
 pub struct Raft<S: Storage> {
     pub(super) config: Config,
-    /// Most unacknowledged bytes of entries for one peer. This bounds memory, as all may wait in the send buffer.
+    /// The maximum number of unacknowledged bytes of entries for one peer. This bounds memory, as all may wait in the
+    /// send buffer.
     pub(crate) in_flight_bytes_max: usize,
     /// The log, the newest snapshot and the hard state.
     pub(super) storage: S,

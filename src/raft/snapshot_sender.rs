@@ -7,7 +7,7 @@
 use crate::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::storage::SnapshotMeta;
 
-/// Most unacknowledged snapshot bytes for one peer.
+/// The maximum number of unacknowledged snapshot bytes for one peer.
 pub const SNAPSHOT_IN_FLIGHT_BYTES_MAX: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
 
 /// A snapshot that is being sent to one peer.

@@ -130,9 +130,9 @@ impl<S: NodeStorage> Replica<S> {
         Ok(())
     }
 
-    /// Most bytes of changes that one entry may record for watchers. Above this, they get a `reset` event instead. A
-    /// command for a whole prefix may get a lower limit, because only its changes can be much larger than the entry's
-    /// values.
+    /// The maximum number of bytes of changes that one entry may record for watchers. Above this, they get a `reset`
+    /// event instead. A command for a whole prefix may get a lower limit, because only its changes can be much larger
+    /// than the entry's values.
     fn changes_bytes_max(&self, traits: &CommandTraits) -> usize {
         let bytes_max = self.history.bytes_max();
         if traits.is_for_prefix { bytes_max.min(self.shares.bytes(Share::Changes) / 2) } else { bytes_max }

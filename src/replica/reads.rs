@@ -23,7 +23,7 @@ use crate::util::fair_queue::FairQueue;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
-/// Most unanswered client reads on one node, to bound memory. Above this, clients get 503.
+/// The maximum number of unanswered client reads on one node, to bound memory. Above this, clients get 503.
 pub const READS_IN_FLIGHT_MAX: usize = 16 << 10;
 
 /// The starting value for a process's `ReadIndex` request IDs. It is random, because a response to an earlier process

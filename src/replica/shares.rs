@@ -50,8 +50,8 @@ fn taken_before_scans(store: &Store, data_bytes_max: u64) -> u64 {
     data_bytes(store) + borrowed + store.snapshot_saved_bytes()
 }
 
-/// Most bytes of memory for the write results that are stored for retries: their reserved part, plus all that the data
-/// leaves free of `data_bytes_max`.
+/// The maximum number of bytes of memory for the write results that are stored for retries: their reserved part, plus
+/// all that the data leaves free of `data_bytes_max`.
 pub(super) fn outcomes_bytes_max(store: &Store, data_bytes_max: u64) -> u64 {
     let free_bytes = data_bytes_max.saturating_sub(data_bytes(store));
     reserved_for(Share::Outcomes, data_bytes_max).saturating_add(free_bytes)

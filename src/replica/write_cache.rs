@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use crate::kv::command::Command;
 
-/// Most cached commands, and most cached buffers. Together they stay below 512 KiB, which counts as the
-/// program's own memory.
+/// The maximum number of cached commands, and also of cached buffers. Together they stay below 512 KiB, which counts as
+/// the program's own memory.
 const WRITES_MAX: usize = 128;
 /// The maximum number of bytes in the value of a cached command, and in a cached buffer.
 const BYTES_MAX: usize = 1 << 10;

@@ -9,8 +9,8 @@ use crate::util::entropy::entropy;
 
 /// Length of a secret in bytes.
 const SECRET_BYTES: usize = 32;
-/// Fewest distinct digits in a secret. Invented secrets use few digits. A random secret has fewer only once
-/// in 10^18 times.
+/// The minimum number of distinct digits in a secret. Invented secrets use few digits. A random secret has fewer only
+/// once in 10^18 times.
 const DIGITS_MIN: usize = 8;
 
 /// 256 random bits that only the nodes of one cluster know.

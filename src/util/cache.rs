@@ -14,11 +14,11 @@ use arrayvec::ArrayVec;
 
 /// The maximum number of lookups that are prefetched together. Their memory must stay in the cache until they are done.
 pub(crate) const BATCH_LEN_MAX: usize = 32;
-/// Fewest lookups that are prefetched together. With fewer, prefetching costs more time than it saves.
+/// The minimum number of lookups that are prefetched together. With fewer, prefetching costs more time than it saves.
 pub(crate) const BATCH_LEN_MIN: usize = 4;
 const CACHE_LINE_BYTES: usize = 64;
-/// Most cache lines of one slice that are prefetched. More would take the time and the cache that the rest of the batch
-/// needs.
+/// The maximum number of cache lines of one slice that are prefetched. More would take the time and the cache that the
+/// rest of the batch needs.
 const TOUCHED_LINES_MAX: usize = 24;
 
 /// A list with one element for each of the lookups that are prefetched together.

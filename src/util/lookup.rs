@@ -9,8 +9,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 
 use crate::os::sockets::link_local_interfaces;
 
-/// Most network interfaces on which a link-local address is tried. Those of containers have higher numbers than
-/// physical ones, so they are left out first.
+/// The maximum number of network interfaces on which a link-local address is tried. Those of containers have higher
+/// numbers than physical ones, so they are left out first.
 const INTERFACES_MAX: usize = 8;
 
 /// Resolves a name or an IP address, which may block. A link-local address without an interface gets each of

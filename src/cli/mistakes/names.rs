@@ -4,7 +4,7 @@ use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::config::pattern_hint;
 
-/// Most wrong, missing or swapped characters in a typo.
+/// The maximum number of wrong, missing or swapped characters in a typo.
 const TYPO_DISTANCE_MAX: usize = 2;
 
 /// Whether `typed` may be a typo for `known`.

@@ -10,9 +10,9 @@ use crate::client::transport::request::{Request, in_millis};
 use crate::limits::REQUEST_HEAD_BYTES_MAX;
 use crate::secrets::AccessFile;
 
-/// Most header fields in a response. Keva sends fewer than half as many, and proxies add some.
+/// The maximum number of header fields in a response. Keva sends fewer than half as many, and proxies add some.
 const HEADERS_MAX: usize = 64;
-/// Most interim (1xx) responses before the final one.
+/// The maximum number of interim (1xx) responses before the final one.
 const INTERIM_HEADS_MAX: usize = 16;
 /// Longest time for each step of connecting.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,9 +13,10 @@ use arrayvec::ArrayVec;
 use crate::util::bytes::u64_at;
 use crate::util::cache::touch;
 
-/// Most records in a page. An insertion moves half of them.
+/// The maximum number of records in a page. An insertion moves half of them.
 pub(in crate::kv) const PAGE_RECORDS_MAX: usize = 32;
-/// Most bytes in the key and the body of a record together, so that 16 bits can name each byte of a page.
+/// The maximum number of bytes in the key and the body of a record together, so that 16 bits can name each byte of a
+/// page.
 pub(in crate::kv) const RECORD_BYTES_MAX: usize = u16::MAX as usize / PAGE_RECORDS_MAX - HEADER_BYTES;
 const HEADER_BYTES: usize = 2;
 /// When a growing record forces a page to be reallocated, the page gets spare capacity of up to this many times that

@@ -13,8 +13,8 @@ use crate::raft::types::Index;
 use crate::util::bytes::{u32_at, u64_at};
 use crate::util::cache::Batch;
 
-/// Most version summaries of one key. Two are allowed above `KEY_VERSIONS_MAX`: one for a write that changed nothing,
-/// and one for a new version that is added just before the oldest is dropped.
+/// The maximum number of version summaries of one key. Two are allowed above `KEY_VERSIONS_MAX`: one for a write that
+/// changed nothing, and one for a new version that is added just before the oldest is dropped.
 const SUMMARIES_MAX: usize = KEY_VERSIONS_MAX + 2;
 const SUMMARY_BYTES: usize = 17;
 

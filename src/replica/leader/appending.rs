@@ -16,8 +16,8 @@ use crate::replica::needs_space::is_small_lock;
 use crate::replica::rejection::Rejection;
 use crate::util::time::LogicalTime;
 
-/// Most payload bytes that a leader has proposed but not committed. Above this, proposals wait, so that a
-/// leader without a quorum does not fill its log. One proposal is always allowed.
+/// The maximum number of payload bytes that a leader has proposed but not committed. Above this, proposals wait, so
+/// that a leader without a quorum does not fill its log. One proposal is always allowed.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// The result of an attempt to append a write.

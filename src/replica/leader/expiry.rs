@@ -15,11 +15,11 @@ use crate::replica::leader::{Leader, Leadership};
 use crate::replica::shares::outcomes_bytes_max;
 use crate::util::time::{LogicalTime, Millis};
 
-/// Most expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out client
-/// writes.
+/// The maximum number of expiry entries that are proposed but not yet applied, so that mass expiry does not crowd out
+/// client writes.
 pub const EXPIRIES_IN_FLIGHT_MAX: usize = 16;
-/// Most unapplied entries that expire the write results stored for retries. The limit is high because those results
-/// must be removed as fast as all nodes together can add them.
+/// The maximum number of unapplied entries that expire the write results stored for retries. The limit is high because
+/// those results must be removed as fast as all nodes together can add them.
 const OUTCOME_EXPIRIES_IN_FLIGHT_MAX: usize = 64;
 /// While keys have a TTL and no lease, the leader logs the time at least this often, in milliseconds. After
 /// all nodes were stopped, keys expire later by the downtime, plus at most this much.

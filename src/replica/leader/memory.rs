@@ -19,8 +19,8 @@ use crate::util::time::Millis;
 
 /// A voter counts as out of memory when it has fewer than this many bytes left for keys.
 pub(super) const ROOM_BYTES_MIN: u64 = 1 << 20;
-/// Most bytes of memory that applying a write can need for each byte of its payload. The shortest operation is the
-/// worst case.
+/// The maximum number of bytes of memory that applying a write can need for each byte of its payload. The shortest
+/// operation is the worst case.
 const MEMORY_BYTES_PER_PAYLOAD_BYTE: u64 = 32;
 
 /// An upper bound on the memory that `entries` entries with `bytes` of payload can add. The bytes count double,

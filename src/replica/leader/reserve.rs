@@ -14,8 +14,8 @@ use crate::util::time::Millis;
 /// The budget for locks while disks are full: they are admitted until the log has grown by this many bytes
 /// under one leader.
 const LOCKS_LOG_BYTES_MAX: usize = 1 << 20;
-/// Most bytes of one entry that count towards the budget for locks on a full disk. The entry of a small lock
-/// is shorter. The cap keeps one large write that was in flight from using up the budget.
+/// The maximum number of bytes of one entry that count towards the budget for locks on a full disk. The entry of a
+/// small lock is shorter. The cap keeps one large write that was in flight from using up the budget.
 pub(in crate::replica) const COUNTED_ENTRY_BYTES_MAX: usize = 2 << 10;
 
 impl Leadership {
