@@ -292,7 +292,8 @@ pub struct Trouble {
     pub is_full: bool,
     /// Whether the member refused what the leader last sent.
     pub refuses: bool,
-    /// Whether the member has no memory for more data. The whole cluster then refuses writes that grow the data.
+    /// Whether the member has no memory for more data. The whole cluster then refuses writes that grow the data, except
+    /// small locks that fit into an allowance above the limit.
     pub is_out_of_memory: bool,
 }
 

@@ -322,7 +322,7 @@ pub struct ReplicaStatus {
     pub keys: u64,
     /// The size of all keys and values in bytes.
     pub data_bytes: u64,
-    /// The memory that the keys and values need, in bytes.
+    /// The estimated memory of keys, values and waiters that counts towards the memory limit, in bytes.
     pub data_memory_bytes: u64,
     /// This node's memory and its limit. `None` until measured.
     pub memory: Option<MemoryUse>,

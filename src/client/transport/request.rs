@@ -47,7 +47,8 @@ pub(crate) struct Prepared {
     /// When the request was prepared. No node can have seen it earlier.
     pub(crate) created_at: BootTime,
     /// The end of the [`RETRY_WINDOW`], in which a retry is safe. It is set once a call ends without knowing whether
-    /// one of its attempts was applied. A later refusal does not clear it.
+    /// one of its attempts was applied. A later refusal does not clear it, with one exception: a queued write is sent
+    /// again without `wait`, and its condition fails within the window.
     pub(super) window_end: Option<BootTime>,
     /// Whether the write was applied, but the cluster no longer stores its outcome, so that no retry can fetch it.
     pub(crate) is_answer_gone: bool,

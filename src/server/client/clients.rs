@@ -85,7 +85,8 @@ pub struct Clients {
     pub(super) uploads: BTreeMap<ClientId, VecDeque<Key>>,
     /// The connections that were accepted beyond the connection limit, each for one short request.
     pub(super) surplus: BTreeSet<Key>,
-    /// How many more responses with the node's status or metrics may be built in this turn.
+    /// How many more requests that describe the node, such as for its status or metrics, may start in this turn. At
+    /// zero, all further requests wait for the next turn.
     descriptions_left: usize,
     pub(super) warnings: Throttle,
     standstill: Standstill,
