@@ -82,7 +82,7 @@ impl Lookout {
     ) -> Option<Lookout> {
         let ranking = ranking.clone();
         let value = lock.value.clone();
-        let first_look_time = ranking.first_look_time(lock.ttl);
+        let first_look_time = ranking.first_look_time(lock.ttl, &client);
         let timeout = first_look_time.max(RANK_POLL_INTERVAL);
         let worker = match IdleWorker::start(signals.waker()) {
             Ok(worker) => worker,

@@ -2,15 +2,18 @@
 
 use std::time::Duration;
 
-use crate::client::call::Call;
+use crate::client::call::{Call, Client};
 use crate::client::error::Error;
-use crate::client::lock::Preference;
+use crate::client::lock::{Preference, RANK_POLL_INTERVAL};
 use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
 use crate::services::{Candidacy, Marks, Rank};
 
 /// How long a new holder waits to learn of a move or a drain. Both are rare, so the wait must hardly delay a takeover.
 const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
+/// How many round trips a new holder waits for on a slow link. A look needs four: for TCP, TLS, the reports and the
+/// queue. A follower needs more, because it asks the leader before each read.
+const FIRST_LOOK_ROUND_TRIPS: u32 = 8;
 
 /// The options of `keva lock` that decide which host has priority for the lock.
 #[derive(Clone, Debug)]
@@ -38,10 +41,12 @@ impl Ranking {
     }
 
     /// How long a new holder waits for the result of [`Ranking::look`] before it starts the service anyway. If another
-    /// host is preferred, each failback may pass the lock through this one, so the time suffices for a slow link.
+    /// host is preferred, each failback may pass the lock through this one, so it waits longer.
     #[must_use]
-    pub fn first_look_time(&self, ttl: Duration) -> Duration {
-        if self.prefers_another_host() { ttl / 2 } else { FIRST_LOOK_TIME }
+    pub fn first_look_time(&self, ttl: Duration, client: &Client) -> Duration {
+        let time_min = if self.prefers_another_host() { ttl / 2 } else { FIRST_LOOK_TIME };
+        let link_time = (FIRST_LOOK_ROUND_TRIPS * client.nodes.usual_time).min(RANK_POLL_INTERVAL);
+        time_min.max(link_time)
     }
 
     /// Returns the rank of a waiter to which the holder must give way. `value` is the holder's lock value.
@@ -107,6 +112,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::client::fake_host::{A, FakeHost};
     use crate::client::services::roster::RosterHost;
 
     const NOW: u64 = 1_000_000;
@@ -168,11 +174,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_host_that_prefers_another_waits_long_for_its_first_look() {
-        for (preferred, seconds) in [(None, 1), (Some("web1"), 1), (Some("web10"), 15)] {
+    fn the_first_look_gets_more_time_on_a_slow_link_or_if_another_host_is_preferred() {
+        let mut client = FakeHost::default().client(&[A]);
+        for (preferred, round_trip_ms, expected_ms) in [
+            (None, 1, 1_000),
+            (Some("web1"), 1, 1_000),
+            (Some("web10"), 1, 15_000),
+            (None, 300, 2_400),
+            (None, 9_000, 5_000),
+        ] {
+            client.nodes.usual_time = Duration::from_millis(round_trip_ms);
             let preference = preferred.map(|name| Preference::new("web1", name, Duration::ZERO));
             let ranking = Ranking { key: String::from("k"), service: None, preference, has_program: false };
-            assert_eq!(ranking.first_look_time(Duration::from_secs(30)).as_secs(), seconds, "{preferred:?}");
+            let time = ranking.first_look_time(Duration::from_secs(30), &client);
+            assert_eq!(time.as_millis(), expected_ms, "{preferred:?}");
         }
     }
 

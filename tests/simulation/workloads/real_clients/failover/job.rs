@@ -121,7 +121,7 @@ impl LockProcess<'_> {
             ttl: scenario.ttl,
             has_command: scenario.has_command,
             has_stop_command: scenario.has_stop_command,
-            first_look_time: self.ranking().map(|ranking| ranking.first_look_time(scenario.ttl)),
+            first_look_time: self.ranking().map(|ranking| ranking.first_look_time(scenario.ttl, client)),
             timeout: client.timeout(),
             release_timeout,
         });

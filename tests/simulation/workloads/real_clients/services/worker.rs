@@ -134,7 +134,7 @@ fn hold(
 ) -> bool {
     wrapper.lock().defers_signal = true;
     wrapper.lock().lock_value = Some(lock.value.clone());
-    let mut holding = Holding::new(host, wrapper, &lock, ranking, client.timeout());
+    let mut holding = Holding::new(host, wrapper, &lock, ranking, client);
     holding.on_renewed(lock.deadlines());
     let kept = lock.keep_while_needed(client, &mut holding);
     let within = match kept {
@@ -170,14 +170,14 @@ impl<'a> Holding<'a> {
         wrapper: &'a Shared<Wrapper>,
         lock: &LockKey,
         ranking: Option<&Ranking>,
-        timeout: Duration,
+        client: &Client,
     ) -> Holding<'a> {
         let options = TenureOptions {
             ttl: TTL,
             has_command: true,
             has_stop_command: false,
-            first_look_time: ranking.map(|ranking| ranking.first_look_time(TTL)),
-            timeout,
+            first_look_time: ranking.map(|ranking| ranking.first_look_time(TTL, client)),
+            timeout: client.timeout(),
             release_timeout: None,
         };
         let facts = TenureFacts {
