@@ -61,6 +61,11 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if let [action, _, ..] = self.names.as_slice()
+            && matches!(action.as_str(), "install" | "uninstall" | "move")
+        {
+            warn(&format!("keva services only shows services; did you mean keva service {action}?"));
+        }
         let answer = match self.wait {
             // A copy of the client prints no notice of an outage, which cron would mail.
             Some(wait) => self.wait_for_pass(&mut client.another(), BootTime::now() + wait),

@@ -99,9 +99,9 @@ impl Move {
         let result = self.target.pursue(&mut client, &mut placements);
         if result.is_err() {
             match placements[0].abandon(&mut client.call()) {
-                Ok(true) => warn(
-                    "no host is chosen now, so --prefer applies again; a stop or a start that has begun goes on",
-                ),
+                Ok(true) => {
+                    warn(&format!("{host} is not chosen now, but a stop or a start that has begun goes on"))
+                }
                 _ => warn(&format!(
                     "cannot cancel the move, so {name} may still move to {host}; see keva services"
                 )),
@@ -182,7 +182,12 @@ impl HostArguments {
         let deadline = BootTime::now() + self.wait;
         let mut announced = Vec::new();
         loop {
-            let round = PlacementRound::run(client, placements).map_err(with_advice)?;
+            let round = match PlacementRound::run(client, placements) {
+                Ok(round) => round,
+                // The service may be on its way. If the move were withdrawn now, a third host could get it.
+                Err(error) if error.is_unanswered() => PlacementRound::unanswered(),
+                Err(error) => return Err(with_advice(error).into()),
+            };
             if round.obstacles.is_empty() || round.has_failed || deadline.has_passed() {
                 return round.conclude();
             }
@@ -225,6 +230,13 @@ impl PlacementRound {
             }
         }
         Ok(round)
+    }
+
+    /// The result of a round during an outage of the cluster.
+    fn unanswered() -> PlacementRound {
+        let obstacle =
+            String::from("the cluster does not answer, so the active hosts are unknown; see keva status");
+        PlacementRound { obstacles: vec![obstacle], ..PlacementRound::default() }
     }
 
     fn conclude(self) -> Result<(), Failure> {

@@ -49,6 +49,8 @@ pub struct Placement {
     /// The operator's settings for `host` (drained, or the target of a move), as this operation last wrote them.
     marks: Option<Marks>,
     active: Option<ActiveRun>,
+    /// Whether the node could not judge the service at the last reading. It may then run on a host without a report.
+    is_unknown: bool,
 }
 
 /// The run of the service that was in progress when its state was last read.
@@ -77,6 +79,7 @@ impl Placement {
             known_end: reading.roster.hosts.get(host).and_then(|host| host.record.last_end.clone()),
             marks: None,
             active: None,
+            is_unknown: reading.why_unknown().is_some(),
         };
         if let Some((name, report)) = reading.active_process() {
             let age = Duration::from_secs(reading.roster.now.saturating_sub(report.since));
@@ -128,6 +131,7 @@ impl Placement {
     #[must_use]
     pub fn whereabouts(&self) -> String {
         match (&self.origin, &self.active) {
+            (_, None) if self.is_unknown => String::from("the active host is unknown"),
             (_, None) => String::from("active on no host"),
             (Some(origin), Some(run)) if *origin != run.host => {
                 format!("moved from {origin} to {}", run.host)
@@ -140,6 +144,7 @@ impl Placement {
     pub fn advance(&mut self, call: &mut Call<'_>) -> Result<Progress, Error> {
         let reading = Reading::take(call, &self.service)?;
         self.follow_active_run(&reading, call.now());
+        self.is_unknown = reading.why_unknown().is_some();
         if !reading.has_one_holder() {
             return Ok(self.judge_immovable(&reading));
         }

@@ -93,6 +93,21 @@ fn a_drained_host_is_the_last_resort_until_it_is_undrained() {
 }
 
 #[test]
+fn a_drain_outlasts_an_outage_of_the_cluster() {
+    let Some(mut site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    let _first = site.start(1, "active");
+    let mut drain = site.lan.switch.keva("drain", "drain host1 --timeout 5s --wait 10m");
+    site.await_view("host1 is drained");
+    site.lan.cluster.node(0).kill();
+    // This request ends after the drain's own has timed out.
+    site.run("! keva get seat --timeout 7s 2>/dev/null");
+    site.lan.cluster.start_node(0);
+
+    let _second = site.start(2, "active");
+    assert_eq!(drain.exit_code(), Some(0), "{}", drain.text());
+}
+
+#[test]
 fn a_program_returns_to_the_preferred_host_unless_it_has_failed_there() {
     let Some(site) = Site::new("lock seat --ttl 10h --prefer host1 --prefer-after 100ms", PROGRAM) else {
         return;
@@ -158,6 +173,7 @@ fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_serv
     site.run("keva put seat host1");
     let standby = site.start(2, "ready");
     site.check_failure("drain host1 --wait 1ms", "the holder of the lock does not report");
+    site.check_failure("drain host1 --wait 1ms", "s: the active host is unknown");
 
     standby.process.send(Signal::TERM);
     site.await_view("down no lock host2 gone");

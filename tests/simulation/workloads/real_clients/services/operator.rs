@@ -42,6 +42,7 @@ fn pursue(host: &SimHost, client: &mut Client, order: Order) -> Result<Progress,
     loop {
         match placement.advance(&mut client.call()) {
             Ok(Progress::Waiting(_)) if host.now() < deadline => host.pause(PAUSE),
+            Err(error) if error.is_unanswered() && host.now() < deadline => host.pause(PAUSE),
             done @ Ok(Progress::Done(_)) => return done,
             failure => {
                 placement.abandon(&mut client.call())?;
