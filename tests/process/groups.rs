@@ -44,6 +44,18 @@ impl Host {
         Some(Host { namespace, caller, _cluster: cluster })
     }
 
+    /// A host whose mount is on a loop device. `None` if the test must be skipped.
+    fn with_disk() -> Option<Host> {
+        let host = Host::new()?;
+        if exit_code(host.start("mkfs.ext4 -qF disk 8M >&2; mount -o loop disk data; umount data")) != Some(0)
+        {
+            report("\n!!!! SKIPPED a group with a disk: it needs a loop device !!!!\n");
+            return None;
+        }
+        host.run("echo \"-o loop $PWD/disk\" >source");
+        Some(host)
+    }
+
     /// Starts a script in the namespace. Its standard error goes to the file `log`.
     fn start(&self, script: &str) -> Running {
         // It must die with the test: after a mere SIGTERM, keva would try to stop the units for ever.
@@ -249,14 +261,40 @@ fn a_mount_that_systemd_has_missed_keeps_the_lock() {
 }
 
 #[test]
+fn an_unmount_that_hangs_keeps_the_lock() {
+    let Some(host) = Host::new() else { return };
+    let lock = host.start_active("");
+    // The mount is no longer listed, and systemd has given up on the process umount.
+    let events = "/sys/fs/cgroup/data.mount/cgroup.events";
+    host.run("mount -t tmpfs none /sys/fs; mkdir -p /sys/fs/cgroup/data.mount");
+    host.run(&format!("echo populated 1 >{events}; umount data; echo failed >data.mount.state"));
+    host.await_text("log", "data.mount has not stopped");
+    assert!(is_held(&host.caller));
+    host.run(&format!("echo populated 0 >{events}"));
+    host.assert_released(lock, 1);
+}
+
+#[test]
+#[ignore = "needs a loop device: scripts/check.sh hosts"]
+fn a_lazy_unmount_keeps_the_lock_while_the_disk_is_in_use() {
+    let Some(host) = Host::with_disk() else { return };
+    let lock = host.start_active("");
+    let shell = host.start_sleeper("cd data; exec sleep 600");
+    // The open device stays with this test, so that no other test gets its number.
+    host.run("findmnt -no SOURCE $PWD/data >source");
+    let _device = fs::File::open(host.text("source").trim()).expect("the device exists");
+
+    host.run("umount --lazy data; echo inactive >data.mount.state");
+    host.await_text("log", "is still in use, although it is not mounted");
+    assert!(is_held(&host.caller));
+    drop(shell);
+    host.assert_released(lock, 1);
+}
+
+#[test]
 #[ignore = "needs a loop device: scripts/check.sh hosts"]
 fn a_container_with_the_disk_keeps_the_lock() {
-    let Some(host) = Host::new() else { return };
-    if exit_code(host.start("mkfs.ext4 -qF disk 8M >&2; mount -o loop disk data; umount data")) != Some(0) {
-        report("\n!!!! SKIPPED a disk in a container: it needs a loop device !!!!\n");
-        return;
-    }
-    host.run("echo \"-o loop $PWD/disk\" >source");
+    let Some(host) = Host::with_disk() else { return };
     let lock = host.start_active("");
     let container = host.start_sleeper("exec unshare --mount sleep 600");
 

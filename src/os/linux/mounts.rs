@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use rustix::fs::{Mode, OFlags, major, minor, open};
+use rustix::io::Errno;
 use rustix::process::Pid;
 
 use crate::os::records::NamedProcess;
@@ -123,6 +124,16 @@ pub(crate) fn is_mounted(mount_point: &Path) -> io::Result<bool> {
 pub(crate) fn mounts_of_disk(disk: &Path) -> Vec<(PathBuf, NamedProcess)> {
     let mounts = read_all_mounts().into_iter().filter(|(mount, _)| mount.is_on(disk));
     mounts.map(|(mount, pid)| (mount.mount_point, with_name(pid))).collect()
+}
+
+/// Whether the kernel uses a block device, as it does for a file system. That use outlasts the mount after a lazy
+/// unmount, or during one that hangs. It is false for other sources.
+pub(crate) fn is_disk_busy(disk: &Path) -> bool {
+    if block_device_number(disk).is_none() {
+        return false;
+    }
+    let flags = OFlags::RDONLY | OFlags::EXCL | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    matches!(open(disk, flags, Mode::empty()), Err(Errno::BUSY))
 }
 
 /// The processes that have a directory, an open file or a mapped file in a mount. It is empty if nothing is mounted there.

@@ -13,6 +13,10 @@ pub(crate) fn mounts_of_disk(_disk: &Path) -> Vec<(PathBuf, NamedProcess)> {
     Vec::new()
 }
 
+pub(crate) fn is_disk_busy(_disk: &Path) -> bool {
+    false
+}
+
 pub(crate) fn users_of(_mount_point: &Path) -> Vec<NamedProcess> {
     Vec::new()
 }

@@ -21,6 +21,7 @@ set_state() {
 
 show() {
     printf '%s\n' "Id=$unit" "ActiveState=$state" LoadState=loaded FragmentPath=/etc/unit "DropInPaths=$PWD/guard"
+    echo "ControlGroup=/$unit"
     if [[ $unit == *.mount ]]; then printf '%s\n' "Where=$PWD/data" "What=$(sed 's/.* //' source)"; fi
 }
 

@@ -66,16 +66,7 @@ fn needs_kill(unit: &Unit) -> bool {
     unit.is_service()
         && unit.text("Type") != "oneshot"
         && unit.text("SubState") != "stop-post"
-        && !has_stopped(unit)
-}
-
-/// Whether nothing is left of a unit. systemd gives up on processes that survive SIGKILL, as on a hanging disk.
-fn has_stopped(unit: &Unit) -> bool {
-    let has_processes = unit.text("TasksCurrent").parse::<u32>().is_ok_and(|tasks| tasks > 0);
-    if has_processes && unit.is_service() && unit.stops_all_processes() {
-        return false;
-    }
-    unit.is_down()
+        && !unit.has_stopped()
 }
 
 /// Stops all units. It ends at the first one that does not stop, because that one may still need the earlier ones.
@@ -112,7 +103,7 @@ impl UnitStop<'_> {
         let was_down = self.systemctl.show(self.name)?.is_down();
         let request = self.request();
         let unit = self.await_end()?;
-        if has_stopped(&unit) {
+        if unit.has_stopped() {
             if !was_down {
                 warn_of_unclean_stop(&unit);
             }
@@ -182,11 +173,13 @@ mod tests {
             ("Id=a.service ActiveState=failed TasksCurrent=1", false, true),
             ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", true, false),
             ("Id=a.service ActiveState=failed TasksCurrent=0", true, false),
+            ("Id=a.mount ActiveState=failed TasksCurrent=1", false, false),
+            ("Id=a.mount ActiveState=inactive TasksCurrent=1", true, false),
             // Older versions of systemd print this number for "unknown".
             ("Id=a.service ActiveState=inactive TasksCurrent=18446744073709551615", true, false),
         ] {
             let unit = Unit::parse(&properties.replace(' ', "\n")).expect("it has a state");
-            assert_eq!((has_stopped(&unit), needs_kill(&unit)), (is_stopped, is_killed), "{properties}");
+            assert_eq!((unit.has_stopped(), needs_kill(&unit)), (is_stopped, is_killed), "{properties}");
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::cli::process::signals::signal_text;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::Unit;
 use crate::cli::terminal::output::warn;
-use crate::os::mounts::{is_mounted, mounts_of_disk, users_of};
+use crate::os::mounts::{is_disk_busy, is_mounted, mounts_of_disk, users_of};
 use crate::os::records::NamedProcess;
 
 /// How much time the stop of a group has.
@@ -62,7 +62,14 @@ pub(super) fn check_unmounted(
         earlier_mount_points.extend(systemctl.show(name)?.mount_point().map(PathBuf::from));
     }
     let disk = unit.text("What");
-    for (path, holder) in mounts_of_disk(Path::new(disk)) {
+    let mounts = mounts_of_disk(Path::new(disk));
+    if mounts.is_empty() && is_disk_busy(Path::new(disk)) {
+        return Err(Failure::failed(format!(
+            "{disk} is still in use, although it is not mounted; after umount --lazy, end the processes that had \
+             files in {mount_point}"
+        )));
+    }
+    for (path, holder) in mounts {
         if !earlier_mount_points.contains(&path) {
             return Err(Failure::failed(format!(
                 "{disk} is still mounted at {} for process {} ({}); unmount it there, or stop that container",

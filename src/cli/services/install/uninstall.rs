@@ -84,7 +84,7 @@ impl Uninstall {
 /// Fails if a unit of the service still runs. `systemctl stop` succeeds even if `ExecStopPost=` has failed.
 fn require_stopped_group(service: &ServiceName, systemctl: Systemctl<'_>) -> Result<(), Failure> {
     for unit in guarded_units(service) {
-        if !systemctl.show(&unit)?.is_down() {
+        if !systemctl.show(&unit)?.has_stopped() {
             return Err(Failure::failed(format!(
                 "{unit} is still active here without the lock, so another host may start it too; stop it now, and \
                  uninstall again; see journalctl -u keva-{service}"
