@@ -161,6 +161,7 @@ fn a_crash_ends_the_run_but_silence_does_not() {
     let lock = host.start_active("");
     host.run("touch silent");
     host.await_text("unanswered", "show\nshow\n");
+    host.await_text("log", "assuming that app.service still runs");
     host.run("test -e /run/keva-web/held; echo failed >app.service.state; rm silent");
     host.assert_released(lock, 1);
     host.await_text("log", "app.service has ended");

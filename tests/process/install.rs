@@ -203,6 +203,32 @@ fn an_interrupted_first_installation_or_removal_can_be_repeated() {
     });
 }
 
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+fn a_full_disk_leaves_no_stray_file_and_no_silent_stop() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva put web/lock other; keva service install web -- true");
+    let files = host.files();
+    let wrapper = host.wrapper_id();
+    let change = "keva service install web --ttl 77s -- true";
+
+    // The token's copy is ready when the unit fails.
+    let (code, _, errors) =
+        host.outcome(&format!("strace -o /dev/null -e inject=fchown:error=ENOSPC:when=2 {change}"));
+    assert_eq!(code, 1, "{errors}");
+    assert_eq!((host.files(), host.wrapper_id()), (files, wrapper));
+
+    let (_, _, errors) =
+        host.outcome(&format!("strace -o /dev/null -e inject=/^rename:error=ENOSPC {change}"));
+    assert!(errors.contains("web may stay stopped on this host"), "{errors}");
+    host.run(change);
+
+    // systemd does not reload with so little space.
+    host.run("mount -o remount,size=4M /run");
+    host.outcome("keva service uninstall web");
+    assert_eq!(host.wrapper_id(), "0");
+}
+
 /// Text that means something to systemd, to a shell or to `keva`.
 const SPECIAL_WORDS: [&str; 22] = [
     "",

@@ -243,7 +243,8 @@ impl<'a> Holding<'a> {
         if let (Some(stop_command), Some(command)) = (self.duties.stop_command.take(), self.job.shutdown())
             && outcome.hindrance.is_none()
         {
-            stop_command.report_success(command.was_killed());
+            // The user does not write a group's stop command, and so needs no advice about it.
+            stop_command.report_success(command.was_killed() && self.duties.group.is_none());
         }
         if let Some(addresses) = self.duties.addresses {
             addresses.remove();

@@ -91,11 +91,11 @@ impl<'a> StopCommand<'a> {
         self.has_warned = true;
     }
 
-    pub(super) fn report_success(&self, was_command_killed: bool) {
+    pub(super) fn report_success(&self, must_warn_of_kill: bool) {
         if self.has_warned || is_attended() {
             warn("the stop command has succeeded");
         }
-        if was_command_killed {
+        if must_warn_of_kill {
             warn(
                 "the command did not stop, and had to be killed with SIGKILL; check that the stop command names the \
                  right service",

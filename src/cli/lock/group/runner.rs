@@ -115,11 +115,13 @@ impl Runner<'_> {
             return Ok(());
         }
         for name in self.units {
-            if !self.signals.is_pending()
-                && let Ok(unit) = self.systemctl.show(name)
-                && unit.is_down()
-            {
-                return Err(unit_failure(&unit, "has ended"));
+            if self.signals.is_pending() {
+                break;
+            }
+            match self.systemctl.show(name) {
+                Ok(unit) if unit.is_down() => return Err(unit_failure(&unit, "has ended")),
+                Ok(_) => {}
+                Err(failure) => warn(&format!("{failure}; assuming that {name} still runs")),
             }
         }
         Ok(())

@@ -40,9 +40,11 @@ impl PlannedFile {
     }
 
     /// Writes the content beside the file, under a name that systemd ignores.
-    pub(super) fn prepare(&self) -> Result<(), Failure> {
+    pub(super) fn prepare(&self) -> Result<PreparedFile<'_>, Failure> {
+        let prepared = PreparedFile { path: &self.path };
         let pending = pending_path(&self.path);
-        self.write_to(&pending).map_err(|error| Failure::cannot_write(&pending, &error))
+        self.write_to(&pending).map_err(|error| Failure::cannot_write(&pending, &error))?;
+        Ok(prepared)
     }
 
     fn write_to(&self, pending: &Path) -> io::Result<()> {
@@ -56,12 +58,25 @@ impl PlannedFile {
         fchown(&file, Some(self.owner_id), None)?;
         sync(&file)
     }
+}
 
-    /// Replaces the file atomically with the prepared one.
+/// New content that lies beside its file. Unless it is committed, dropping this deletes it: it may be a token.
+pub(super) struct PreparedFile<'a> {
+    path: &'a Path,
+}
+
+impl PreparedFile<'_> {
+    /// Replaces the file atomically with the new content.
     pub(super) fn commit(&self) -> Result<(), Failure> {
-        let cannot_write = |error| Failure::cannot_write(&self.path, &error);
-        fs::rename(pending_path(&self.path), &self.path).map_err(cannot_write)?;
-        sync_name(&self.path).map_err(cannot_write)
+        let cannot_write = |error| Failure::cannot_write(self.path, &error);
+        fs::rename(pending_path(self.path), self.path).map_err(cannot_write)?;
+        sync_name(self.path).map_err(cannot_write)
+    }
+}
+
+impl Drop for PreparedFile<'_> {
+    fn drop(&mut self) {
+        let _ = fs::remove_file(pending_path(self.path));
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::Group;
 use crate::cli::lock::group::inspection::Inspection;
-use crate::cli::services::install::files::PlannedFile;
+use crate::cli::services::install::files::{PlannedFile, PreparedFile};
 use crate::cli::services::install::guards::warn_of_leftover_guards;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::unit_text::{service_text, timer_text};
@@ -78,20 +78,32 @@ impl<'a> InstallPlan<'a> {
     /// Installs and enables the service, but does not start it. If any file must change, the old service is stopped
     /// first.
     pub(super) fn apply(&self, systemctl: Systemctl<'_>) -> Result<(), Failure> {
-        let unit = self.request.enabled_unit();
+        let mut prepared = Vec::new();
         if !self.is_current() {
             // A full disk must not leave the service stopped.
-            self.files.iter().try_for_each(PlannedFile::prepare)?;
+            for file in &self.files {
+                prepared.push(file.prepare()?);
+            }
             self.announce_group();
-            stop(&unit, systemctl)?;
-            self.files.iter().try_for_each(PlannedFile::commit)?;
+            stop(&self.request.enabled_unit(), systemctl)?;
         }
+        self.complete(&prepared, systemctl).map_err(|failure| {
+            Failure::failed(format!(
+                "{failure}. The installation is incomplete, so {} may stay stopped on this host; correct the cause, \
+                 and run the same command again",
+                self.request.name
+            ))
+        })
+    }
 
+    /// Replaces the files, and enables the service instead of the units of its group.
+    fn complete(&self, prepared: &[PreparedFile<'_>], systemctl: Systemctl<'_>) -> Result<(), Failure> {
+        prepared.iter().try_for_each(PreparedFile::commit)?;
         for member in &self.group.enabled {
             systemctl.run(&["disable", "--no-reload", "--", member])?;
         }
         // This also reloads the units.
-        systemctl.run(&["enable", &unit])?;
+        systemctl.run(&["enable", &self.request.enabled_unit()])?;
         Ok(())
     }
 

@@ -95,7 +95,8 @@ fn require_stopped_group(service: &ServiceName, systemctl: Systemctl<'_>) -> Res
 }
 
 fn turn_off(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
-    systemctl.run(&["disable", unit])?;
+    // systemd refuses a reload if /run is full, and the unit must not keep running while it is disabled.
+    systemctl.run(&["disable", "--no-reload", unit])?;
     stop(unit, systemctl)?;
     // systemd would list a failed unit even after its removal.
     if systemctl.show(unit)?.text("ActiveState") == "failed" {
