@@ -100,7 +100,9 @@ impl Move {
         if result.is_err() {
             match placements[0].abandon(&mut client.call()) {
                 Ok(true) => {
-                    warn(&format!("{host} is not chosen now, but a stop or a start that has begun goes on"))
+                    warn(&format!(
+                        "the move to {host} is cancelled; a stop or a start in progress continues"
+                    ));
                 }
                 _ => warn(&format!(
                     "cannot cancel the move, so {name} may still move to {host}; see keva services"

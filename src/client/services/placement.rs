@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use crate::client::call::Call;
-use crate::client::error::Error;
+use crate::client::error::{Error, ErrorKind};
 use crate::client::host::BootTime;
 use crate::client::services::own_status::START_TIME;
 use crate::client::services::reading::Reading;
@@ -48,6 +48,8 @@ pub struct Placement {
     known_end: Option<End>,
     /// The operator's settings for `host` (drained, or the target of a move), as this operation last wrote them.
     marks: Option<Marks>,
+    /// The marks of the last write whose reply was lost, so that the record may have them instead.
+    unconfirmed_marks: Option<Marks>,
     active: Option<ActiveRun>,
     /// Whether the node could not judge the service at the last reading. It may then run on a host without a report.
     is_unknown: bool,
@@ -78,8 +80,9 @@ impl Placement {
             origin: None,
             known_end: reading.roster.hosts.get(host).and_then(|host| host.record.last_end.clone()),
             marks: None,
+            unconfirmed_marks: None,
             active: None,
-            is_unknown: reading.why_unknown().is_some(),
+            is_unknown: false,
         };
         if let Some((name, report)) = reading.active_process() {
             let age = Duration::from_secs(reading.roster.now.saturating_sub(report.since));
@@ -124,7 +127,7 @@ impl Placement {
     }
 
     pub(crate) fn has_set_marks(&self) -> bool {
-        self.marks.is_some()
+        self.marks.is_some() || self.unconfirmed_marks.is_some()
     }
 
     /// Where the service ran at the last reading, for the operator.
@@ -225,7 +228,9 @@ impl Placement {
     /// service has failed on the target of the move.
     fn find_failure(&self, own: &RosterHost) -> Option<String> {
         let host = &self.host;
-        if self.marks.as_ref().is_some_and(|marks| *marks != own.record.marks) {
+        let stored = Some(&own.record.marks);
+        if self.marks.is_some() && stored != self.marks.as_ref() && stored != self.unconfirmed_marks.as_ref()
+        {
             return Some(format!("another move, drain or undrain has changed the rank of {host}"));
         }
         let end = own.record.last_end.as_ref()?;
@@ -251,17 +256,19 @@ impl Placement {
             Goal::Undrain => wanted.drained_at = None,
         }
 
-        let is_written = reading.roster.edit_marks(call, |name, marks| {
+        let result = reading.roster.edit_marks(call, |name, marks| {
             if name == self.host {
                 *marks = wanted.clone();
             } else if self.goal == Goal::Move {
                 marks.chosen = None;
             }
-        })?;
-        if is_written {
-            self.marks = Some(wanted);
+        });
+        match &result {
+            Ok(true) => self.marks = Some(wanted),
+            Err(error) if error.kind == ErrorKind::Unknown => self.unconfirmed_marks = Some(wanted),
+            _ => {}
         }
-        Ok(is_written)
+        result
     }
 
     fn obstacle_to_move(&self, reading: &Reading, now: BootTime) -> Option<String> {

@@ -41,10 +41,11 @@ impl Ranking {
     }
 
     /// How long a new holder waits for the result of [`Ranking::look`] before it starts the service anyway. If another
-    /// host is preferred, each failback may pass the lock through this one, so it waits longer.
+    /// host is preferred for a bare address, each failback may pass the lock through this one, so it waits longer.
     #[must_use]
     pub fn first_look_time(&self, ttl: Duration, client: &Client) -> Duration {
-        let time_min = if self.prefers_another_host() { ttl / 2 } else { FIRST_LOOK_TIME };
+        let time_min =
+            if self.prefers_another_host() && !self.has_program { ttl / 2 } else { FIRST_LOOK_TIME };
         let link_time = (FIRST_LOOK_ROUND_TRIPS * client.nodes.usual_time).min(RANK_POLL_INTERVAL);
         time_min.max(link_time)
     }
