@@ -6,6 +6,7 @@
 //! | module | `linux` | `posix` |
 //! |---|---|---|
 //! | `clock` | a timer that counts a suspend | short waits |
+//! | `control_groups` | the processes that are left of a unit | none |
 //! | `files` | allocation in advance, files without a name, control of the page cache | none of these |
 //! | `kill_switch` | the kernel kills a command when `keva` dies | a shell does |
 //! | `memory` | control groups, and glibc's allocator | the host's memory, and `ulimit` |
@@ -34,6 +35,6 @@ use self::linux as back_end;
 use self::posix as back_end;
 
 pub(crate) use self::back_end::{
-    NODE_WARNING, clock, files, kill_switch, memory, mounts, network, processes, resident, signals, sockets,
-    usage,
+    NODE_WARNING, clock, control_groups, files, kill_switch, memory, mounts, network, processes, resident,
+    signals, sockets, usage,
 };

@@ -92,6 +92,12 @@ impl Host {
         });
     }
 
+    /// Replaces the control groups that the namespace sees with one that has only this file.
+    fn set_control_file(&self, unit: &str, name: &str, text: &str) {
+        let group = format!("/sys/fs/cgroup/{unit}");
+        self.run(&format!("mount -t tmpfs none /sys/fs; mkdir -p {group}; echo '{text}' >{group}/{name}"));
+    }
+
     fn text(&self, file: &str) -> String {
         self.caller.file(file).unwrap_or_default()
     }
@@ -265,14 +271,29 @@ fn a_mount_that_systemd_has_missed_keeps_the_lock() {
 fn an_unmount_that_hangs_keeps_the_lock() {
     let Some(host) = Host::new() else { return };
     let lock = host.start_active("");
-    // The mount is no longer listed, and systemd has given up on the process umount.
-    let events = "/sys/fs/cgroup/data.mount/cgroup.events";
-    host.run("mount -t tmpfs none /sys/fs; mkdir -p /sys/fs/cgroup/data.mount");
-    host.run(&format!("echo populated 1 >{events}; umount data; echo failed >data.mount.state"));
+    let helper = host.start_sleeper("exec sleep 600");
+    // Until it is reaped, a killed process looks like one that has survived SIGKILL.
+    let umount = host.start_sleeper("exec sleep 600");
+    umount.send(Signal::KILL);
+    host.set_control_file("data.mount", "cgroup.procs", &format!("{}\n{}", helper.0.id(), umount.0.id()));
+
+    host.run("umount data; echo failed >data.mount.state");
     host.await_text("log", "data.mount has not stopped");
     assert!(is_held(&host.caller));
-    host.run(&format!("echo populated 0 >{events}"));
+    assert_eq!(exit_code(umount), None);
     host.assert_released(lock, 1);
+}
+
+#[test]
+fn a_process_that_systemd_does_not_count_keeps_the_lock() {
+    let Some(host) = Host::new() else { return };
+    let lock = host.start_active("");
+    host.set_control_file("app.service", "cgroup.events", "populated 1");
+    lock.send(Signal::TERM);
+    host.await_text("log", "app.service has not stopped");
+    host.assert_events(&WHOLE_RUN[..3]);
+    host.set_control_file("app.service", "cgroup.events", "populated 0");
+    host.assert_released(lock, 0);
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! The properties of a unit, in the format that `systemctl show` prints for programs.
 
 use std::collections::BTreeMap;
-use std::{fs, mem};
+use std::mem;
 
-/// Where systemd mounts control groups of version 2: alone, or beside those of version 1.
-const CONTROL_GROUP_ROOTS: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified"];
+use crate::os::control_groups::{has_stuck_process, is_populated};
 
 /// The settings and the state of a unit at one moment. See org.freedesktop.systemd1(5) for the names.
 #[derive(Clone, Debug)]
@@ -80,29 +79,21 @@ impl Unit {
     /// Whether nothing is left of the unit. On a hanging disk, a service, `mount` or `umount` survives SIGKILL. systemd
     /// then gives up and shows the unit as failed, but the process writes to the disk as soon as that works again.
     pub(in crate::cli) fn has_stopped(&self) -> bool {
-        // After a successful unmount, a helper such as an SSH connection may stay.
-        let must_be_empty =
-            if self.is_service() { self.stops_all_processes() } else { self.text("ActiveState") == "failed" };
-        if must_be_empty && self.has_processes() {
+        if !self.is_down() {
             return false;
         }
-        self.is_down()
+        if self.is_service() && self.stops_all_processes() {
+            return !self.has_processes();
+        }
+        // Other units may leave harmless processes, such as the SSH connection of a mount.
+        !has_stuck_process(self.text("ControlGroup"))
     }
 
     /// Whether the unit's control group has a process. systemd counts them only if the kernel offers it the controller
     /// `pids`, so this also asks the kernel.
     fn has_processes(&self) -> bool {
-        if self.text("TasksCurrent").parse::<u32>().is_ok_and(|tasks| tasks > 0) {
-            return true;
-        }
-        let group = self.text("ControlGroup");
-        if group.is_empty() {
-            return false;
-        }
-        CONTROL_GROUP_ROOTS.iter().any(|root| {
-            let events = fs::read_to_string(format!("{root}{group}/cgroup.events")).unwrap_or_default();
-            events.lines().any(|line| line == "populated 1")
-        })
+        self.text("TasksCurrent").parse::<u32>().is_ok_and(|tasks| tasks > 0)
+            || is_populated(self.text("ControlGroup"))
     }
 
     /// Whether a stop of the unit ends all its processes.

@@ -1,6 +1,7 @@
 //! The back end for Linux.
 
 pub(crate) mod clock;
+pub(crate) mod control_groups;
 pub(crate) mod files;
 pub(crate) mod kill_switch;
 pub(crate) mod memory;

@@ -1,4 +1,4 @@
-//! Linux's own signals, the fault signals that another process has sent, and which signals a process ignores.
+//! Linux's own signals, the fault signals that another process has sent, and the signal masks of a process.
 
 #![allow(unsafe_code, reason = "no safe crate has these functions; see the SAFETY comments")]
 
@@ -80,22 +80,28 @@ pub(crate) fn take_sent_fault() -> Option<Signal> {
 
 /// The signals that this process ignores, as a mask whose lowest bit is signal 1. None without `/proc`.
 pub(crate) fn ignored_here() -> u64 {
-    read_ignored("self")
+    read_mask("self", "SigIgn:")
 }
 
 /// Like [`ignored_here`], for another process.
 pub(crate) fn ignored_by(process: Pid) -> u64 {
-    read_ignored(process)
+    read_mask(process, "SigIgn:")
 }
 
-fn read_ignored(process: impl fmt::Display) -> u64 {
+/// Whether the process with this ID still exists although it was sent SIGKILL.
+pub(super) fn has_survived_kill(process: &str) -> bool {
+    let kill_bit = 1 << (libc::SIGKILL - 1);
+    read_mask(process, "ShdPnd:") & kill_bit != 0
+}
+
+fn read_mask(process: impl fmt::Display, label: &str) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    ignored_signals(&status)
+    parse_mask(&status, label)
 }
 
-/// Parses the mask of ignored signals from `/proc/self/status`.
-fn ignored_signals(status: &str) -> u64 {
-    let Some(mask) = status.lines().find_map(|line| line.strip_prefix("SigIgn:")) else { return 0 };
+/// Parses the mask of signals that follows `label` in `/proc/PID/status`.
+fn parse_mask(status: &str, label: &str) -> u64 {
+    let Some(mask) = status.lines().find_map(|line| line.strip_prefix(label)) else { return 0 };
     u64::from_str_radix(mask.trim(), 16).unwrap_or(0)
 }
 
@@ -105,7 +111,7 @@ mod tests {
 
     #[test]
     fn ignored_signals_are_bits() {
-        assert_eq!(ignored_signals("Name:\tkeva\nSigBlk:\t00ff\nSigIgn:\t0000000000001001\n"), 0x1001);
-        assert_eq!(ignored_signals("Name:\tkeva\n"), 0);
+        assert_eq!(parse_mask("Name:\tkeva\nSigBlk:\t00ff\nSigIgn:\t0000000000001001\n", "SigIgn:"), 0x1001);
+        assert_eq!(parse_mask("Name:\tkeva\n", "SigIgn:"), 0);
     }
 }

@@ -1,6 +1,7 @@
 //! The back end for macOS. It needs only POSIX, and a few extensions that Linux has too.
 
 pub(crate) mod clock;
+pub(crate) mod control_groups;
 pub(crate) mod files;
 pub(crate) mod kill_switch;
 pub(crate) mod memory;

@@ -73,7 +73,15 @@ fn needs_kill(unit: &Unit) -> bool {
 pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) -> Result<(), Failure> {
     let systemctl = Systemctl::new(signals);
     for (position, name) in units.iter().enumerate().rev() {
-        UnitStop { name, earlier_units: &units[..position], mode, systemctl, failed_unmounts: 0 }.run()?;
+        UnitStop {
+            name,
+            all_units: units,
+            earlier_units: &units[..position],
+            mode,
+            systemctl,
+            failed_unmounts: 0,
+        }
+        .run()?;
     }
     Ok(())
 }
@@ -81,6 +89,7 @@ pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) ->
 /// The stop of one unit.
 struct UnitStop<'a> {
     name: &'a str,
+    all_units: &'a [String],
     /// The units that start before this one, and so still run.
     earlier_units: &'a [String],
     systemctl: Systemctl<'a>,
@@ -107,7 +116,7 @@ impl UnitStop<'_> {
             if !was_down {
                 warn_of_unclean_stop(&unit);
             }
-            return check_unmounted(&unit, self.earlier_units, self.systemctl);
+            return check_unmounted(&unit, self.earlier_units, self.all_units, self.systemctl);
         }
 
         request?;
@@ -173,8 +182,7 @@ mod tests {
             ("Id=a.service ActiveState=failed TasksCurrent=1", false, true),
             ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", true, false),
             ("Id=a.service ActiveState=failed TasksCurrent=0", true, false),
-            ("Id=a.mount ActiveState=failed TasksCurrent=1", false, false),
-            ("Id=a.mount ActiveState=inactive TasksCurrent=1", true, false),
+            ("Id=a.mount ActiveState=failed TasksCurrent=1", true, false),
             // Older versions of systemd print this number for "unknown".
             ("Id=a.service ActiveState=inactive TasksCurrent=18446744073709551615", true, false),
         ] {

@@ -7,7 +7,7 @@ use rustix::process::{Signal, getpid, getppid, kill_process};
 use crate::cli::failure::Failure;
 use crate::cli::process::signals::signal_text;
 use crate::cli::systemd::systemctl::Systemctl;
-use crate::cli::systemd::unit::Unit;
+use crate::cli::systemd::unit::{Unit, kind_of};
 use crate::cli::terminal::output::warn;
 use crate::os::mounts::{is_disk_busy, is_mounted, mounts_of_disk, users_of};
 use crate::os::records::NamedProcess;
@@ -47,6 +47,7 @@ fn is_spared(process: &NamedProcess, mode: StopMode) -> bool {
 pub(super) fn check_unmounted(
     unit: &Unit,
     earlier_units: &[String],
+    all_units: &[String],
     systemctl: Systemctl<'_>,
 ) -> Result<(), Failure> {
     let Some(mount_point) = unit.mount_point() else { return Ok(()) };
@@ -62,20 +63,31 @@ pub(super) fn check_unmounted(
         earlier_mount_points.extend(systemctl.show(name)?.mount_point().map(PathBuf::from));
     }
     let disk = unit.text("What");
-    let mounts = mounts_of_disk(Path::new(disk));
-    if mounts.is_empty() && is_disk_busy(Path::new(disk)) {
-        return Err(Failure::failed(format!(
-            "{disk} is still in use, although it is not mounted; after umount --lazy, end the processes that had \
-             files in {mount_point}"
-        )));
-    }
-    for (path, holder) in mounts {
+    for (path, holder) in mounts_of_disk(Path::new(disk)) {
         if !earlier_mount_points.contains(&path) {
             return Err(Failure::failed(format!(
                 "{disk} is still mounted at {} for process {} ({}); unmount it there, or stop that container",
                 path.display(),
                 holder.pid,
                 holder.name
+            )));
+        }
+    }
+    if earlier_mount_points.is_empty() {
+        check_disks_unused(all_units, systemctl)?;
+    }
+    Ok(())
+}
+
+/// Fails if the kernel still uses a disk of the group. Call it after the last unmount, because mounts can share disks.
+fn check_disks_unused(units: &[String], systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    for name in units.iter().filter(|name| name.starts_with('/') || kind_of(name) == "mount") {
+        let unit = systemctl.show(name)?;
+        let disk = unit.text("What");
+        if is_disk_busy(Path::new(disk)) {
+            return Err(Failure::failed(format!(
+                "{disk} is still in use, although it is not mounted; if it was unmounted with --lazy, end the \
+                 processes that have files on it"
             )));
         }
     }

@@ -86,8 +86,8 @@ fn require_stopped_group(service: &ServiceName, systemctl: Systemctl<'_>) -> Res
     for unit in guarded_units(service) {
         if !systemctl.show(&unit)?.has_stopped() {
             return Err(Failure::failed(format!(
-                "{unit} is still active here without the lock, so another host may start it too; stop it now, and \
-                 uninstall again; see journalctl -u keva-{service}"
+                "{unit} is still active here without the lock, so another host may start it too; stop it now, or \
+                 reboot if it hangs, and uninstall again; see journalctl -u keva-{service}"
             )));
         }
     }
