@@ -80,23 +80,28 @@ pub(crate) fn take_sent_fault() -> Option<Signal> {
 
 /// The signals that this process ignores, as a mask whose lowest bit is signal 1. None without `/proc`.
 pub(crate) fn ignored_here() -> u64 {
-    read_mask("self", "SigIgn:")
+    parse_mask(&read_status("self"), "SigIgn:")
 }
 
 /// Like [`ignored_here`], for another process.
 pub(crate) fn ignored_by(process: Pid) -> u64 {
-    read_mask(process, "SigIgn:")
+    parse_mask(&read_status(process), "SigIgn:")
 }
 
 /// Whether the process with this ID still exists although it was sent SIGKILL.
 pub(super) fn has_survived_kill(process: &str) -> bool {
-    let kill_bit = 1 << (libc::SIGKILL - 1);
-    read_mask(process, "ShdPnd:") & kill_bit != 0
+    has_pending_kill(&read_status(process))
 }
 
-fn read_mask(process: impl fmt::Display, label: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    parse_mask(&status, label)
+fn has_pending_kill(status: &str) -> bool {
+    // After a fatal SIGTERM, the kernel marks each thread with SIGKILL, and drops later signals to the whole process.
+    let pending = parse_mask(status, "SigPnd:") | parse_mask(status, "ShdPnd:");
+    let kill_bit = 1 << (libc::SIGKILL - 1);
+    pending & kill_bit != 0
+}
+
+fn read_status(process: impl fmt::Display) -> String {
+    fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default()
 }
 
 /// Parses the mask of signals that follows `label` in `/proc/PID/status`.
@@ -108,6 +113,13 @@ fn parse_mask(status: &str, label: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kill_is_pending_for_the_process_or_for_its_thread() {
+        assert!(has_pending_kill("SigPnd:\t0000\nShdPnd:\t0100\n"));
+        assert!(has_pending_kill("SigPnd:\t0100\nShdPnd:\t4000\n"));
+        assert!(!has_pending_kill("SigPnd:\t0000\nShdPnd:\t4000\n"));
+    }
 
     #[test]
     fn ignored_signals_are_bits() {
