@@ -72,24 +72,44 @@ fn the_processes_die_with_keva() {
     }
 }
 
-/// A script is mounted over `ps`. It begins to hang after `keva` has seen the worker.
-#[test]
-fn a_hanging_list_does_not_keep_known_processes_alive() {
+/// Runs `job` under a lock, with the script `ps` mounted over that program. `None` if the test must be skipped.
+fn start_with_ps(caller: &Caller, ps: &str, job: &str) -> Option<Running> {
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|status| status.success()) {
-        return report("SKIPPED: a hanging ps, which needs a mount namespace");
+        report("SKIPPED: a replaced ps, which needs a mount namespace");
+        return None;
     }
-    let cluster = Cluster::start(1);
-    let caller = Caller::new(&cluster, "client");
-    write(caller.directory.join("work"), WORKER);
-    let ps = "#!/bin/sh\ncd \"DIRECTORY\"; test -e hang && exec sleep 600\n\
-              test -s worker && is_late=1; ./real-ps \"$@\"; test -z \"$is_late\" || echo x > seen";
-    write(caller.directory.join("ps"), ps.replace("DIRECTORY", &caller.directory.to_string_lossy()));
+    write(caller.directory.join("ps"), format!("#!/bin/sh\ncd \"{}\"\n{ps}", caller.directory.display()));
+    write(caller.directory.join("job"), job);
     let script = "cp /bin/ps real-ps && chmod +x ps && mount --bind ps /bin/ps && exec setsid \"$0\" \"$@\"";
-    write(caller.directory.join("job"), "trap '' TERM; setsid sh work & echo $$ > command; exec sleep 600");
     let mut command = launch::command("unshare");
     command.args(["--mount", "sh", "-c", script]).arg(launch::program()).args(LOCK);
     command.env("KEVA_ENDPOINT", &caller.endpoints).current_dir(&caller.directory).stderr(Stdio::null());
-    let running = Running(command.spawn().expect("it starts"));
+    Some(Running(command.spawn().expect("it starts")))
+}
+
+/// The command forks and crashes while `ps` runs, so that one list has neither the command nor its child.
+#[test]
+fn a_child_that_one_list_has_missed_is_stopped() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    let ps = r#"test -s command && test ! -e go || exec ./real-ps "$@"
+        ./real-ps "$@" | grep -v "^ *$(cat command) "; : > go; until test -s worker; do :; done"#;
+    let job = "echo $$ > command; until test -e go; do :; done; sleep 600 >&- & echo $! > worker; exit 139";
+    let Some(running) = start_with_ps(&caller, ps, job) else { return };
+    wait_until("the end of keva", || !runs(&running.0.id().to_string()));
+    assert!(!runs(&caller.wait_file("worker")));
+}
+
+/// `ps` begins to hang after `keva` has seen the worker.
+#[test]
+fn a_hanging_list_does_not_keep_known_processes_alive() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    write(caller.directory.join("work"), WORKER);
+    let ps = "test -e hang && exec sleep 600\n\
+              test -s worker && is_late=1; ./real-ps \"$@\"; test -z \"$is_late\" || echo x > seen";
+    let job = "trap '' TERM; setsid sh work & echo $$ > command; exec sleep 600";
+    let Some(running) = start_with_ps(&caller, ps, job) else { return };
 
     caller.wait_file("seen");
     write(caller.directory.join("hang"), "");

@@ -63,8 +63,18 @@ impl DescendantTracker {
         uptime() - listed_at < age_max && (self.rows.is_empty() || !has_exit)
     }
 
+    /// Runs `ps`, and runs it again if the command's group seems empty. A list is not made in one instant: if a process
+    /// forks and exits meanwhile, the list has neither that process nor its child.
+    fn read_list(&self, deadline: Duration) -> Option<Vec<Row>> {
+        let rows = read_rows(deadline)?;
+        if self.group.is_some_and(|group| !has_group(&rows, group)) {
+            return read_rows(deadline);
+        }
+        Some(rows)
+    }
+
     fn update(&mut self, mut rows: Vec<Row>, own_pid: Pid) {
-        self.group = self.group.filter(|group| rows.iter().any(|row| row.group == *group));
+        self.group = self.group.filter(|group| has_group(&rows, *group));
         let mut followed = BTreeSet::new();
         for row in &rows {
             let is_known =
@@ -98,6 +108,10 @@ impl DescendantTracker {
     }
 }
 
+fn has_group(rows: &[Row], group: Pid) -> bool {
+    rows.iter().any(|row| row.group == group)
+}
+
 fn exists(pid: Pid) -> bool {
     test_kill_process(pid) != Err(Errno::SRCH)
 }
@@ -123,7 +137,7 @@ fn follower(age_max: Duration) -> MutexGuard<'static, DescendantTracker> {
         follower.listed_at = None;
         return follower;
     }
-    match read_rows(follower.deadline.min(now + LIST_TIMEOUT)) {
+    match follower.read_list(follower.deadline.min(now + LIST_TIMEOUT)) {
         Some(rows) => follower.update(rows, getpid()),
         None => follower.rows.clear(),
     }
