@@ -158,6 +158,8 @@ def write_copy(copy: Path, places: list[Place]) -> None:
         if not target.exists() or target.read_bytes() != content:
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(content)
+        # Some tests run scripts from the copy.
+        target.chmod((ROOT / name).stat().st_mode)
 
 
 def write_list(file: Path, places: list[Place]) -> None:
