@@ -50,6 +50,10 @@ impl Recording<'_> {
         if self.new_ends().any(|end| end.reason == Reason::Signal) {
             return false;
         }
+        // The operator's move waits for the result on its target. That is one run, since the next has a new lock value.
+        if self.status.lock.as_ref().is_some_and(|lock| record.marks.chosen.as_ref() == Some(&lock.value)) {
+            return false;
+        }
 
         let age_s = |time: u64| now.saturating_sub(time);
         if self.new_ends().any(OwnEnd::is_failure)
@@ -181,7 +185,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::services::{Kind, ReportedState};
+    use crate::services::{Kind, LockUse, ReportedState};
 
     const CRASH: Reason = Reason::Exited { code: 1 };
 
@@ -222,6 +226,18 @@ mod tests {
         let repaired = started(3_600, ReportedState::Active);
         assert!(!write(&mut record, &repaired, 3_659));
         assert!(write(&mut record, &repaired, 3_660));
+    }
+
+    #[test]
+    fn the_target_of_a_move_reports_at_once_after_a_crash_loop() {
+        let mut record = Record { failures: vec![1, 2, 3], ..Record::new(Kind::Lock) };
+        record.marks.chosen = Some(String::from("target"));
+        for (value, is_written) in [("target", true), ("next run", false)] {
+            let mut status = started(70, ReportedState::Active);
+            status.lock =
+                Some(LockUse { name: String::from("k"), has_slots: false, value: value.to_owned() });
+            assert_eq!(write(&mut record, &status, 70), is_written, "{value}");
+        }
     }
 
     #[test]
