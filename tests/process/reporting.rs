@@ -140,6 +140,15 @@ fn a_crash_loop_flaps_and_adds_nothing_to_the_history() {
 }
 
 #[test]
+fn a_service_may_have_the_name_of_a_command() {
+    let (_cluster, caller) = one_node();
+    put(&caller, "_services/move/nightly", "26h");
+    put(&caller, "_services/web/nightly", "26h");
+    let (code, _, errors) = caller.start(&["services", "--strict", "move", "web"]).end();
+    assert_eq!((code, errors.as_str()), (Some(0), ""));
+}
+
+#[test]
 fn a_change_that_a_host_lacks_is_a_failure_until_it_is_corrected() {
     for (wrapper, script, reason) in [
         ("pull app/ files --watch", "grep -q good files/a", "the command failed"),

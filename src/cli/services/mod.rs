@@ -61,17 +61,13 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        if let [action, _, ..] = self.names.as_slice()
-            && matches!(action.as_str(), "install" | "uninstall" | "move")
-        {
-            warn(&format!("keva services only shows services; did you mean keva service {action}?"));
-        }
         let answer = match self.wait {
             // A copy of the client prints no notice of an outage, which cron would mail.
             Some(wait) => self.wait_for_pass(&mut client.another(), BootTime::now() + wait),
             None => client.call().services(&self.names),
         };
         let (overview, json) = answer.map_err(with_advice)?;
+        self.warn_of_mistyped_command(&overview);
         let printed =
             if self.json { print_json(&json) } else { print(for_terminal(&overview.table()).as_bytes()) };
 
@@ -83,6 +79,16 @@ impl Services {
         }
         // A closed output pipe must not turn a failure into a success.
         failure.map_or(printed, Err)
+    }
+
+    /// Warns if the first name is probably meant as a command of `keva service`. A service may have such a name too.
+    fn warn_of_mistyped_command(&self, overview: &Overview) {
+        if let [action, _, ..] = self.names.as_slice()
+            && matches!(action.as_str(), "install" | "uninstall" | "move")
+            && overview.services.iter().any(|verdict| verdict.name == *action && verdict.hosts.is_empty())
+        {
+            warn(&format!("keva services only shows services; did you mean keva service {action}?"));
+        }
     }
 
     fn wait_for_pass(&self, client: &mut Client, deadline: BootTime) -> Result<(Overview, Vec<u8>), Error> {
