@@ -87,7 +87,7 @@ impl<'a> Holding<'a> {
             ttl: lock.ttl,
             has_command: !duties.command.is_empty(),
             has_stop_command: duties.stop_command.is_some(),
-            first_look_time: lookout.as_ref().map(|lookout| lookout.first_look_time),
+            may_yield: lookout.is_some(),
             timeout: client.timeout(),
             release_timeout: duties.release_timeout,
         };
@@ -150,6 +150,7 @@ impl<'a> Holding<'a> {
             obstacle: addresses.and_then(AddressKeeper::obstacle),
             is_sick: check.as_ref().is_some_and(|check| check.health.is_sick())
                 || standby_check.is_some_and(|check| !check.is_passing()),
+            may_be_outranked: self.lookout.as_ref().is_some_and(Lookout::may_be_outranked),
             has_signal: self.signals.is_pending(),
             has_forwarded_signal: self.job.exit().is_some_and(|exit| exit.was_asked_to_stop()),
             command: self.job.shutdown(),

@@ -57,9 +57,14 @@ fn host_name(text: &str) -> Result<String, String> {
 /// A thread that checks, while the lock is held, whether a host of higher rank waits for it. A slow node must not delay
 /// the supervision of the command.
 pub(super) struct Lookout {
-    worker: Worker<Look>,
-    /// How long the start of the service waits for the first answer.
-    pub(super) first_look_time: Duration,
+    worker: Worker<Findings>,
+}
+
+/// What the `Lookout` thread shares with the main thread.
+struct Findings {
+    look: Look,
+    /// Whether a lookup has found that a waiter may have a higher rank.
+    may_be_outranked: bool,
 }
 
 /// The stage of the current lookup of a waiter of higher rank.
@@ -82,8 +87,7 @@ impl Lookout {
     ) -> Option<Lookout> {
         let ranking = ranking.clone();
         let value = lock.value.clone();
-        let first_look_time = ranking.first_look_time(lock.ttl, &client);
-        let timeout = first_look_time.max(RANK_POLL_INTERVAL);
+        let timeout = RANK_POLL_INTERVAL.max(lock.ttl / 2);
         let worker = match IdleWorker::start(signals.waker()) {
             Ok(worker) => worker,
             Err(failure) => {
@@ -91,21 +95,26 @@ impl Lookout {
                 return None;
             }
         };
+        let findings = Findings { look: Look::Idle, may_be_outranked: false };
         let worker =
-            worker.run(Look::Idle, move |shared| answer_looks(&ranking, &value, timeout, client, shared));
-        Some(Lookout { worker, first_look_time })
+            worker.run(findings, move |shared| answer_looks(&ranking, &value, timeout, client, shared));
+        Some(Lookout { worker })
     }
 
     pub(super) fn ask(&self) {
-        self.worker.shared.tell_worker(|look| *look = Look::Asked);
+        self.worker.shared.tell_worker(|findings| findings.look = Look::Asked);
+    }
+
+    pub(super) fn may_be_outranked(&self) -> bool {
+        self.worker.shared.lock().may_be_outranked
     }
 
     /// Takes the result of a finished lookup: whether the holder must give up the lock. If so, logs the reason.
     pub(super) fn take_answer(&self) -> Option<bool> {
-        let mut look = self.worker.shared.lock();
-        let Look::Answered(rank) = *look else { return None };
-        *look = Look::Idle;
-        drop(look);
+        let mut findings = self.worker.shared.lock();
+        let Look::Answered(rank) = findings.look else { return None };
+        findings.look = Look::Idle;
+        drop(findings);
 
         let reason = match rank {
             None => return Some(false),
@@ -123,15 +132,16 @@ fn answer_looks(
     value: &str,
     timeout: Duration,
     mut client: Client,
-    shared: &Shared<Look>,
+    shared: &Shared<Findings>,
 ) {
     let is_dismissed = || shared.is_dismissed();
+    let on_ranks = || shared.lock().may_be_outranked = true;
     while !is_dismissed() {
-        if *shared.lock() == Look::Asked {
+        if shared.lock().look == Look::Asked {
             let mut call = client.call().within(timeout).unless(&is_dismissed);
             // Without an answer, it is better to serve than to give way.
-            let rank = ranking.look(&mut call, value).unwrap_or_default();
-            shared.tell_main(|look| *look = Look::Answered(rank));
+            let rank = ranking.look(&mut call, value, &on_ranks).unwrap_or_default();
+            shared.tell_main(|findings| findings.look = Look::Answered(rank));
         }
         shared.pause(IDLE_PAUSE);
     }

@@ -36,6 +36,9 @@ use crate::client::shutdown::{CommandStage, Shutdown};
 /// How often a holder checks whether it must give way to a waiting host of higher priority, such as the one that
 /// `--prefer` names. It must poll, because the lock's queue cannot be watched.
 pub const RANK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a new holder waits to learn whether it must give way, unless [`TenureFacts::may_be_outranked`]. Few
+/// services use ranks, so the wait must hardly delay a takeover.
+const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 /// The default of `--grace` (the time from SIGTERM to SIGKILL) for a planned move of the service to another host. It
 /// equals systemd's default stop timeout.
 const MOVE_GRACE: Duration = Duration::from_secs(90);
@@ -51,9 +54,8 @@ pub struct TenureOptions {
     pub ttl: Duration,
     pub has_command: bool,
     pub has_stop_command: bool,
-    /// How long a new holder waits to learn whether it must give way to a waiter of higher rank. Without an answer by
-    /// then, it adds its addresses and starts its command anyway. `None` if the holder never gives way.
-    pub first_look_time: Option<Duration>,
+    /// Whether the holder gives up the lock for a waiter of higher rank.
+    pub may_yield: bool,
     /// How long to try to release the lock after the command has exited by itself.
     pub timeout: Duration,
     /// How long to try to release the lock after it was lost. `None` means until `kill_at`.
@@ -79,6 +81,9 @@ pub struct TenureFacts {
     pub are_addresses_settled: bool,
     pub obstacle: Option<Obstacle>,
     pub is_sick: bool,
+    /// Whether `--prefer`, a move or a drain may have given a waiter a higher rank. A new holder then waits for up to
+    /// half the TTL to find out, so that on a slow link it does not start the service only to stop it again.
+    pub may_be_outranked: bool,
     /// Whether this process has a pending signal that was not passed on to a command.
     pub has_signal: bool,
     /// Whether a stop signal was passed on to the command, which means that the user is waiting for the exit.
@@ -186,8 +191,8 @@ pub struct Tenure {
     stage: TenureStage,
     stop_schedule: StopSchedule,
     look_at: BootTime,
-    /// When a new holder begins to serve, even if it has not yet learned whether a host of higher priority waits.
-    start_at: BootTime,
+    /// When the lookup of the ranks began. `None` unless one is in progress.
+    looking_since: Option<BootTime>,
     is_outranked: bool,
 }
 
@@ -198,8 +203,8 @@ impl Tenure {
             options,
             stage: TenureStage::Granted,
             stop_schedule: StopSchedule::new(options.ttl),
-            look_at: if options.first_look_time.is_some() { BootTime::default() } else { BootTime::NEVER },
-            start_at: BootTime::default(),
+            look_at: if options.may_yield { BootTime::default() } else { BootTime::NEVER },
+            looking_since: None,
             is_outranked: false,
         }
     }
@@ -214,7 +219,7 @@ impl Tenure {
 
     pub fn on_rank_lookup(&mut self, now: BootTime, has_claim: bool) {
         self.look_at = now + RANK_POLL_INTERVAL;
-        self.start_at = now;
+        self.looking_since = None;
         self.is_outranked = has_claim;
     }
 
@@ -272,12 +277,13 @@ impl Tenure {
     fn serve(&mut self, now: BootTime, facts: &TenureFacts) -> TenureStep {
         if self.look_at <= now {
             self.look_at = BootTime::NEVER;
-            self.start_at = now + self.options.first_look_time.unwrap_or_default();
+            self.looking_since = Some(now);
             return TenureStep::LookUpRanks;
         }
         if self.stage == TenureStage::Granted {
-            if now < self.start_at {
-                return TenureStep::Wait(self.start_at.min(facts.deadlines.give_up_at));
+            let start_at = self.start_at(facts);
+            if now < start_at {
+                return TenureStep::Wait(start_at.min(facts.deadlines.give_up_at));
             }
             self.stage = TenureStage::Adding;
             return TenureStep::AddAddresses;
@@ -289,6 +295,15 @@ impl Tenure {
             }
         }
         self.wait_beside_command(now, facts, facts.deadlines.give_up_at.min(self.look_at))
+    }
+
+    /// When a new holder begins to serve, even if it has not learned whether a host of higher rank waits.
+    fn start_at(&self, facts: &TenureFacts) -> BootTime {
+        match self.looking_since {
+            Some(since) if facts.may_be_outranked => since + FIRST_LOOK_TIME.max(self.options.ttl / 2),
+            Some(since) => since + FIRST_LOOK_TIME,
+            None => BootTime::default(),
+        }
     }
 
     /// Stops all processes of the command (step 3 in the module's table).

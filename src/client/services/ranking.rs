@@ -1,19 +1,11 @@
 //! Decides whether the holder of a lock must give way. `services/ranks.rs` has the rule.
 
-use std::time::Duration;
-
-use crate::client::call::{Call, Client};
+use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::lock::{Preference, RANK_POLL_INTERVAL};
+use crate::client::lock::Preference;
 use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
 use crate::services::{Candidacy, Marks, Rank};
-
-/// How long a new holder waits to learn of a move or a drain. Both are rare, so the wait must hardly delay a takeover.
-const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
-/// How many round trips a new holder waits for on a slow link. A look needs four: for TCP, TLS, the reports and the
-/// queue. A follower needs more, because it asks the leader before each read.
-const FIRST_LOOK_ROUND_TRIPS: u32 = 8;
 
 /// The options of `keva lock` that decide which host has priority for the lock.
 #[derive(Clone, Debug)]
@@ -40,18 +32,13 @@ impl Ranking {
         self.preference.is_some() && !self.is_preferred()
     }
 
-    /// How long a new holder waits for the result of [`Ranking::look`] before it starts the service anyway. If another
-    /// host is preferred for a bare address, each failback may pass the lock through this one, so it waits longer.
-    #[must_use]
-    pub fn first_look_time(&self, ttl: Duration, client: &Client) -> Duration {
-        let time_min =
-            if self.prefers_another_host() && !self.has_program { ttl / 2 } else { FIRST_LOOK_TIME };
-        let link_time = (FIRST_LOOK_ROUND_TRIPS * client.nodes.usual_time).min(RANK_POLL_INTERVAL);
-        time_min.max(link_time)
-    }
-
     /// Returns the rank of a waiter to which the holder must give way. `value` is the holder's lock value.
-    pub fn look(&self, call: &mut Call<'_>, value: &str) -> Result<Option<Rank>, Error> {
+    ///
+    /// It calls `on_ranks` as soon as it knows that a waiter may have a higher rank, which is rare.
+    pub fn look(&self, call: &mut Call<'_>, value: &str, on_ranks: &dyn Fn()) -> Result<Option<Rank>, Error> {
+        if self.prefers_another_host() {
+            on_ranks();
+        }
         call.policy.keeps_cluster = true;
         let roster = match self.service.as_ref().map(|service| Roster::read(call, service)) {
             Some(Ok(roster)) => roster,
@@ -62,8 +49,9 @@ impl Ranking {
 
         // Usually no waiter can outrank the holder. The start of the service then need not wait for a read of the
         // queue.
-        let has_marks = roster.hosts.values().any(|host| host.record.marks != Marks::default());
-        if !has_marks && !self.prefers_another_host() {
+        if roster.hosts.values().any(|host| host.record.marks != Marks::default()) {
+            on_ranks();
+        } else if !self.prefers_another_host() {
             return Ok(None);
         }
         let queue = call.waiting_values(&self.key)?;
@@ -110,6 +98,9 @@ impl Ranking {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
     use serde_json::{Value, json};
 
     use super::*;
@@ -175,20 +166,31 @@ mod tests {
     }
 
     #[test]
-    fn the_first_look_gets_more_time_on_a_slow_link_or_if_another_host_is_preferred() {
-        let mut client = FakeHost::default().client(&[A]);
-        for (preferred, round_trip_ms, expected_ms) in [
-            (None, 1, 1_000),
-            (Some("web1"), 1, 1_000),
-            (Some("web10"), 1, 15_000),
-            (None, 300, 2_400),
-            (None, 9_000, 5_000),
+    fn a_look_says_before_its_last_read_whether_a_waiter_may_have_a_higher_rank() {
+        let head =
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nKeva-Node: a\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT";
+        for (preferred, marks, expected_reads) in [
+            (None, json!({}), None),
+            (Some("web10"), json!({}), None),
+            (Some("web1"), json!({}), Some(0)),
+            (None, json!({"chosen": "web1"}), Some(1)),
+            (None, json!({"drained_at": 1}), Some(1)),
         ] {
-            client.nodes.usual_time = Duration::from_millis(round_trip_ms);
-            let preference = preferred.map(|name| Preference::new("web1", name, Duration::ZERO));
-            let ranking = Ranking { key: String::from("k"), service: None, preference, has_program: false };
-            let time = ranking.first_look_time(Duration::from_secs(30), &client);
-            assert_eq!(time.as_millis(), expected_ms, "{preferred:?}");
+            let record = serde_json::to_string(&host("web1", true, &marks).record).expect("it is valid");
+            let keys = [json!({"key": "_services/s/web1", "revision": 1, "value": record})];
+            let system = FakeHost::default();
+            system.reply(
+                &[A],
+                &format!("{head}\r\n\r\n{}", json!({"revision": 1, "keys": keys, "waiters": []})),
+            );
+
+            let preference = preferred.map(|name| Preference::new("web10", name, Duration::ZERO));
+            let service = Some(String::from("s"));
+            let ranking = Ranking { key: String::from("k"), service, preference, has_program: true };
+            let reads = Cell::new(None);
+            let on_ranks = || reads.set(reads.get().or(Some(system.world().requests.len())));
+            assert_eq!(ranking.look(&mut system.client(&[A]).call(), "own", &on_ranks), Ok(None));
+            assert_eq!(reads.get(), expected_reads, "{preferred:?} {marks}");
         }
     }
 

@@ -46,7 +46,7 @@ pub(crate) struct Nodes {
     pub(super) tries_former: bool,
     pub(super) cluster: KnownCluster,
     /// How long the last connect or reply took.
-    pub(in crate::client) usual_time: Duration,
+    pub(super) usual_time: Duration,
 }
 
 impl Nodes {

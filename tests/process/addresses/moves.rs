@@ -1,11 +1,14 @@
 //! `keva service move`, `keva drain`, `--prefer` with a program, and `--ready`, on hosts with their own names.
 
+use std::net::SocketAddr;
+
 use rustix::process::Signal;
 
 use super::lan::{Lan, Logged, Machine};
 use super::{BOTH, await_both, has_none};
 use crate::upgrade::older_program;
 use support::cluster::wait_until;
+use support::relay::Relays;
 
 /// It logs each start in the file `starts`, and fails on a host that has a file `HOST.broken`.
 const PROGRAM: &str = "-- sh -c 'hostname >> starts; test ! -e $(hostname).broken && exec sleep infinity'";
@@ -126,6 +129,26 @@ fn a_program_returns_to_the_preferred_host_unless_it_has_failed_there() {
     site.run("rm host1.broken");
     assert_eq!(site.run("keva service move s host1"), "s: moved from host2 to host1\n");
     assert_eq!(site.run("cat starts"), "host2\nhost1\nhost2\nhost1\n");
+}
+
+#[test]
+fn a_failback_passes_a_waiter_on_a_slow_link_without_a_start() {
+    let Some(site) = Site::new("lock seat --ttl 10h --prefer host1 --prefer-after 100ms", PROGRAM) else {
+        return;
+    };
+    let node = site.lan.cluster.client_address(0);
+    let slow_node = SocketAddr::new(node.ip(), 1);
+    let mut link = Relays::default();
+    link.add(1, 0, slow_node, node);
+    // The two reads of a look take longer than the second that a holder without ranks waits.
+    link.delay(1, 400);
+
+    let _third = site.start(3, "active");
+    let _second = site.hosts[1].keva("host2", &format!("--endpoint {slow_node} {}", site.arguments));
+    site.await_view("host2 ready");
+    let _first = site.start(1, "active (preferred)");
+    wait_until("the start on host1", || site.run("cat starts").contains("host1"));
+    assert_eq!(site.run("cat starts"), "host3\nhost1\n");
 }
 
 #[test]

@@ -170,7 +170,7 @@ fn options_of(setup: Setup) -> TenureOptions {
         ttl: TTL,
         has_command: setup.has_command,
         has_stop_command: setup.has_stop_command,
-        first_look_time: if setup.has_addresses { Some(Duration::from_secs(1)) } else { None },
+        may_yield: setup.has_addresses,
         timeout: Duration::from_secs(15),
         release_timeout: None,
     }
@@ -184,6 +184,7 @@ impl World {
             are_addresses_settled: true,
             obstacle: None,
             is_sick: false,
+            may_be_outranked: false,
             has_signal: false,
             has_forwarded_signal: false,
             command: None,
@@ -449,13 +450,15 @@ fn every_order_of_events_keeps_the_rules() {
 }
 
 #[test]
-fn a_look_without_an_answer_delays_the_start_only_by_its_time() {
+fn a_look_without_an_answer_delays_the_start_by_a_second_unless_ranks_are_in_use() {
     let at = |seconds| BootTime(Duration::from_secs(seconds));
     let setup = Setup { has_command: true, has_stop_command: false, has_addresses: true, grace: None };
-    let World { facts, .. } = World::new(setup, at(0));
-    let mut tenure =
-        Tenure::new(TenureOptions { first_look_time: Some(Duration::from_secs(7)), ..options_of(setup) });
-    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookUpRanks);
-    assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(7)));
-    assert_eq!(tenure.next_step(at(7), &facts), TenureStep::AddAddresses);
+    for (may_be_outranked, start_at) in [(false, at(1)), (true, at(15))] {
+        let World { mut tenure, mut facts, .. } = World::new(setup, at(0));
+        assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookUpRanks);
+        assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(1)));
+        facts.may_be_outranked = may_be_outranked;
+        assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(start_at));
+        assert_eq!(tenure.next_step(start_at, &facts), TenureStep::AddAddresses);
+    }
 }

@@ -40,6 +40,7 @@ pub(super) struct Holding {
     /// Set when the addresses begin to go.
     end: Option<TenureEnd>,
     pub(super) errand: Option<Errand>,
+    pub(super) may_be_outranked: bool,
     is_finished: bool,
 }
 
@@ -57,6 +58,7 @@ impl Holding {
             killed_at: None,
             end: None,
             errand: None,
+            may_be_outranked: false,
             is_finished: false,
         };
         holding.on_renewed(host, deadlines);
@@ -123,6 +125,7 @@ impl Holding {
             are_addresses_settled: keeper.is_none_or(is_settled),
             obstacle: keeper.and_then(|keeper| keeper.obstacle.clone()),
             is_sick,
+            may_be_outranked: self.may_be_outranked,
             has_signal: host.has_signal() && !self.has_forwarded_signal,
             has_forwarded_signal: self.has_forwarded_signal,
             command: self.command,

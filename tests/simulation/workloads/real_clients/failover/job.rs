@@ -121,7 +121,7 @@ impl LockProcess<'_> {
             ttl: scenario.ttl,
             has_command: scenario.has_command,
             has_stop_command: scenario.has_stop_command,
-            first_look_time: self.ranking().map(|ranking| ranking.first_look_time(scenario.ttl, client)),
+            may_yield: self.preference.is_some(),
             timeout: client.timeout(),
             release_timeout,
         });
@@ -169,8 +169,11 @@ impl LockProcess<'_> {
         let ranking = self.ranking().expect("only a host with a preference gives way");
         self.host.report(Report::Failover(FailoverReport::ReadsLine));
         let mut call = self.line_reader.call().within(CLAIM_LOOK_TIMEOUT);
+        let on_ranks = || {
+            self.background.lock().holding.as_mut().expect("the lock was granted").may_be_outranked = true;
+        };
         // Without a service, the value of the holder has no effect on its rank.
-        let must_yield = matches!(ranking.look(&mut call, ""), Ok(Some(_)));
+        let must_yield = matches!(ranking.look(&mut call, "", &on_ranks), Ok(Some(_)));
         if must_yield {
             self.host.report(Report::Failover(FailoverReport::Yields));
         }

@@ -56,7 +56,8 @@ pub(super) fn answer_looks(host: &SimHost, mut client: Client, ranking: &Ranking
             continue;
         }
         let value = shared.lock().lock_value.clone().expect("only a holder asks");
-        let rank = ranking.look(&mut client.call().within(RANK_POLL_INTERVAL), &value);
+        let on_ranks = || shared.lock().may_be_outranked = true;
+        let rank = ranking.look(&mut client.call().within(RANK_POLL_INTERVAL), &value, &on_ranks);
         shared.lock().must_give_way = Some(rank.unwrap_or_default().is_some());
     }
 }
@@ -176,7 +177,7 @@ impl<'a> Holding<'a> {
             ttl: TTL,
             has_command: true,
             has_stop_command: false,
-            first_look_time: ranking.map(|ranking| ranking.first_look_time(TTL, client)),
+            may_yield: ranking.is_some(),
             timeout: client.timeout(),
             release_timeout: None,
         };
@@ -186,6 +187,7 @@ impl<'a> Holding<'a> {
             are_addresses_settled: true,
             obstacle: None,
             is_sick: false,
+            may_be_outranked: false,
             has_signal: false,
             has_forwarded_signal: false,
             command: None,
@@ -216,6 +218,7 @@ impl<'a> Holding<'a> {
         if let Some(must_give_way) = self.wrapper.lock().must_give_way.take() {
             self.tenure.on_rank_lookup(now, must_give_way);
         }
+        self.facts.may_be_outranked = self.wrapper.lock().may_be_outranked;
         loop {
             let step = self.tenure.next_step(now, &self.facts);
             let is_passing = self.health.is_passing();

@@ -31,6 +31,8 @@ pub(super) struct Wrapper {
     pub(super) lock_value: Option<String>,
     /// The main thread has asked the lookout to read the ranks.
     pub(super) is_look_due: bool,
+    /// The lookout has found that a waiter may have a higher rank.
+    pub(super) may_be_outranked: bool,
     /// The answer of the lookout.
     pub(super) must_give_way: Option<bool>,
     /// How the command of an operator has ended.
@@ -118,6 +120,7 @@ impl Wrapper {
             exit_by: u64::MAX,
             lock_value: None,
             is_look_due: false,
+            may_be_outranked: false,
             must_give_way: None,
             progress: None,
             facts: ProcessFacts { changed_at: now, has_reporter, ..ProcessFacts::default() },
