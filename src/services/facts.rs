@@ -136,6 +136,9 @@ pub struct Record {
     pub is_first_run: bool,
     /// The times of the last [`CRASH_LOOP_FAILURES`] failures, oldest first.
     pub failures: Vec<u64>,
+    /// Whether the operator has acted on the service since this host's last failure in a crash loop.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_operator_acted: bool,
     pub job: Option<JobRecord>,
     #[serde(flatten)]
     pub marks: Marks,
@@ -241,6 +244,7 @@ impl Record {
             active_at: None,
             is_first_run: false,
             failures: Vec::new(),
+            has_operator_acted: false,
             job: None,
             marks: Marks::default(),
         }
@@ -281,10 +285,29 @@ impl Record {
         self.failures.iter().filter(|at| now.saturating_sub(**at) < seconds).count()
     }
 
-    /// Whether this host fails so often that it reports only once a minute.
+    /// Whether this host has failed three times within five minutes.
     #[must_use]
     pub fn is_in_crash_loop(&self, now: u64) -> bool {
         self.recent_failures(now) >= CRASH_LOOP_FAILURES
+    }
+
+    /// Whether this host reports only once a minute, to spare the nodes' disks.
+    pub(crate) fn reports_rarely(&self, now: u64) -> bool {
+        self.is_in_crash_loop(now) && !self.has_operator_acted
+    }
+
+    /// Records a restart, a move, a drain or an undrain. The operator waits for its result, so even a host in a crash
+    /// loop then reports each change at once, until it fails again.
+    pub(crate) fn on_operator_action(&mut self, now: u64) {
+        if self.is_in_crash_loop(now) {
+            self.has_operator_acted = true;
+        }
+    }
+
+    pub(crate) fn on_failure(&mut self, at: u64) {
+        self.failures.push(at);
+        self.failures.drain(..self.failures.len().saturating_sub(CRASH_LOOP_FAILURES));
+        self.has_operator_acted = false;
     }
 
     /// Whether this host has failed twice within 15 minutes, and its last failure is recent.

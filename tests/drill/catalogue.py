@@ -17,13 +17,12 @@ from subjects import ADDRESS, ADDRESSES, CONTAINER, PACKAGED, SCRIPT, WORKER
 Faults = dict[str, Callable[[Fault], None]]
 
 TIMED: Faults = {
-    # It is the first, because a host that has failed in several rounds reports only once a minute.
-    "move-address": addresses.move,
     "active-power": lambda fault: fault.time_takeover(Host.power_off, Host.power_on),
     "active-stop": Fault.time_stop,
     "active-reboot": lambda fault: fault.time_takeover(Host.shut_down, Host.power_on),
     "active-partition": lambda fault: fault.time_takeover(Host.isolate, Host.connect),
     "active-cable": lambda fault: fault.time_takeover(Host.pull_users_cable, Host.connect),
+    "move-address": addresses.move,
     "blackout": Fault.blackout,
 }
 SCENARIOS: Faults = {

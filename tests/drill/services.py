@@ -28,6 +28,9 @@ SLOW_POLL_SECONDS = 0.5
 # The line is fair, so two are enough once both standbys are in it.
 MOVES_MAX = 6
 ROLLOUT_WAIT = "45s"
+CRASH_LOOP_FAILURES = 3
+# A little less than five minutes, so that the loop lasts until the next command has started.
+CRASH_LOOP_SECONDS = 290
 
 
 @dataclass(frozen=True)
@@ -269,8 +272,15 @@ class Services:
             (service,) = json.loads(self.keva("services", name, "--json"))["services"]
             return any(host["name"] == target.name and host["state"] == "ready" for host in service["hosts"])
 
+        def is_in_crash_loop() -> bool:
+            """Such a host reports rarely, so the move must ask for its report."""
+            failures = json.loads(self.keva("get", f"_services/{name}/{target.name}"))["failures"]
+            return sum(time.time() - at < CRASH_LOOP_SECONDS for at in failures) >= CRASH_LOOP_FAILURES
+
         self.await_standbys(unit)
-        wait_for(f"{target.name} is ready for {name}", is_ready, SLOW_POLL_SECONDS)
+        wait_for(
+            f"{target.name} is ready for {name}", lambda: is_ready() or is_in_crash_loop(), SLOW_POLL_SECONDS
+        )
         self.observer.record("drill", "says", self.keva("service", "move", name, target.name))
 
     def is_healthy(self) -> bool:

@@ -254,7 +254,7 @@ impl PlacementRound {
 }
 
 /// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, whose lock the host may hold
-/// without reporting. If it is refused for one service, the whole command fails before anything is written.
+/// without reporting. If it is refused for one service, the whole command fails before any rank is changed.
 fn prepare(
     client: &mut Client,
     goal: Goal,

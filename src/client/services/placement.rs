@@ -65,14 +65,17 @@ struct ActiveRun {
 }
 
 impl Placement {
-    /// Checks that the operation is possible, and writes nothing. The inner error is the reason for a refusal.
+    /// Checks that the operation is possible, and changes no rank. The inner error is the reason for a refusal.
     pub fn prepare(
         call: &mut Call<'_>,
         goal: Goal,
         service: &str,
         host: &str,
     ) -> Result<Result<Placement, String>, Error> {
-        let reading = Reading::take(call, service)?;
+        let reading = match goal {
+            Goal::Move => Reading::take_for_move(call, service, host)?,
+            Goal::Drain | Goal::Undrain => Reading::take(call, service)?,
+        };
         let mut placement = Placement {
             goal,
             service: service.to_owned(),

@@ -4,7 +4,7 @@ use std::mem;
 
 use crate::client::host::BootTime;
 use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
-use crate::services::{CRASH_LOOP_FAILURES, End, JobCall, JobRecord, OpenRun, Reason, Record, Report};
+use crate::services::{End, JobCall, JobRecord, OpenRun, Reason, Record, Report};
 
 /// The pause between two writes of a host's record and report while its service is in a crash loop.
 const CRASH_LOOP_PAUSE_S: u64 = 60;
@@ -43,15 +43,8 @@ impl Recording<'_> {
     /// disks.
     pub(super) fn is_held_back(&self, record: &Record) -> bool {
         let now = self.clock.second;
-        if !record.is_in_crash_loop(now) {
-            return false;
-        }
-        // The operator's restart must clear a failed start.
-        if self.new_ends().any(|end| end.reason == Reason::Signal) {
-            return false;
-        }
-        // The operator's move waits for the result on its target. That is one run, since the next has a new lock value.
-        if self.status.lock.as_ref().is_some_and(|lock| record.marks.chosen.as_ref() == Some(&lock.value)) {
+        // A signal is an action of the operator that the record does not show yet.
+        if !record.reports_rarely(now) || self.new_ends().any(|end| end.reason == Reason::Signal) {
             return false;
         }
 
@@ -174,8 +167,9 @@ impl Recording<'_> {
             record.has_failed_start = end.is_failed_start;
         }
         if end.is_failure() {
-            record.failures.push(at);
-            record.failures.drain(..record.failures.len().saturating_sub(CRASH_LOOP_FAILURES));
+            record.on_failure(at);
+        } else if end.reason == Reason::Signal {
+            record.on_operator_action(at);
         }
     }
 }
@@ -185,7 +179,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::services::{Kind, LockUse, ReportedState};
+    use crate::services::{Kind, ReportedState};
 
     const CRASH: Reason = Reason::Exited { code: 1 };
 
@@ -229,15 +223,20 @@ mod tests {
     }
 
     #[test]
-    fn the_target_of_a_move_reports_at_once_after_a_crash_loop() {
+    fn after_a_restart_a_host_in_a_crash_loop_reports_at_once_until_it_fails_again() {
         let mut record = Record { failures: vec![1, 2, 3], ..Record::new(Kind::Lock) };
-        record.marks.chosen = Some(String::from("target"));
-        for (value, is_written) in [("target", true), ("next run", false)] {
-            let mut status = started(70, ReportedState::Active);
-            status.lock =
-                Some(LockUse { name: String::from("k"), has_slots: false, value: value.to_owned() });
-            assert_eq!(write(&mut record, &status, 70), is_written, "{value}");
-        }
+        let mut stopped = started(4, ReportedState::Waiting);
+        assert!(!write(&mut record, &stopped, 4));
+        stopped.end(at(5), Reason::Signal);
+        assert!(write(&mut record, &stopped, 5));
+
+        let mut restarted = started(6, ReportedState::Waiting);
+        assert!(write(&mut record, &restarted, 6));
+        restarted.set(at(7), ReportedState::Active);
+        assert!(write(&mut record, &restarted, 7));
+        restarted.end(at(8), CRASH);
+        assert!(write(&mut record, &restarted, 8));
+        assert!(!write(&mut record, &started(9, ReportedState::Waiting), 9));
     }
 
     #[test]

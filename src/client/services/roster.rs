@@ -120,6 +120,8 @@ impl Roster {
 
     /// Lets `edit` change each host's marks (drained, or the target of a move), and writes the changes in one
     /// transaction. Returns `false`, and writes nothing, if any record has changed since it was read.
+    ///
+    /// Each call counts as an action of the operator, so that hosts in a crash loop report its result at once.
     pub(super) fn edit_marks(
         &self,
         call: &mut Call<'_>,
@@ -132,6 +134,7 @@ impl Roster {
             conditions.push(Condition::Revision(host.revision).to_json(&key));
             let mut record = host.record.clone();
             edit(name, &mut record.marks);
+            record.on_operator_action(self.now);
             if record != host.record {
                 operations.push(put_fact(&key, &record, RECORD_TTL)?);
             }

@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use super::lan::{Lan, Logged, Machine};
 use super::{BOTH, await_both, has_none};
 use crate::upgrade::older_program;
+use keva::services::{CRASH_LOOP_FAILURES, Record};
 use support::cluster::wait_until;
 use support::relay::Relays;
 
@@ -69,6 +70,28 @@ fn a_move_passes_other_waiters_and_a_failed_one_is_taken_back() {
     site.check_failure("service move s host2", "it has failed on host2: exit code 1");
     site.await_view("host1 active");
     assert!(!site.run("keva get --prefix _services/").contains("chosen"));
+}
+
+#[test]
+fn a_service_moves_to_and_from_a_host_right_after_its_crash_loop() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    site.run("touch host1.broken");
+    wait_until("a crash loop", || {
+        assert_eq!(site.hosts[0].keva("host1", &site.arguments).exit_code(), Some(1));
+        let record: Record = serde_json::from_str(&site.run("keva get _services/s/host1")).expect("a record");
+        record.failures.len() == CRASH_LOOP_FAILURES
+    });
+    site.run("rm host1.broken");
+    let _second = site.start(2, "active");
+    let _third = site.start(3, "ready");
+    let mut first = site.hosts[0].keva("host1", &site.arguments);
+    site.lan.await_waiter("host1");
+    assert!(!site.run("keva keys _services/").contains("host1:"), "it holds its report back");
+
+    assert_eq!(site.run("keva service move s host1"), "s: moved from host2 to host1\n");
+    assert_eq!(site.run("keva drain host1"), "s: moved from host1 to host3\n");
+    first.check_failure("this host is drained");
+    wait_until("the end in the record", || site.run("keva get _services/s/host1").contains("claimed"));
 }
 
 #[test]

@@ -18,7 +18,8 @@ use crate::workloads::real_clients::lock_checks::tolerance_us;
 const SETTLED_US: u64 = 20 * SECOND_US;
 /// The time to settle. A host in a crash loop reports only after a minute.
 const SETTLING_US_MAX: u64 = 150 * SECOND_US;
-const WAIT: Duration = Duration::from_secs(120);
+/// The time for the last commands. It is less than the minute for which a host in a crash loop holds a report back.
+const WAIT: Duration = Duration::from_secs(45);
 
 impl World {
     /// See the module documentation. The nodes of `core` are healthy and up to date.
@@ -36,9 +37,11 @@ impl World {
         self.for_each_unit(Unit::repair);
         let holder = self.settle();
         self.check_rank_of(holder);
-        // A host that has failed may report late, and may rightly be passed over.
+        // A drain may rightly pass over a host that has failed.
         if self.workers().into_iter().all(is_flawless) {
             self.try_last_order(holder);
+        } else {
+            self.move_to_each_repaired_host();
         }
 
         self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Dead));
@@ -124,6 +127,16 @@ impl World {
         }
     }
 
+    fn move_to_each_repaired_host(&mut self) {
+        for host in 0..self.workers().len() {
+            let unit = self.workers()[host];
+            if !is_flawless(unit) && self.marks_of(unit).drained_at.is_none() {
+                self.expect_success(Goal::Move, host);
+                assert_eq!(self.current_run().map(|(host, _)| host), Some(host), "a move succeeds too early");
+            }
+        }
+    }
+
     fn expect_success(&mut self, goal: Goal, host: usize) {
         let order = Order { goal, target: self.workers()[host].tag(), wait: WAIT };
         let services = self.real_clients.services.as_mut().expect("the run has services");
@@ -134,7 +147,7 @@ impl World {
         let progress = command.lock().progress.take();
         assert!(
             matches!(progress, Some(Progress::Done(_))),
-            "{order:?} fails on flawless hosts: {progress:?}"
+            "{order:?} fails on working hosts: {progress:?}"
         );
     }
 
