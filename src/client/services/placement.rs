@@ -76,6 +76,11 @@ impl Placement {
             Goal::Move => Reading::take_for_move(call, service, host)?,
             Goal::Drain | Goal::Undrain => Reading::take(call, service)?,
         };
+        let placement = Placement::new(goal, service, host, &reading, call.now());
+        Ok(placement.check(&reading).map(|()| placement))
+    }
+
+    fn new(goal: Goal, service: &str, host: &str, reading: &Reading, now: BootTime) -> Placement {
         let mut placement = Placement {
             goal,
             service: service.to_owned(),
@@ -90,9 +95,9 @@ impl Placement {
         if let Some((name, report)) = reading.active_process() {
             let age = Duration::from_secs(reading.roster.now.saturating_sub(report.since));
             placement.origin = Some(name.to_owned());
-            placement.active = Some(ActiveRun::new(name, report, age, call.now()));
+            placement.active = Some(ActiveRun::new(name, report, age, now));
         }
-        Ok(placement.check(&reading).map(|()| placement))
+        placement
     }
 
     fn check(&self, reading: &Reading) -> Result<(), String> {
@@ -324,5 +329,49 @@ impl ActiveRun {
             return None;
         }
         Some(format!("it has not run for {} seconds on {} yet", START_TIME.as_secs(), self.host))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::client::fake_host::{FakeHost, Step};
+    use crate::services::folder_of;
+
+    /// A reading in which web1 waits for the lock with `value`, and its record has the mark `chosen`.
+    fn reading(value: &str, chosen: Option<&str>) -> Reading {
+        let fields = json!({
+            "kind": "lock", "has_failed_start": false, "failures": [], "chosen": chosen, "state": "waiting",
+            "since": 0, "yields": true, "lock": {"name": "k", "has_slots": false, "value": value},
+        });
+        let host = RosterHost { record: parse(&fields), revision: 1, reports: vec![parse(&fields)] };
+        let roster = Roster { folder: folder_of("s"), now: 0, hosts: [(String::from("web1"), host)].into() };
+        let verdict = json!({"name": "s", "state": "ok", "survives": true, "hosts": [], "problems": []});
+        Reading { roster, verdict: parse(&verdict) }
+    }
+
+    fn parse<T: serde::de::DeserializeOwned>(json: &Value) -> T {
+        T::deserialize(json).expect("it is valid")
+    }
+
+    #[test]
+    fn a_move_knows_its_own_mark_after_a_lost_reply() {
+        let before = reading("restarted", Some("first"));
+        let own = &before.roster.hosts["web1"];
+        let mut placement = Placement::new(Goal::Move, "s", "web1", &before, BootTime::default());
+        placement.marks = Some(own.record.marks.clone());
+
+        let host = FakeHost::default();
+        host.world().steps.push_back(Step::reply(0, ""));
+        let result = placement.set_marks(&mut host.client(&[]).call(), &before, own);
+        assert_eq!(result.map_err(|error| error.kind), Err(ErrorKind::Unknown));
+
+        for (chosen, is_overridden) in [(Some("first"), false), (Some("restarted"), false), (None, true)] {
+            let after = reading("restarted", chosen);
+            let failure = placement.find_failure(&after.roster.hosts["web1"]);
+            assert_eq!(failure.is_some(), is_overridden, "{chosen:?}");
+        }
     }
 }
