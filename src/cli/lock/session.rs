@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::Lock;
 use crate::cli::lock::address::keeper::AddressKeeper;
-use crate::cli::lock::check::{BackgroundCheck, CheckOptions};
+use crate::cli::lock::check::BackgroundCheck;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::holding::{Duties, Holding};
 use crate::cli::lock::resident::stay_in_memory;
@@ -63,7 +63,8 @@ impl<'a> Session<'a> {
         let _deferral = self.signals.defer();
         let consequence =
             "this host takes no address until it succeeds (it must work without the address, too)";
-        let check = self.start_check(&self.arguments.health, consequence)?;
+        let check = self.arguments.health.start(self.arguments.check_time(), Duration::ZERO, consequence);
+        let check = check.map(|check| BackgroundCheck::start(check, self.signals)).transpose()?;
         loop {
             let worker = IdleWorker::start(self.signals.waker())?;
             let lock = self.wait_as_standby(&mut client, check.as_ref())?;
@@ -134,13 +135,16 @@ impl<'a> Session<'a> {
         Some(StopCommand::new(self.arguments.stop.as_ref()?, self.arguments.ttl()))
     }
 
-    fn start_check(
-        &self,
-        options: &CheckOptions,
-        consequence: &'static str,
-    ) -> Result<Option<BackgroundCheck>, Failure> {
-        let check = options.start(self.arguments.check_time(), Duration::ZERO, consequence);
-        check.map(|check| BackgroundCheck::start(check, self.signals)).transpose()
+    /// Starts the check of `--ready`, if that is given.
+    fn start_ready_check(&self) -> Result<Option<BackgroundCheck>, Failure> {
+        let options = self.arguments.health.with_script(self.arguments.ready.clone());
+        let consequence = "this host does not wait for the lock until --ready succeeds";
+        let Some(mut check) = options.start(self.arguments.check_time(), Duration::ZERO, consequence) else {
+            return Ok(None);
+        };
+        // It may call a remote API, whose rate limit would then keep it failing.
+        check.health.keep_interval();
+        BackgroundCheck::start(check, self.signals).map(Some)
     }
 
     /// Waits for the lock while `check` and `--ready` pass. It keeps trying even if the cluster is down from the start.
@@ -151,9 +155,7 @@ impl<'a> Session<'a> {
         check: Option<&BackgroundCheck>,
     ) -> Result<LockKey, Failure> {
         let Session { arguments, addresses, signals, .. } = *self;
-        let ready_options = arguments.health.with_script(arguments.ready.clone());
-        let ready =
-            self.start_check(&ready_options, "this host does not wait for the lock until --ready succeeds")?;
+        let ready = self.start_ready_check()?;
 
         let preference = self.ranking.and_then(|ranking| ranking.preference.as_ref());
         let standby = Standby { key: &arguments.key, ttl: arguments.ttl(), wait: arguments.wait, preference };

@@ -31,6 +31,8 @@ pub enum CheckOutcome {
 #[derive(Debug)]
 pub struct Health {
     interval: Duration,
+    /// The pause after a failed check while the service starts or is sick.
+    retry_pause: Duration,
     failures_max: u32,
     stage: HealthStage,
     /// The number of consecutive failed checks, up to `failures_max`. Failures that are ignored while the service
@@ -45,7 +47,13 @@ impl Health {
     #[must_use]
     pub fn new(interval: Duration, failures_max: u32, started_by: BootTime) -> Health {
         let stage = HealthStage::Starting { until: started_by };
-        Health { interval, failures_max, stage, failures: 0, due_at: BootTime::default() }
+        let retry_pause = interval.min(RETRY_PAUSE_MAX);
+        Health { interval, retry_pause, failures_max, stage, failures: 0, due_at: BootTime::default() }
+    }
+
+    /// Makes the whole interval pass between two checks, even while they fail.
+    pub(crate) fn keep_interval(&mut self) {
+        self.retry_pause = self.interval;
     }
 
     #[must_use]
@@ -74,7 +82,7 @@ impl Health {
     }
 
     pub fn on_failure(&mut self, now: BootTime) -> CheckOutcome {
-        self.due_at = now + self.interval.min(RETRY_PAUSE_MAX);
+        self.due_at = now + self.retry_pause;
         let is_counted = match self.stage {
             HealthStage::Starting { until } => until <= now,
             HealthStage::Passing => true,
@@ -133,5 +141,12 @@ mod tests {
         health.postpone(at(26));
         assert_eq!(state(&health), (true, false, at(31)));
         assert!(!health.on_success(at(31)), "the failure was forgotten");
+
+        health.keep_interval();
+        for now in [36, 41, 46] {
+            health.on_failure(at(now));
+            assert_eq!(health.due_at(), at(now + 5));
+        }
+        assert!(health.is_sick());
     }
 }
