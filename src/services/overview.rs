@@ -100,6 +100,12 @@ impl Verdict {
         }
     }
 
+    /// The text of the last problem of this host. That is the most specific one, such as the cause of its flapping.
+    pub(crate) fn complaint_about(&self, host: &str) -> Option<&str> {
+        let problem = self.problems.iter().rfind(|problem| problem.host.as_deref() == Some(host))?;
+        Some(&problem.text)
+    }
+
     pub(super) fn add_problem(&mut self, state: ServiceState, host: Option<&str>, text: impl Into<String>) {
         self.state = self.state.min(state);
         self.problems.push(ServiceProblem { state, host: host.map(String::from), text: text.into() });

@@ -140,6 +140,26 @@ fn a_failed_start_names_the_way_back_and_a_correction_is_healthy_at_once() {
 }
 
 #[test]
+#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+fn an_equal_installation_does_not_hide_a_failed_start_and_its_advice_works() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web -- sh -c 'test -e /repaired && exec sleep infinity'";
+    assert_eq!(host.outcome(install).0, 1);
+    wait_until("the service flaps", || host.run("keva services web").contains("flapping"));
+    host.run("keva put web/lock other --if-absent --wait 1m");
+    wait_until("the host waits", || host.run("journalctl -u keva-web").contains("waiting for it"));
+    host.run("touch /repaired");
+
+    let wrapper = host.wrapper_id();
+    let (code, _, errors) = host.outcome(install);
+    assert!(code == 1 && errors.contains("host1 failed at its last start"), "{errors}");
+    assert!(errors.contains("run: systemctl restart keva-web."), "{errors}");
+    assert_eq!(host.wrapper_id(), wrapper);
+    let output = host.run(&format!("systemctl restart keva-web; {install}"));
+    assert_eq!(output, "unchanged keva-web.service; host1 is ready\n");
+}
+
+#[test]
 fn help_can_follow_the_options_of_the_wrapper() {
     let output =
         launch::output_of(launch::keva().args(["service", "install", "web", "--ttl", "5s", "--help"]));

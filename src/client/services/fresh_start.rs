@@ -1,4 +1,4 @@
-//! Removes the failures from this host's record, after the operator has changed the service's unit.
+//! Prepares this host's record for the start of a service that the operator has just installed.
 //!
 //! A mistyped option causes a crash loop within seconds. If those failures stayed on record, the corrected unit would
 //! not report for a minute, and the service would not move to this host by itself for a day.
@@ -10,11 +10,16 @@ use crate::client::services::roster::{RECORD_TTL, Roster, RosterHost, put_fact};
 use crate::client::transaction::{Condition, transaction};
 
 impl Call<'_> {
-    /// Clears the failures that are recorded for `service` on this host. A drain or a move by the operator stays in
-    /// effect. Call this while the `keva` command that runs the service is stopped; its next process renews the record.
-    pub(crate) fn forget_own_failures(&mut self, service: &str) -> Result<(), Error> {
+    /// Lets this host report the start of `service` at once. If the unit has changed, that also clears the host's
+    /// failures; the `keva` command that runs the service must then be stopped. A drain or a move stays in effect.
+    pub(crate) fn record_installation(&mut self, service: &str, has_changed: bool) -> Result<(), Error> {
         let name = reported_name(self.host());
         let mut roster = Roster::read(self, service)?;
+        // A tool such as Ansible repeats the same installation, which must not hide a broken host.
+        if !has_changed {
+            return roster.ask_for_reports(self);
+        }
+
         let Some(RosterHost { mut record, revision, .. }) = roster.hosts.remove(&name) else { return Ok(()) };
         if record.failures.is_empty() && !record.has_failed_start {
             return Ok(());

@@ -36,7 +36,7 @@ impl Reading {
             if !is_in_crash_loop || reading.lock_value_of(target).is_some() || deadline <= call.now() {
                 return Ok(reading);
             }
-            reading.roster.edit_marks(call, |_, _| {})?;
+            reading.roster.ask_for_reports(call)?;
             call.pause_until(call.now() + LATE_REPORT_PAUSE);
         }
     }
@@ -81,14 +81,8 @@ impl Reading {
         usable.next()?.lock_value()
     }
 
-    /// The text of the last problem that the verdict lists for this host.
-    pub(super) fn complaint_about(&self, name: &str) -> Option<String> {
-        let mut problems = self.verdict.problems.iter().rev();
-        problems.find(|problem| problem.host.as_deref() == Some(name)).map(|problem| problem.text.clone())
-    }
-
     pub(super) fn why_not_ready(&self, name: &str) -> String {
-        self.complaint_about(name).unwrap_or_else(|| format!("{name} is not ready"))
+        self.verdict.complaint_about(name).map_or_else(|| format!("{name} is not ready"), String::from)
     }
 
     /// Why the service cannot leave `holder`. `None` if a host can take it.
@@ -116,8 +110,9 @@ impl Reading {
     pub(super) fn why_none_is_active(&self) -> String {
         let mut hosts = self.verdict.hosts.iter();
         let holder = hosts.find(|host| matches!(host.state, HostState::Starting | HostState::Stopping));
-        let complaint = holder.and_then(|host| self.complaint_about(&host.name));
+        let complaint = holder.and_then(|host| self.verdict.complaint_about(&host.name));
         complaint
+            .map(String::from)
             .or_else(|| self.why_unknown())
             .unwrap_or_else(|| String::from("no host is active; see keva services"))
     }

@@ -118,6 +118,11 @@ impl Roster {
             .flat_map(|(name, host)| host.reports.iter().map(|report| (name.as_str(), &host.record, report)))
     }
 
+    /// Makes the hosts that are in a crash loop report at once, and changes no marks.
+    pub(super) fn ask_for_reports(&self, call: &mut Call<'_>) -> Result<(), Error> {
+        self.edit_marks(call, |_, _| {}).map(drop)
+    }
+
     /// Lets `edit` change each host's marks (drained, or the target of a move), and writes the changes in one
     /// transaction. Returns `false`, and writes nothing, if any record has changed since it was read.
     ///

@@ -137,8 +137,8 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
 
     let is_unchanged = plan.is_current();
     plan.apply(systemctl)?;
-    if !is_unchanged && let Err(error) = client.call().forget_own_failures(request.name.as_str()) {
-        warn(&format!("keva services may still show the failures of the old unit: {error}"));
+    if let Err(error) = client.call().record_installation(request.name.as_str(), !is_unchanged) {
+        warn(&format!("keva services may still show an earlier state of this host: {error}"));
     }
 
     let verb = if is_unchanged { "unchanged" } else { "installed" };

@@ -130,8 +130,9 @@ impl<'a> InstallPlan<'a> {
     pub(super) fn way_back(&self) -> String {
         let name = &self.request.name;
         let mut advice = format!(
-            "The unit is installed, and keeps trying; see journalctl -u keva-{name}. Correct the cause and install \
-             again, or go back with: keva service uninstall {name}"
+            "The unit is installed, and keeps trying; see journalctl -u keva-{name}. If an option is wrong, install \
+             again with the right one. After any other repair, run: systemctl restart keva-{name}. To go back, run: \
+             keva service uninstall {name}"
         );
         if self.request.is_group() {
             let units: Vec<String> = self.group.units.iter().map(|unit| shell_word(unit)).collect();

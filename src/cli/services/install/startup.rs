@@ -18,6 +18,8 @@ use crate::util::text::for_terminal;
 
 /// How long `keva service install` waits for the cluster to show this host as active or ready.
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+/// How long it waits while the host is sick. That usually lasts until the operator repairs something.
+const SICK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time that each `--unit` adds to the wait for the service to start. It is systemd's default start timeout.
 const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the service's program must stay active for its start to count as a success. Even a program with a wrong
@@ -33,8 +35,11 @@ const LOG_LINES_MAX: usize = 10;
 enum StartProgress {
     Active,
     Ready,
-    /// The host is neither active nor ready yet. The text says why.
-    Pending(String),
+    /// The host is neither active nor ready yet.
+    Pending {
+        reason: String,
+        is_sick: bool,
+    },
 }
 
 /// Starts the unit unless it runs. Returns the resulting state in words.
@@ -90,8 +95,9 @@ fn await_service(
                     return Ok(format!("{host} is active"));
                 }
             }
-            StartProgress::Pending(reason) => {
-                if started_at.elapsed() >= START_TIMEOUT + time_for_members {
+            StartProgress::Pending { reason, is_sick } => {
+                let timeout = if is_sick { SICK_TIMEOUT } else { START_TIMEOUT + time_for_members };
+                if started_at.elapsed() >= timeout {
                     return Err(Failure::failed(reason));
                 }
                 if started_at.elapsed() >= NOTICE_AFTER && reason != last_notice {
@@ -107,23 +113,23 @@ fn await_service(
 fn read_progress(service: &str, host: &str, client: &mut Client) -> StartProgress {
     let verdict = match client.call().verdict(service) {
         Ok(verdict) => verdict,
-        Err(error) => return StartProgress::Pending(error.reason),
+        Err(error) => return StartProgress::Pending { reason: error.reason, is_sick: false },
     };
-    let mut has_report = false;
+    let mut reported_state = None;
     for own in verdict.hosts.iter().filter(|other| other.name == host) {
         match own.state {
             HostState::Active => return StartProgress::Active,
             HostState::Ready => return StartProgress::Ready,
-            _ => has_report |= own.since.is_some(),
+            state if own.since.is_some() => reported_state = Some(state),
+            _ => {}
         }
     }
 
-    match verdict.problems.iter().find(|problem| problem.host.as_deref() == Some(host)) {
-        Some(problem) if has_report => StartProgress::Pending(for_terminal(&problem.text)),
-        _ => StartProgress::Pending(format!(
-            "{host} has not reported yet; after repeated failures, that takes a minute"
-        )),
-    }
+    let reason = match verdict.complaint_about(host) {
+        Some(text) if reported_state.is_some() => for_terminal(text),
+        _ => format!("{host} has not reported yet"),
+    };
+    StartProgress::Pending { reason, is_sick: reported_state == Some(HostState::Sick) }
 }
 
 /// Shows the end of the unit's log, which usually has the cause of a failure. A host may have no journal.
