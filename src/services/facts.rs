@@ -3,6 +3,9 @@
 //!
 //! Readers ignore unknown fields. No field holds output, arguments or values of the user.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 /// A host with this many failures within five minutes is in a crash loop, and reports rarely. Nodes of 0.5.0 use
@@ -80,6 +83,10 @@ pub struct Report {
     pub lock: Option<LockUse>,
     #[serde(flatten)]
     pub candidacy: Candidacy,
+    /// The checksum of the floating addresses, by which an installation notices that its own differ. A list could
+    /// exceed the size of a report. `None` without addresses, and for wrappers of 0.5.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address_checksum: Option<u32>,
 }
 
 /// The fields in a report of `keva lock` that help to decide which host should hold the lock. Wrappers of 0.5.0 write
@@ -344,6 +351,15 @@ impl JobRecord {
     pub(super) fn calls(&self) -> impl Iterator<Item = &JobCall> {
         [&self.call].into_iter().chain(&self.earlier_call).chain(&self.success)
     }
+}
+
+/// Computes [`Report::address_checksum`]. The order of the addresses does not matter.
+pub(crate) fn address_checksum(addresses: &[IpAddr]) -> Option<u32> {
+    let mut checksum = None;
+    for address in BTreeSet::from_iter(addresses) {
+        checksum = Some(crc32c::crc32c_append(checksum.unwrap_or(0), format!("{address} ").as_bytes()));
+    }
+    checksum
 }
 
 pub(super) fn is_ahead(time: u64, now: u64) -> bool {

@@ -19,6 +19,7 @@ mod standby;
 mod stop_command;
 
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, value_parser};
@@ -37,7 +38,7 @@ use crate::client::Client;
 use crate::client::lock::ADDRESS_TTL_MIN;
 use crate::client::services::{OwnStatus, Ranking};
 use crate::limits::SLOTS_MAX;
-use crate::services::Kind;
+use crate::services::{Kind, address_checksum};
 
 /// The least `--ttl` with `--unit`. After a lost lock, a sixth of it is left to kill the services and unmount the disk.
 const GROUP_TTL_MIN: Duration = Duration::from_secs(12);
@@ -175,6 +176,7 @@ impl Lock {
         let ranking = lock.ranking(&client)?;
         let mut status = OwnStatus::new(BootTime::now(), Kind::Lock, !lock.command.is_empty());
         status.candidacy = ranking.as_ref().map(Ranking::candidacy).unwrap_or_default();
+        status.address_checksum = address_checksum(lock.addresses());
         let serve = |client| lock.serve(client, ranking.as_ref(), signals);
         lock.service.run_from(status, &lock.command, client, signals, serve)
     }
@@ -198,6 +200,11 @@ impl Lock {
             preference: self.prefer.preference(client),
             has_program,
         }))
+    }
+
+    /// The floating addresses of `--address`.
+    pub(in crate::cli) fn addresses(&self) -> &[IpAddr] {
+        &self.floating.addresses
     }
 
     /// The units of `--unit`, if there are any.

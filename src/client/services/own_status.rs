@@ -30,6 +30,7 @@ pub struct OwnStatus {
     /// report must show the problem.
     pub lacks_program: bool,
     pub candidacy: Candidacy,
+    pub(crate) address_checksum: Option<u32>,
     has_exited: bool,
 }
 
@@ -85,6 +86,7 @@ impl OwnStatus {
             ends: VecDeque::new(),
             lacks_program: false,
             candidacy: Candidacy::default(),
+            address_checksum: None,
             has_exited: false,
         }
     }

@@ -64,6 +64,7 @@ impl Recording<'_> {
             since: self.clock.second_at(self.status.since),
             lock: self.status.lock.clone(),
             candidacy: self.status.candidacy,
+            address_checksum: self.status.address_checksum,
         })
     }
 

@@ -2,6 +2,7 @@
 
 use support::cluster::wait_until;
 
+use super::ADD_NETWORK;
 use super::host::BootedHost;
 use crate::program::{keva, outcome};
 
@@ -134,6 +135,32 @@ fn other_units_and_other_hosts_are_respected() {
     let output = host.run("keva service install web --user worker lock web/other -- true");
     assert_eq!(output, "installed keva-web.service; host1 is ready\n");
     assert_refused(&host, "keva service install web lock web/other -- true", "add --user worker");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+fn a_mistyped_address_or_preferred_host_is_noticed() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(ADD_NETWORK);
+    host.run(
+        "unshare --uts sh -c 'hostname host10; keva lock web/lock --service web --ttl 1h \
+             --address 192.0.2.100 --address 192.0.2.101' >log 2>&1 &",
+    );
+    wait_until("the other host is active", || {
+        host.outcome("keva services web | grep 'host10 *active'").0 == 0
+    });
+    for (options, warnings) in [
+        ("--address 192.0.2.101 --address 192.0.2.100 --prefer HOST10", [false, false]),
+        ("--address 192.0.2.100 --prefer hots10", [true, true]),
+        ("--address 192.0.2.100 --address 192.0.2.102 --prefer host1", [true, false]),
+    ] {
+        let output = host.run(&format!("keva service install web --ttl 1h {options} 2>&1"));
+        let found = ["with other addresses", "correct --prefer"].map(|part| output.contains(part));
+        assert_eq!(found, warnings, "{options}: {output}");
+    }
+
+    let second = "keva service install other --address 192.0.2.102";
+    assert_refused(&host, second, "keva-web.service already has the address 192.0.2.102");
 }
 
 #[test]

@@ -21,7 +21,7 @@ pub(in crate::cli::lock) struct AddressOptions {
     /// Give this host an IPv4 or IPv6 address while it holds the lock; may be repeated
     #[arg(id = "address", long, value_name = "ADDRESS", value_parser = floating_address)]
     #[arg(conflicts_with = "slots")]
-    addresses: Vec<IpAddr>,
+    pub(in crate::cli::lock) addresses: Vec<IpAddr>,
 
     /// The interface for the addresses [default: the one whose subnet contains each]
     #[arg(long, value_name = "NAME", value_parser = interface_name, requires = "address")]

@@ -3,11 +3,13 @@
 use crate::cli::failure::Failure;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::wrapper::Wrapper;
+use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::{quoted, shell_word};
 use crate::client::Client;
 use crate::client::rollout::Rollout;
 use crate::client::services::reported_name;
-use crate::services::{Fact, Kind, Report, folder_of};
+use crate::services::{Fact, Kind, Report, address_checksum, folder_of, host_of};
+use crate::util::holder_name::is_same_host;
 
 pub(super) fn check_cluster(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
     check_write_rights(request, client)?;
@@ -66,21 +68,46 @@ fn check_prefix(wrapper: &Wrapper, client: &mut Client) -> Result<(), Failure> {
 
 /// Refuses the installation if another host runs this service with a different `keva` command or a different lock. With
 /// two locks, both hosts would be active.
+///
+/// Other addresses, or an unknown preferred host, only cause a warning, because hosts are installed one at a time.
 fn check_other_hosts(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
-    let name = &request.name;
+    let InstallRequest { name, wrapper, .. } = request;
     let folder = folder_of(name.as_str());
     let own_host = reported_name(client.host());
+    let mut hosts = vec![own_host.clone()];
     for (key, value) in &client.call().read_set(&folder)?.values {
+        let host = host_of(&key[folder.len()..]);
+        hosts.push(host.to_owned());
         if let Some(Fact::Report(report)) = Fact::parse(key, value)
-            && let Some((host, _)) = key[folder.len()..].split_once(':')
             && host != own_host
-            && let Some(difference) = describe_difference(&report, &request.wrapper)
         {
-            return Err(Failure::failed(format!(
-                "{host} runs the service {name} with {difference}; use the same on all hosts, or stop the service \
-                 there first"
-            )));
+            compare_with_report(request, host, &report)?;
         }
+    }
+
+    if let Some(preferred) = wrapper.texts("prefer").next()
+        && !hosts.iter().any(|host| is_same_host(host, preferred))
+    {
+        warn(&format!(
+            "no host named {preferred} has this service yet; install it there, or correct --prefer"
+        ));
+    }
+    Ok(())
+}
+
+fn compare_with_report(request: &InstallRequest, host: &str, report: &Report) -> Result<(), Failure> {
+    let InstallRequest { name, wrapper, .. } = request;
+    if let Some(difference) = describe_difference(report, wrapper) {
+        return Err(Failure::failed(format!(
+            "{host} runs the service {name} with {difference}; use the same on all hosts, or stop the service there \
+             first"
+        )));
+    }
+    // An older wrapper reports no addresses.
+    if report.candidacy.yields && report.address_checksum != address_checksum(wrapper.addresses()) {
+        warn(&format!(
+            "{host} runs the service {name} with other addresses; use the same --address on all hosts"
+        ));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Checks that a service fits this host's systemd and its units. Nothing is written.
 
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -79,7 +80,7 @@ fn check_installed_units(request: &InstallRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a service that one of the administrator's own units runs now, or would run after a reboot.
+/// Refuses a service or an address that another unit has now, or would have after a reboot.
 fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Result<(), Failure> {
     let entries = fs::read_dir(UNIT_DIRECTORY)
         .map_err(|error| Failure::failed(format!("cannot read {UNIT_DIRECTORY}: {error}")))?;
@@ -90,9 +91,17 @@ fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Res
         }
         // A link to a removed unit cannot be read.
         let Ok(content) = read_small(&entry.path()) else { continue };
-        if !runs_service(&String::from_utf8_lossy(&content), request.name.as_str(), request.wrapper.key()) {
+        let text = String::from_utf8_lossy(&content);
+        let words = keva_words(&text);
+        let conflict = if runs_service(&words, request.name.as_str(), request.wrapper.key()) {
+            format!("runs the service {} on this host;", request.name)
+        } else if let Some(address) = find_address(&words, request.wrapper.addresses()) {
+            format!(
+                "has the address {address}, and two services could put it on two hosts; choose another, or"
+            )
+        } else {
             continue;
-        }
+        };
         let unit = systemctl.show(&other)?;
         let mut to_disable = Vec::new();
         // A job is down between its runs, so its timer counts too.
@@ -104,8 +113,7 @@ fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Res
         }
         if !to_disable.is_empty() {
             return Err(Failure::usage(format!(
-                "{other} already runs the service {} on this host; first run: systemctl disable --now {}",
-                request.name,
+                "{other} already {conflict} first run: systemctl disable --now {}",
                 to_disable.join(" ")
             )));
         }
@@ -113,12 +121,23 @@ fn refuse_second_unit(request: &InstallRequest, systemctl: Systemctl<'_>) -> Res
     Ok(())
 }
 
-/// Whether the text of a unit starts `keva` for this service. A unit without `--service` is recognized by its lock.
-fn runs_service(unit_text: &str, service: &str, key: &str) -> bool {
+/// The words in the text of a unit from its first `keva` command on, without comments.
+fn keva_words(unit_text: &str) -> Vec<&str> {
     let settings = unit_text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
     let all_words = settings.flat_map(|line| line.split([' ', '\t', '=', '"', '\'', '\\']));
     let from_keva = all_words.skip_while(|word| !Path::new(word).ends_with("keva"));
-    let words: Vec<&str> = from_keva.filter(|word| !word.is_empty()).collect();
+    from_keva.filter(|word| !word.is_empty()).collect()
+}
+
+/// The first of `addresses` that a unit with these words manages. The words after `--` belong to the user's program.
+fn find_address(words: &[&str], addresses: &[IpAddr]) -> Option<IpAddr> {
+    let options = words.split(|word| *word == "--").next()?;
+    let values = options.windows(2).filter(|pair| pair[0] == "--address");
+    values.filter_map(|pair| pair[1].parse().ok()).find(|address| addresses.contains(address))
+}
+
+/// Whether a unit with these words runs this service. A unit without `--service` is recognized by its lock.
+fn runs_service(words: &[&str], service: &str, key: &str) -> bool {
     match words.windows(2).find(|pair| pair[0] == "--service") {
         Some(pair) => pair[1] == service,
         None => words.windows(2).any(|pair| pair == ["lock", key]),
@@ -139,7 +158,21 @@ mod tests {
             ("#ExecStart=keva lock web/lock --service web -- web", false),
             ("ExecStart=agent --service web", false),
         ] {
-            assert_eq!(runs_service(text, "web", "web/lock"), is_same, "{text}");
+            assert_eq!(runs_service(&keva_words(text), "web", "web/lock"), is_same, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_an_address_that_keva_manages_is_a_conflict() {
+        let addresses = ["192.0.2.1", "2001:db8::1"].map(|text| text.parse().expect("an address"));
+        for (text, is_conflict) in [
+            ("ExecStart=keva lock a --address 192.0.2.9 --address 192.0.2.1", true),
+            ("ExecStart=keva lock a --address=2001:DB8:0::1 -- web", true),
+            ("ExecStart=keva lock a --address 192.0.2.10", false),
+            ("ExecStart=keva lock a -- web --address 192.0.2.1", false),
+            ("ExecStart=web --address 192.0.2.1", false),
+        ] {
+            assert_eq!(find_address(&keva_words(text), &addresses).is_some(), is_conflict, "{text}");
         }
     }
 }

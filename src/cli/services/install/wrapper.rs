@@ -3,6 +3,7 @@
 //! The wrapper's own parser reads the line, so `install` accepts each new option of a wrapper without a change here.
 
 use std::ffi::{OsStr, OsString};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -117,6 +118,11 @@ impl Wrapper {
     /// Whether the wrapper tells systemd when its files are ready.
     pub(super) fn notifies_systemd(&self) -> bool {
         matches!(&self.parsed, WrapperCommand::Pull(pull) if pull.has_trials())
+    }
+
+    /// The floating addresses.
+    pub(super) fn addresses(&self) -> &[IpAddr] {
+        if let WrapperCommand::Lock(lock) = &self.parsed { lock.addresses() } else { &[] }
     }
 
     /// Whether the user has given this argument.
