@@ -81,8 +81,8 @@ pub struct TenureFacts {
     pub are_addresses_settled: bool,
     pub obstacle: Option<Obstacle>,
     pub is_sick: bool,
-    /// Whether `--prefer`, a move or a drain may have given a waiter a higher rank. A new holder then waits for up to
-    /// half the TTL to find out, so that on a slow link it does not start the service only to stop it again.
+    /// Whether `--prefer` or the hosts' reports suggest that a waiter has a higher rank. A new holder then waits for up
+    /// to half the TTL to find out, so that on a slow link it does not start the service only to stop it again.
     pub may_be_outranked: bool,
     /// Whether this process has a pending signal that was not passed on to a command.
     pub has_signal: bool,

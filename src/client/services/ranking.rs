@@ -5,7 +5,7 @@ use crate::client::error::Error;
 use crate::client::lock::Preference;
 use crate::client::services::reporter::reported_name;
 use crate::client::services::roster::Roster;
-use crate::services::{Candidacy, Marks, Rank};
+use crate::services::{Candidacy, Rank};
 
 /// The options of `keva lock` that decide which host has priority for the lock.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl Ranking {
 
     /// Returns the rank of a waiter to which the holder must give way. `value` is the holder's lock value.
     ///
-    /// It calls `on_ranks` as soon as it knows that a waiter may have a higher rank, which is rare.
+    /// It calls `on_ranks` as soon as it knows that a waiter may have a higher rank.
     pub fn look(&self, call: &mut Call<'_>, value: &str, on_ranks: &dyn Fn()) -> Result<Option<Rank>, Error> {
         if self.prefers_another_host() {
             on_ranks();
@@ -47,15 +47,18 @@ impl Ranking {
             _ => Roster::default(),
         };
 
-        // Usually no waiter can outrank the holder. The start of the service then need not wait for a read of the
-        // queue.
-        if roster.hosts.values().any(|host| host.record.marks != Marks::default()) {
+        // Usually the reports show no waiter of higher rank. The start of the service then need not wait for a read of
+        // the queue, which only confirms them. A claim counts even without a report.
+        let host = reported_name(call.host());
+        let reported: Vec<String> =
+            roster.processes().filter_map(|(.., report)| report.lock_value()).map(String::from).collect();
+        if self.find_higher_rank(&roster, &host, value, &reported).is_some() {
             on_ranks();
         } else if !self.prefers_another_host() {
             return Ok(None);
         }
         let queue = call.waiting_values(&self.key)?;
-        Ok(self.find_higher_rank(&roster, &reported_name(call.host()), value, &queue))
+        Ok(self.find_higher_rank(&roster, &host, value, &queue))
     }
 
     /// The highest rank (priority) among the waiters that could take the service over, if it is above the holder's.
@@ -174,10 +177,14 @@ mod tests {
             (Some("web10"), json!({}), None),
             (Some("web1"), json!({}), Some(0)),
             (None, json!({"chosen": "web1"}), Some(1)),
-            (None, json!({"drained_at": 1}), Some(1)),
+            (None, json!({"chosen": "an earlier process"}), None),
+            (None, json!({"drained_at": 1}), None),
         ] {
-            let record = serde_json::to_string(&host("web1", true, &marks).record).expect("it is valid");
-            let keys = [json!({"key": "_services/s/web1", "revision": 1, "value": record})];
+            let RosterHost { record, reports, .. } = host("web1", true, &marks);
+            let report_name = format!("web1:2:{:032x}", 7);
+            let keys = [("web1", json!(record)), (&report_name, json!(reports[0]))].map(
+                |(name, fact)| json!({"key": format!("_services/s/{name}"), "revision": 1, "value": fact.to_string()}),
+            );
             let system = FakeHost::default();
             system.reply(
                 &[A],
