@@ -95,7 +95,7 @@ impl Move {
             )));
         };
 
-        let mut placements = prepare(&mut client, Goal::Move, &verdicts, host)?;
+        let mut placements = self.target.prepare(&mut client, Goal::Move, &verdicts, host)?;
         let result = self.target.pursue(&mut client, &mut placements);
         if result.is_err() {
             match placements[0].abandon(&mut client.call()) {
@@ -162,7 +162,7 @@ impl HostArguments {
         // Services that have only pings are left out, because the name of a ping need not be a host.
         verdicts.retain(|verdict| verdict.kind.is_some());
         if let Some(host) = self.find_host(&verdicts)? {
-            return prepare(client, goal, &verdicts, host);
+            return self.prepare(client, goal, &verdicts, host);
         }
 
         let members = client.call().cluster()?.members;
@@ -175,7 +175,32 @@ impl HostArguments {
         }
         // A node need not have the name of its host, so the operator must see the other names.
         print_line(&format!("the node {} reports no services; {}", self.host, describe_hosts(&verdicts)));
-        prepare(client, goal, &verdicts, &self.host)
+        self.prepare(client, goal, &verdicts, &self.host)
+    }
+
+    /// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, whose lock the host may
+    /// hold without reporting. If it is refused for one service, the whole command fails before any rank is changed.
+    fn prepare(
+        &self,
+        client: &mut Client,
+        goal: Goal,
+        verdicts: &[Verdict],
+        host: &str,
+    ) -> Result<Vec<Placement>, Failure> {
+        let mut placements = Vec::new();
+        for Verdict { name, kind, state, hosts, .. } in verdicts {
+            // The host may hold this lock without reporting.
+            let may_be_holder =
+                goal == Goal::Drain && *kind == Some(Kind::Lock) && *state == ServiceState::Unknown;
+            if !may_be_holder && !hosts.iter().any(|listed| listed.name == host) {
+                continue;
+            }
+            match Placement::prepare(&mut client.call(), goal, name, host, self.wait)? {
+                Ok(placement) => placements.push(placement),
+                Err(reason) => return Err(Failure::failed(format!("{name}: {}", for_terminal(&reason)))),
+            }
+        }
+        Ok(placements)
     }
 
     /// Advances the move, drain or undrain of each service until all are done at the same time, one fails, or `--wait`
@@ -251,30 +276,6 @@ impl PlacementRound {
         let prefix = if self.has_failed { "" } else { "--wait has run out. " };
         Err(Failure::failed(format!("{prefix}{}", for_terminal(&self.obstacles.join(". ")))))
     }
-}
-
-/// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, whose lock the host may hold
-/// without reporting. If it is refused for one service, the whole command fails before any rank is changed.
-fn prepare(
-    client: &mut Client,
-    goal: Goal,
-    verdicts: &[Verdict],
-    host: &str,
-) -> Result<Vec<Placement>, Failure> {
-    let mut placements = Vec::new();
-    for Verdict { name, kind, state, hosts, .. } in verdicts {
-        // The host may hold this lock without reporting.
-        let may_be_holder =
-            goal == Goal::Drain && *kind == Some(Kind::Lock) && *state == ServiceState::Unknown;
-        if !may_be_holder && !hosts.iter().any(|listed| listed.name == host) {
-            continue;
-        }
-        match Placement::prepare(&mut client.call(), goal, name, host)? {
-            Ok(placement) => placements.push(placement),
-            Err(reason) => return Err(Failure::failed(format!("{name}: {}", for_terminal(&reason)))),
-        }
-    }
-    Ok(placements)
 }
 
 fn host_names(verdicts: &[Verdict]) -> BTreeSet<&str> {

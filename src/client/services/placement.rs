@@ -10,12 +10,17 @@ use crate::client::error::{Error, ErrorKind};
 use crate::client::host::BootTime;
 use crate::client::services::own_status::START_TIME;
 use crate::client::services::reading::Reading;
+use crate::client::services::reporter::REPORT_INTERVAL;
 use crate::client::services::roster::{Roster, RosterHost};
-use crate::services::{End, HostState, Kind, Marks, Report, describe};
+use crate::services::{End, HostState, Kind, Marks, Record, Report, describe};
 
 /// The most attempts to withdraw a failed move from the record of its target host. An attempt fails if a host of the
 /// service updates its record at the same time.
 const CLEARING_ATTEMPTS_MAX: usize = 10;
+/// How long a host in a crash loop may take to notice an action of the operator, and to write its report.
+const LATE_REPORT_TIME: Duration = REPORT_INTERVAL.saturating_mul(2);
+/// The pause between two readings during that time.
+const LATE_REPORT_PAUSE: Duration = Duration::from_millis(500);
 
 /// What the operator wants for a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,18 +71,32 @@ struct ActiveRun {
 
 impl Placement {
     /// Checks that the operation is possible, and changes no rank. The inner error is the reason for a refusal.
+    ///
+    /// A host in a crash loop reports rarely. So before a move refuses such a target, it asks for a new report, and
+    /// waits for that, but not for longer than `wait`.
     pub fn prepare(
         call: &mut Call<'_>,
         goal: Goal,
         service: &str,
         host: &str,
+        wait: Duration,
     ) -> Result<Result<Placement, String>, Error> {
-        let reading = match goal {
-            Goal::Move => Reading::take_for_move(call, service, host)?,
-            Goal::Drain | Goal::Undrain => Reading::take(call, service)?,
-        };
-        let placement = Placement::new(goal, service, host, &reading, call.now());
-        Ok(placement.check(&reading).map(|()| placement))
+        let deadline = call.now() + wait.min(LATE_REPORT_TIME);
+        loop {
+            let reading = Reading::take(call, service)?;
+            let placement = Placement::new(goal, service, host, &reading, call.now());
+            if let Err(reason) = placement.check(&reading) {
+                return Ok(Err(reason));
+            }
+            if goal != Goal::Move || reading.lock_value_of(host).is_some() {
+                return Ok(Ok(placement));
+            }
+            if !reading.is_in_crash_loop(host) || deadline <= call.now() {
+                return Ok(Err(reading.why_not_ready(host)));
+            }
+            reading.roster.ask_for_reports(call)?;
+            call.pause_until(deadline.min(call.now() + LATE_REPORT_PAUSE));
+        }
     }
 
     fn new(goal: Goal, service: &str, host: &str, reading: &Reading, now: BootTime) -> Placement {
@@ -100,6 +119,7 @@ impl Placement {
         placement
     }
 
+    /// Checks all that does not depend on whether the target of a move is ready.
     fn check(&self, reading: &Reading) -> Result<(), String> {
         if self.goal != Goal::Undrain
             && reading.has_one_holder()
@@ -122,9 +142,6 @@ impl Placement {
         }
         if reading.roster.hosts.get(host).is_some_and(|host| host.record.marks.drained_at.is_some()) {
             return Err(format!("{host} is drained; first run keva undrain {host}"));
-        }
-        if reading.lock_value_of(host).is_none() {
-            return Err(reading.why_not_ready(host));
         }
         Ok(())
     }
@@ -184,12 +201,12 @@ impl Placement {
             return Ok(true);
         }
         for _ in 0..CLEARING_ATTEMPTS_MAX {
-            let clear = |name: &str, marks: &mut Marks| {
+            let clear = |name: &str, record: &mut Record| {
                 if name == self.host {
-                    marks.chosen = None;
+                    record.marks.chosen = None;
                 }
             };
-            if Roster::read(call, &self.service)?.edit_marks(call, clear)? {
+            if Roster::read(call, &self.service)?.edit_records(call, clear)? {
                 return Ok(true);
             }
         }
@@ -264,11 +281,15 @@ impl Placement {
             Goal::Undrain => wanted.drained_at = None,
         }
 
-        let result = reading.roster.edit_marks(call, |name, marks| {
+        let is_first_write = self.marks.is_none();
+        let result = reading.roster.edit_records(call, |name, record| {
             if name == self.host {
-                *marks = wanted.clone();
+                record.marks = wanted.clone();
             } else if self.goal == Goal::Move {
-                marks.chosen = None;
+                record.marks.chosen = None;
+            }
+            if is_first_write {
+                record.on_operator_action(reading.roster.now);
             }
         });
         match &result {
@@ -354,6 +375,23 @@ mod tests {
 
     fn parse<T: serde::de::DeserializeOwned>(json: &Value) -> T {
         T::deserialize(json).expect("it is valid")
+    }
+
+    #[test]
+    fn a_waiting_command_interrupts_the_pause_of_a_crash_loop_only_once() {
+        let mut looping = reading("first", None);
+        looping.roster.hosts.get_mut("web1").expect("it has a record").record.failures = vec![0; 3];
+        let mut placement = Placement::new(Goal::Undrain, "s", "web1", &looping, BootTime::default());
+        for must_write in [true, false] {
+            let host = FakeHost::default();
+            host.world()
+                .steps
+                .push_back(Step::reply(200, r#"{"succeeded": true, "revision": 2, "results": []}"#));
+            let result =
+                placement.set_marks(&mut host.client(&[]).call(), &looping, &looping.roster.hosts["web1"]);
+            assert_eq!(result, Ok(true));
+            assert_eq!(host.world().requests.concat().contains("has_operator_acted"), must_write);
+        }
     }
 
     #[test]

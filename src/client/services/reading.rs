@@ -1,17 +1,9 @@
 //! The state of one service as a move or a drain sees it, and the reasons that these commands give the operator.
 
-use std::time::Duration;
-
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::services::reporter::REPORT_INTERVAL;
 use crate::client::services::roster::{Roster, RosterHost};
 use crate::services::{HostState, Kind, Rank, Report, ReportedState, ServiceState, Verdict};
-
-/// How long a host in a crash loop may take to notice an action of the operator, and to write its report.
-const LATE_REPORT_TIME: Duration = REPORT_INTERVAL.saturating_mul(2);
-/// The pause between two readings during that time.
-const LATE_REPORT_PAUSE: Duration = Duration::from_millis(500);
 
 /// The reports of a service, and a node's verdict. Only the node can compare the reports with the lock.
 pub(super) struct Reading {
@@ -25,20 +17,8 @@ impl Reading {
         Ok(Reading { roster, verdict: call.verdict(service)? })
     }
 
-    /// Takes a reading that shows whether `target` is ready. A host in a crash loop reports rarely, so it is first asked
-    /// for a new report.
-    pub(super) fn take_for_move(call: &mut Call<'_>, service: &str, target: &str) -> Result<Reading, Error> {
-        let deadline = call.now() + LATE_REPORT_TIME;
-        loop {
-            let reading = Reading::take(call, service)?;
-            let Roster { hosts, now, .. } = &reading.roster;
-            let is_in_crash_loop = hosts.get(target).is_some_and(|host| host.record.is_in_crash_loop(*now));
-            if !is_in_crash_loop || reading.lock_value_of(target).is_some() || deadline <= call.now() {
-                return Ok(reading);
-            }
-            reading.roster.ask_for_reports(call)?;
-            call.pause_until(call.now() + LATE_REPORT_PAUSE);
-        }
+    pub(super) fn is_in_crash_loop(&self, name: &str) -> bool {
+        self.roster.hosts.get(name).is_some_and(|host| host.record.is_in_crash_loop(self.roster.now))
     }
 
     /// Why the node cannot judge the service, if it cannot.

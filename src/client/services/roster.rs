@@ -11,7 +11,7 @@ use crate::client::listing::{Listing, PageJson};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::limits::TTL_MS_MAX;
 use crate::services::{
-    Fact, HostRuns, KEYS_MAX, Marks, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
+    Fact, HostRuns, KEYS_MAX, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
     counts_failed_start, folder_of, host_of,
 };
 
@@ -118,19 +118,17 @@ impl Roster {
             .flat_map(|(name, host)| host.reports.iter().map(|report| (name.as_str(), &host.record, report)))
     }
 
-    /// Makes the hosts that are in a crash loop report at once, and changes no marks.
+    /// Makes the hosts that are in a crash loop report at once.
     pub(super) fn ask_for_reports(&self, call: &mut Call<'_>) -> Result<(), Error> {
-        self.edit_marks(call, |_, _| {}).map(drop)
+        self.edit_records(call, |_, record| record.on_operator_action(self.now)).map(drop)
     }
 
-    /// Lets `edit` change each host's marks (drained, or the target of a move), and writes the changes in one
-    /// transaction. Returns `false`, and writes nothing, if any record has changed since it was read.
-    ///
-    /// Each call counts as an action of the operator, so that hosts in a crash loop report its result at once.
-    pub(super) fn edit_marks(
+    /// Lets `edit` change each host's record, and writes the changes in one transaction. Returns `false`, and writes
+    /// nothing, if any record has changed since it was read.
+    pub(super) fn edit_records(
         &self,
         call: &mut Call<'_>,
-        edit: impl Fn(&str, &mut Marks),
+        edit: impl Fn(&str, &mut Record),
     ) -> Result<bool, Error> {
         let mut conditions = Vec::new();
         let mut operations = Vec::new();
@@ -138,8 +136,7 @@ impl Roster {
             let key = format!("{}{name}", self.folder);
             conditions.push(Condition::Revision(host.revision).to_json(&key));
             let mut record = host.record.clone();
-            edit(name, &mut record.marks);
-            record.on_operator_action(self.now);
+            edit(name, &mut record);
             if record != host.record {
                 operations.push(put_fact(&key, &record, RECORD_TTL)?);
             }

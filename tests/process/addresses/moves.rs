@@ -39,6 +39,17 @@ impl Site {
         self.lan.switch.run(script)
     }
 
+    /// Lets the program fail on host1 until that is a crash loop, and then repairs it.
+    fn crash_repeatedly(&self) {
+        self.run("touch host1.broken");
+        wait_until("a crash loop", || {
+            assert_eq!(self.hosts[0].keva("host1", &self.arguments).exit_code(), Some(1));
+            let text = self.run("keva get _services/s/host1");
+            serde_json::from_str::<Record>(&text).expect("a record").failures.len() == CRASH_LOOP_FAILURES
+        });
+        self.run("rm host1.broken");
+    }
+
     #[track_caller]
     fn await_view(&self, part: &str) {
         wait_until(part, || self.run("keva services 2>&1 | tr -s ' '").contains(part));
@@ -73,20 +84,24 @@ fn a_move_passes_other_waiters_and_a_failed_one_is_taken_back() {
 }
 
 #[test]
+fn a_move_to_a_host_that_has_stopped_in_a_crash_loop_is_refused() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    site.crash_repeatedly();
+    let _second = site.start(2, "active");
+    let mut mover = site.lan.switch.keva("move", "service move s host1 --wait 10h");
+    assert_eq!(mover.exit_code(), Some(1));
+    assert!(mover.text().starts_with("keva: s: ") && !mover.text().contains("cancelled"), "{}", mover.text());
+}
+
+#[test]
 fn a_service_moves_to_and_from_a_host_right_after_its_crash_loop() {
     let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
-    site.run("touch host1.broken");
-    wait_until("a crash loop", || {
-        assert_eq!(site.hosts[0].keva("host1", &site.arguments).exit_code(), Some(1));
-        let record: Record = serde_json::from_str(&site.run("keva get _services/s/host1")).expect("a record");
-        record.failures.len() == CRASH_LOOP_FAILURES
-    });
-    site.run("rm host1.broken");
+    site.crash_repeatedly();
     let _second = site.start(2, "active");
     let _third = site.start(3, "ready");
     let mut first = site.hosts[0].keva("host1", &site.arguments);
     site.lan.await_waiter("host1");
-    assert!(!site.run("keva keys _services/").contains("host1:"), "it holds its report back");
+    assert!(!site.run("keva get --prefix _services/s/host1").contains("waiting"), "it holds its report back");
 
     assert_eq!(site.run("keva service move s host1"), "s: moved from host2 to host1\n");
     assert_eq!(site.run("keva drain host1"), "s: moved from host1 to host3\n");

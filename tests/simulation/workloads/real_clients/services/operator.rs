@@ -32,11 +32,16 @@ pub(super) fn operate(host: &SimHost, mut client: Client, order: Order, shared: 
 
 fn pursue(host: &SimHost, client: &mut Client, order: Order) -> Result<Progress, Error> {
     let target = order.target.to_string();
-    let mut placement =
-        match Placement::prepare(&mut client.call(), order.goal, Service::Worker.name(), &target)? {
-            Ok(placement) => placement,
-            Err(reason) => return Ok(Progress::Failed(reason)),
-        };
+    let mut placement = match Placement::prepare(
+        &mut client.call(),
+        order.goal,
+        Service::Worker.name(),
+        &target,
+        order.wait,
+    )? {
+        Ok(placement) => placement,
+        Err(reason) => return Ok(Progress::Failed(reason)),
+    };
 
     let deadline = host.now() + order.wait;
     loop {
