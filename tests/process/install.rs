@@ -88,6 +88,10 @@ fn only_a_change_restarts_the_service() {
         host.run("systemctl is-enabled keva-web");
     }
 
+    let output =
+        host.run(&format!("chmod 644 /etc/keva-web.access; {install}; stat -c %a /etc/keva-web.access"));
+    assert!(output.ends_with("\n600\n"), "{output}");
+
     host.run("keva access add new --write web/ --write _services/web/");
     for option in ["--access-file new.access", "--stale"] {
         let old = host.wrapper_id();
@@ -147,7 +151,9 @@ fn an_equal_installation_does_not_hide_a_failed_start_and_its_advice_works() {
     assert_eq!(host.outcome(install).0, 1);
     wait_until("the service flaps", || host.run("keva services web").contains("flapping"));
     host.run("keva put web/lock other --if-absent --wait 1m");
-    wait_until("the host waits", || host.run("journalctl -u keva-web").contains("waiting for it"));
+    let node = host.cluster.client_address(0);
+    let read_queue = format!("curl -sSfK root.access '{node}/v1/storage/key/web/lock?waiters'");
+    wait_until("the host waits", || host.run(&read_queue).contains("host1"));
     host.run("touch /repaired");
 
     let wrapper = host.wrapper_id();

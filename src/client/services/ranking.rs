@@ -172,17 +172,17 @@ mod tests {
     fn a_look_says_before_its_last_read_whether_a_waiter_may_have_a_higher_rank() {
         let head =
             "HTTP/1.1 200 OK\r\nConnection: close\r\nKeva-Node: a\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT";
+        let process = format!("web1:2:{:032x}", 7);
         for (preferred, marks, expected_reads) in [
             (None, json!({}), None),
             (Some("web10"), json!({}), None),
             (Some("web1"), json!({}), Some(0)),
-            (None, json!({"chosen": "web1"}), Some(1)),
+            (None, json!({"chosen": process}), Some(1)),
             (None, json!({"chosen": "an earlier process"}), None),
             (None, json!({"drained_at": 1}), None),
         ] {
-            let RosterHost { record, reports, .. } = host("web1", true, &marks);
-            let report_name = format!("web1:2:{:032x}", 7);
-            let keys = [("web1", json!(record)), (&report_name, json!(reports[0]))].map(
+            let RosterHost { record, reports, .. } = host(&process, true, &marks);
+            let keys = [("web1", json!(record)), (&process, json!(reports[0]))].map(
                 |(name, fact)| json!({"key": format!("_services/s/{name}"), "revision": 1, "value": fact.to_string()}),
             );
             let system = FakeHost::default();
