@@ -311,6 +311,7 @@ impl Record {
         }
     }
 
+    /// Records a failure. In a crash loop, the host then reports rarely again.
     pub(crate) fn on_failure(&mut self, at: u64) {
         self.failures.push(at);
         self.failures.drain(..self.failures.len().saturating_sub(CRASH_LOOP_FAILURES));

@@ -132,7 +132,8 @@ pub struct Lock {
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration_or_zero, requires = "check")]
     check_start: Duration,
 
-    /// Wait for the lock only while this shell command succeeds; it has the timing options of --check, but keeps its interval while it fails
+    /// Wait for the lock only while this shell command succeeds; it has the timing options of --check, but keeps
+    /// its interval while it fails
     #[arg(long, value_name = "COMMAND", value_parser = shell_script, conflicts_with = "slots")]
     ready: Option<String>,
 

@@ -36,8 +36,8 @@ use crate::client::shutdown::{CommandStage, Shutdown};
 /// How often a holder checks whether it must give way to a waiting host of higher priority, such as the one that
 /// `--prefer` names. It must poll, because the lock's queue cannot be watched.
 pub const RANK_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a new holder waits to learn whether it must give way, unless [`TenureFacts::may_be_outranked`]. Few
-/// services use ranks, so the wait must hardly delay a takeover.
+/// How long a new holder waits to learn whether it must give way, unless [`TenureFacts::may_be_outranked`]. That is
+/// rare, so the wait must hardly delay a takeover.
 const FIRST_LOOK_TIME: Duration = Duration::from_secs(1);
 /// The default of `--grace` (the time from SIGTERM to SIGKILL) for a planned move of the service to another host. It
 /// equals systemd's default stop timeout.

@@ -7,11 +7,11 @@
 //! | `reporter` | when record and report are written and renewed |
 //! | `roster` | the records and reports of all hosts, and the operator's marks in them |
 //! | `ranking` | whether a holder must give way |
-//! | `fresh_start` | what an installation changes in its host's record |
+//! | `installation` | what an installation changes in its host's record |
 //! | `placement`, `reading` | the operator's commands: move, drain and undrain |
 //! | `query` | `GET /v1/services` |
 
-mod fresh_start;
+mod installation;
 mod own_status;
 mod placement;
 mod query;

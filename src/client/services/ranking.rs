@@ -182,14 +182,11 @@ mod tests {
             (None, json!({"drained_at": 1}), None),
         ] {
             let RosterHost { record, reports, .. } = host(&process, true, &marks);
-            let keys = [("web1", json!(record)), (&process, json!(reports[0]))].map(
-                |(name, fact)| json!({"key": format!("_services/s/{name}"), "revision": 1, "value": fact.to_string()}),
-            );
+            let key = |name: &str, fact: Value| json!({"key": format!("_services/s/{name}"), "revision": 1, "value": fact.to_string()});
+            let keys = [key("web1", json!(record)), key(&process, json!(reports[0]))];
+            let body = json!({"revision": 1, "keys": keys, "waiters": []});
             let system = FakeHost::default();
-            system.reply(
-                &[A],
-                &format!("{head}\r\n\r\n{}", json!({"revision": 1, "keys": keys, "waiters": []})),
-            );
+            system.reply(&[A], &format!("{head}\r\n\r\n{body}"));
 
             let preference = preferred.map(|name| Preference::new("web10", name, Duration::ZERO));
             let service = Some(String::from("s"));

@@ -36,7 +36,8 @@ pub(super) fn warn_of_leftover_guards(service: &ServiceName, members: &[String])
     if !units.is_empty() {
         warn(&format!(
             "these units stay disabled and blocked, because another host may run them: {}. To use them without \
-             Keva, you must start their mounts and enable their services again. First free them; run as root: rm {} && systemctl daemon-reload",
+             Keva, free them, start their mounts, and enable their services. To free them, run as root: rm {} && \
+             systemctl daemon-reload",
             units.join(", "),
             paths.join(" ")
         ));

@@ -18,7 +18,7 @@ use crate::util::text::for_terminal;
 
 /// How long `keva service install` waits for the cluster to show this host as active or ready.
 const START_TIMEOUT: Duration = Duration::from_secs(2 * 60);
-/// How long it waits while the host is sick. That usually lasts until the operator repairs something.
+/// The shorter limit of that wait if the host is sick, which usually lasts until the operator repairs something.
 const SICK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time that each `--unit` adds to the wait for the service to start. It is systemd's default start timeout.
 const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(90);
