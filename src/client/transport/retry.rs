@@ -25,8 +25,9 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 const BODY_BYTES_PER_SECOND: usize = 1 << 20;
 /// The longest extra time that the client waits for a reply after the node's own timeout has passed.
 const GRACE_MAX: Duration = Duration::from_secs(2);
-/// The statuses for "no leader" and "no reply from the leader in time".
-const LEADERLESS: [u16; 2] = [503, 504];
+/// The statuses of a node that cannot get a request confirmed. They do not tell why: nodes may be down, or only full or
+/// slow.
+const UNCONFIRMED: [u16; 2] = [503, 504];
 
 /// How long the requests of one `Call` are retried.
 #[derive(Clone, Copy, Debug)]
@@ -297,10 +298,10 @@ impl RetryState {
             self.full_count += 1;
         }
 
-        let is_leaderless =
-            LEADERLESS.contains(&status) && !reply.is_foreign() && !reply.is_out_of_connections();
-        let text_in_doubt = if is_leaderless {
-            String::from("no majority of the nodes answers")
+        let is_unconfirmed =
+            UNCONFIRMED.contains(&status) && !reply.is_foreign() && !reply.is_out_of_connections();
+        let text_in_doubt = if is_unconfirmed {
+            String::from("no majority of the nodes has confirmed the request")
         } else if reply.is_from_web_server() {
             reply.reason()
         } else {

@@ -170,7 +170,8 @@ fn a_failure_says_whether_anything_was_changed() {
         let nodes = [FakeNode::start(&[reply]), FakeNode::start(&[no_effect.as_str(); 20])];
         let failure =
             client(&[&nodes[0], &nodes[1]], 1000).call().fetch(write()).expect_err("all nodes fail");
-        let end = "unknown; 127.0.0.1:PORT: no majority of the nodes answers; see keva status";
+        let end =
+            "unknown; 127.0.0.1:PORT: no majority of the nodes has confirmed the request; see keva status";
         let port = nodes[1].address().rsplit(':').next().expect("a port");
         assert!(failure.to_string().ends_with(&end.replace("PORT", port)), "{failure}");
     }
