@@ -55,6 +55,22 @@ impl Unit {
         words
     }
 
+    /// The words of each command of `ExecStart=`, beginning with the path of its program. `systemctl` prints no quotes
+    /// here, so the script of a shell is split into words too.
+    pub(in crate::cli) fn start_commands(&self) -> Vec<Vec<&str>> {
+        let mut commands = Vec::new();
+        for line in self.text("ExecStart").lines() {
+            let fields = line.trim_start_matches("{ path=");
+            let (program, fields) = fields.split_once(" ; argv[]=").unwrap_or((fields, ""));
+            let arguments =
+                fields.rsplit_once(" ; ignore_errors=").map_or(fields, |(arguments, _)| arguments);
+            let mut words = vec![program];
+            words.extend(arguments.split(' ').skip(1));
+            commands.push(words);
+        }
+        commands
+    }
+
     /// Reads the unit's own file, and then its drop-ins, in the order in which systemd applies them.
     pub(in crate::cli) fn read_files(&self) -> Vec<UnitFile> {
         let mut files = vec![UnitFile::read(self.text("FragmentPath"))];
@@ -146,6 +162,13 @@ mod tests {
             assert_eq!((unit.is_up(), unit.is_down()), (is_up, is_down), "{unit:?}");
         }
         assert!(Unit::parse("").is_none());
+    }
+
+    #[test]
+    fn a_command_begins_with_the_path_of_its_program() {
+        let command = "ExecStart={ path=/my bin/sh ; argv[]=sh -c a ; b ; ignore_errors=no ; pid=0 }";
+        let unit = Unit::parse(&format!("ActiveState=active\n{command}\n{command}")).expect("it has a state");
+        assert_eq!(unit.start_commands(), [["/my bin/sh", "-c", "a", ";", "b"]; 2]);
     }
 
     #[test]

@@ -3,14 +3,10 @@
 //! A hazard is a refusal only for a unit that is new to its service. An installed group must keep running, so it gets
 //! the same text as a warning.
 
-use std::path::Path;
-
-use crate::cli::lock::group::rules::{CONTAINER_CLIENTS, GroupFacts, Member, guard_name, own_instances};
+use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name, own_instances};
+use crate::cli::mistakes::delegated::{CONTAINER_STARTS, is_container_client};
 use crate::cli::systemd::unit::Unit;
 use crate::cli::systemd::unit_file::UnitFile;
-
-/// The commands of a container client that start a container.
-const STARTING_COMMANDS: [&str; 3] = ["up", "run", "start"];
 
 /// What is wrong with a unit, and the remedy.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
@@ -75,10 +71,10 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member) -> Vec<Hazard> {
 /// Whether a unit starts a container that it does not watch, does not remove, or that its engine starts at boot.
 fn has_loose_container(unit: &Unit) -> bool {
     let is_supervised = unit.text("RemainAfterExit") != "yes" && !unit.text("ExecStopPost").is_empty();
-    for command in unit.text("ExecStart").lines() {
-        let words = container_arguments(command);
+    for command in unit.start_commands() {
+        let words = container_arguments(&command);
         let has_policy = words.windows(2).any(|pair| pair[0] == "--restart" && pair[1] != "no");
-        if words.iter().any(|word| STARTING_COMMANDS.contains(word)) && (has_policy || !is_supervised) {
+        if words.iter().any(|word| CONTAINER_STARTS.contains(word)) && (has_policy || !is_supervised) {
             return true;
         }
     }
@@ -86,14 +82,15 @@ fn has_loose_container(unit: &Unit) -> bool {
 }
 
 /// The words of a command from its first container client on. A shell or `env` may come before that.
-fn container_arguments(command: &str) -> Vec<&str> {
-    let words: Vec<&str> = command.split([' ', '=', ';']).collect();
-    for (position, pair) in words.windows(2).enumerate() {
-        let has_name = CONTAINER_CLIENTS.iter().any(|client| Path::new(pair[1]).ends_with(client));
+fn container_arguments<'a>(command: &[&'a str]) -> Vec<&'a str> {
+    let words: Vec<&str> = command.iter().flat_map(|word| word.split(['=', ';'])).collect();
+    let mut previous = "";
+    for (position, word) in words.iter().enumerate() {
         // A directory or a user may have such a name too.
-        if has_name && !matches!(pair[0], "cd" | "-u") {
-            return words[position + 1..].to_vec();
+        if is_container_client(word) && !matches!(previous, "cd" | "-u") {
+            return words[position..].to_vec();
         }
+        previous = word;
     }
     Vec::new()
 }
@@ -135,7 +132,7 @@ mod tests {
             for command in commands {
                 let program = command.split(' ').next().unwrap_or_default();
                 text += &format!(
-                    "\nExecStart={{ path={program} ; argv[]={command} ; start_time=[n/a] ; pid=0 }}"
+                    "\nExecStart={{ path={program} ; argv[]={command} ; ignore_errors=no ; pid=0 }}"
                 );
             }
             let unit = Unit::parse(&text).expect("it has a state");

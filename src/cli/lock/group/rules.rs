@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use crate::cli::lock::group::disks::mount_reserved_by;
+use crate::cli::mistakes::delegated::is_container_client;
 use crate::cli::systemd::unit::{Unit, kind_of};
 use crate::cli::systemd::unit_file::UnitFile;
 
@@ -26,8 +27,6 @@ const ESSENTIAL_UNITS: [&str; 15] = [
     "systemd-networkd",
     "systemd-resolved",
 ];
-/// The programs whose containers run outside the unit that has started them.
-pub(super) const CONTAINER_CLIENTS: [&str; 4] = ["docker", "docker-compose", "podman", "podman-compose"];
 /// The directories of the units that packages bring.
 const PACKAGE_DIRECTORIES: [&str; 2] = ["/lib/", "/usr/lib/"];
 /// The end of the path of the guard that users of `packaged.service` write by hand.
@@ -262,9 +261,7 @@ fn check_unit(unit: &Unit) -> Result<(), GroupRefusal> {
 
 /// Whether a service only runs the client of a container engine, so that killing it would not stop the container.
 fn may_leave_container(unit: &Unit) -> bool {
-    let mut programs =
-        unit.text("ExecStart").split(' ').filter_map(|word| word.strip_prefix("path=")?.rsplit('/').next());
-    let runs_client = programs.any(|program| CONTAINER_CLIENTS.contains(&program));
+    let runs_client = unit.start_commands().iter().any(|words| is_container_client(words[0]));
     runs_client && unit.text("Type") != "oneshot" && unit.text("ExecStopPost").is_empty()
 }
 
@@ -363,7 +360,7 @@ pub(super) mod tests {
             ("app.service", "LoadState=masked", GroupRefusal::NotLoaded),
             ("app.service", "Type=oneshot", GroupRefusal::Oneshot),
             ("app.service", "Type=oneshot TriggeredBy=app.timer", GroupRefusal::TimerJob),
-            ("app.service", "ExecStart=path=/usr/bin/docker", GroupRefusal::Container),
+            ("app.service", "ExecStart=/usr/bin/docker", GroupRefusal::Container),
             ("data.mount", "FragmentPath=", GroupRefusal::MissingMount),
         ] {
             let facts = group(&[&format!("Id={name} {properties}")]);
