@@ -3,6 +3,7 @@
 //! `systemctl disable` would remove those, but also the unit's aliases, and the link to a unit file that is elsewhere.
 
 use std::fs;
+use std::iter::once;
 use std::path::PathBuf;
 
 use crate::cli::failure::Failure;
@@ -20,7 +21,7 @@ pub(in crate::cli) fn start_links(unit: &Unit, systemctl: Systemctl<'_>) -> Resu
         return Ok(own);
     }
     let mut links = Vec::new();
-    for file in unit.read_files() {
+    for file in once(unit.read_own_file()).chain(unit.read_drop_ins()) {
         for name in file.values("Also").flat_map(str::split_whitespace) {
             // systemctl shows neither a template nor a name with a specifier.
             if !name.contains('%') && !name.contains("@.") {

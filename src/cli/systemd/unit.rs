@@ -71,13 +71,11 @@ impl Unit {
         commands
     }
 
-    /// Reads the unit's own file, and then its drop-ins, in the order in which systemd applies them.
-    pub(in crate::cli) fn read_files(&self) -> Vec<UnitFile> {
-        let mut files = vec![UnitFile::read(self.text("FragmentPath"))];
-        files.extend(self.read_drop_ins());
-        files
+    pub(in crate::cli) fn read_own_file(&self) -> UnitFile {
+        UnitFile::read(self.text("FragmentPath"))
     }
 
+    /// Reads the unit's drop-ins, in the order in which systemd applies them.
     pub(in crate::cli) fn read_drop_ins(&self) -> Vec<UnitFile> {
         self.list("DropInPaths").iter().map(|path| UnitFile::read(path)).collect()
     }

@@ -1,6 +1,7 @@
 //! Reads unit files and drop-ins, for the few settings that `systemctl show` does not print.
 
 use std::fs;
+use std::iter::once;
 
 /// The settings of one file, in their order.
 pub(in crate::cli) struct UnitFile {
@@ -36,6 +37,15 @@ impl UnitFile {
     pub(in crate::cli) fn values(&self, setting: &str) -> impl DoubleEndedIterator<Item = &str> {
         self.settings().filter(move |(name, _)| *name == setting).map(|(_, value)| value)
     }
+}
+
+/// The value that a setting has after a unit's own file and these drop-ins.
+pub(in crate::cli) fn last_value<'a>(
+    setting: &'a str,
+    own_file: &'a UnitFile,
+    drop_ins: impl IntoIterator<Item = &'a UnitFile>,
+) -> Option<&'a str> {
+    once(own_file).chain(drop_ins).flat_map(|file| file.values(setting)).last()
 }
 
 #[cfg(test)]

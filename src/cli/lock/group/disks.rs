@@ -18,12 +18,12 @@ pub(super) fn mount_reserved_by(unit: &str) -> Option<String> {
 }
 
 /// The block device of a mount unit, without symbolic links if it exists. `None` for other units and sources.
-pub(super) fn device_of(unit: &Unit) -> Option<PathBuf> {
+///
+/// The unit's files have the source as it was configured. While a directory or an image file is mounted, the unit's
+/// property names the device below it instead.
+pub(super) fn device_of(unit: &Unit, configured_source: Option<&str>) -> Option<PathBuf> {
     unit.mount_point()?;
-    // While a directory or an image file is mounted, the property names the device below it.
-    let files = unit.read_files();
-    let configured = files.iter().flat_map(|file| file.values("What")).next_back();
-    let source = Path::new(configured.unwrap_or(unit.text("What")));
+    let source = Path::new(configured_source.unwrap_or(unit.text("What")));
     // Other sources are not touched: any access to a dead NFS mount hangs.
     if !source.starts_with("/dev") || source.is_dir() {
         return None;
@@ -60,8 +60,6 @@ pub(super) fn unprotected_warning(mount: &Unit, device: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-
     use super::*;
 
     fn mount(properties: &str) -> Unit {
@@ -84,8 +82,7 @@ mod tests {
 
     #[test]
     fn the_configured_source_decides_whether_a_mount_has_a_device() {
-        let file = tempfile::NamedTempFile::new().expect("there is space");
-        let unit = mount(&format!("What=/dev/sda1\nFragmentPath={}", file.path().display()));
+        let unit = mount("What=/dev/sda1");
         for (source, device) in [
             ("/dev/missing", Some("/dev/missing")),
             ("/dev/../dev/null", Some("/dev/null")),
@@ -93,8 +90,7 @@ mod tests {
             ("/dev", None),
             ("server:/share", None),
         ] {
-            fs::write(&file, format!("[Mount]\nWhat={source}\n")).expect("there is space");
-            assert_eq!(device_of(&unit), device.map(PathBuf::from), "{source}");
+            assert_eq!(device_of(&unit, Some(source)), device.map(PathBuf::from), "{source}");
         }
     }
 }

@@ -35,7 +35,7 @@ pub(super) enum Hazard {
 }
 
 /// The hazards of one member of a group.
-pub(super) fn find_hazards(group: &GroupFacts, member: &Member) -> Vec<Hazard> {
+pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool) -> Vec<Hazard> {
     let unit = member.unit.name().to_owned();
     let mut hazards = Vec::new();
     if has_loose_container(&member.unit) {
@@ -61,7 +61,7 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member) -> Vec<Hazard> {
     let last_restart = later.iter().rev().find_map(|file| Some((file, file.values("Restart").next_back()?)));
     if let Some((file, policy)) = last_restart
         && policy != "no"
-        && !group.has_check
+        && !has_check
     {
         hazards.push(Hazard::Restart { unit, path: file.path.clone() });
     }
@@ -110,7 +110,7 @@ mod tests {
     use crate::cli::lock::group::rules::tests::group;
 
     fn hazards_of(facts: &GroupFacts) -> Vec<Hazard> {
-        facts.members.iter().flat_map(|member| find_hazards(facts, member)).collect()
+        facts.members.iter().flat_map(|member| find_hazards(facts, member, false)).collect()
     }
 
     #[test]
@@ -173,10 +173,10 @@ mod tests {
             (&[("/a/override.conf", "ConditionHost=")], true, 1),
             (&[("/a/override.conf", "ConditionHost=a")], false, 0),
         ] {
-            let mut facts = GroupFacts { has_check, ..group(&["Id=a.service"]) };
+            let mut facts = group(&["Id=a.service"]);
             facts.members[0].drop_ins =
                 drop_ins.iter().map(|(path, text)| UnitFile::parse(path, text)).collect();
-            assert_eq!(hazards_of(&facts).len(), count, "{drop_ins:?}");
+            assert_eq!(find_hazards(&facts, &facts.members[0], has_check).len(), count, "{drop_ins:?}");
         }
     }
 }

@@ -5,14 +5,14 @@ use std::env;
 use std::path::PathBuf;
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::group::directory::{DIRECTORY_PREFIX, GroupDirectory, Marker};
+use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::disks::device_of;
 use crate::cli::lock::group::hazards::find_hazards;
-use crate::cli::lock::group::rules::{GroupFacts, GuardFile, Member, guard_name};
+use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name};
 use crate::cli::systemd::start_links::start_links;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::{Unit, kind_of};
-use crate::cli::systemd::unit_file::UnitFile;
+use crate::cli::systemd::unit_file::last_value;
 use crate::cli::systemd::{BOOT_TARGET, unit_path};
 use crate::cli::terminal::output::warn;
 
@@ -56,11 +56,6 @@ fn guard_text(service: &str, unit: &Unit) -> String {
     text
 }
 
-/// The service to whose lock the path of a condition ties its unit.
-fn guarding_service(path: &str) -> Option<&str> {
-    path.strip_prefix(DIRECTORY_PREFIX)?.strip_suffix("/held")
-}
-
 /// The check before an installation. It fails with the first refusal.
 pub(super) fn inspect(
     service: &str,
@@ -68,17 +63,17 @@ pub(super) fn inspect(
     has_check: bool,
     systemctl: Systemctl<'_>,
 ) -> Result<Inspection, Failure> {
-    let facts = GroupFacts { has_check, ..read_facts(service, units, systemctl)? };
+    let facts = read_facts(service, units, systemctl)?;
     facts.check_installable().map_err(Failure::usage)?;
 
     let mut inspection = Inspection {
-        warnings: facts.warnings(),
+        warnings: facts.warnings(has_check),
         dangers: facts.unprotected_disks(),
         ..Inspection::default()
     };
     for member in &facts.members {
-        for hazard in find_hazards(&facts, member) {
-            if member.guards.is_empty() {
+        for hazard in find_hazards(&facts, member, has_check) {
+            if member.guards().is_empty() {
                 return Err(Failure::usage(hazard));
             }
             inspection.dangers.push(hazard.to_string());
@@ -129,26 +124,11 @@ fn read_facts(service: &str, units: &[String], systemctl: Systemctl<'_>) -> Resu
                 required_mounts.push(systemctl.show(&required)?);
             }
         }
+        let own_file = unit.read_own_file();
         let drop_ins = unit.read_drop_ins();
-        members.push(Member {
-            guards: find_guards(&drop_ins),
-            drop_ins,
-            device: device_of(&unit),
-            unit,
-            required_mounts,
-        });
+        let device = device_of(&unit, last_value("What", &own_file, &drop_ins));
+        members.push(Member { unit, drop_ins, device, required_mounts });
     }
     let own_paths = [env::current_dir(), env::current_exe()].into_iter().flatten().collect();
-    Ok(GroupFacts { service: service.to_owned(), members, own_paths, has_check: false })
-}
-
-/// Finds the guards among the drop-ins that systemd has loaded. `systemctl show` cannot print conditions.
-fn find_guards(drop_ins: &[UnitFile]) -> Vec<GuardFile> {
-    let mut guards = Vec::new();
-    for file in drop_ins {
-        for service in file.values("ConditionPathExists").filter_map(guarding_service) {
-            guards.push(GuardFile { path: file.path.clone(), service: service.to_owned() });
-        }
-    }
-    guards
+    Ok(GroupFacts { service: service.to_owned(), members, own_paths })
 }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::cli::lock::group::directory::DIRECTORY_PREFIX;
 use crate::cli::lock::group::disks::mount_reserved_by;
 use crate::cli::mistakes::delegated::is_container_client;
 use crate::cli::systemd::unit::{Unit, kind_of};
@@ -113,20 +114,33 @@ pub(super) enum GroupRefusal {
 }
 
 /// A drop-in that ties a unit to the lock of a service.
-pub(super) struct GuardFile {
-    pub(super) path: String,
-    pub(super) service: String,
+pub(super) struct GuardFile<'a> {
+    path: &'a str,
+    service: &'a str,
 }
 
 /// A listed unit.
 pub(super) struct Member {
     pub(super) unit: Unit,
-    pub(super) guards: Vec<GuardFile>,
+    /// The drop-ins that systemd has loaded, in the order in which it applies them.
     pub(super) drop_ins: Vec<UnitFile>,
     /// The block device, if the unit is a mount that has one.
     pub(super) device: Option<PathBuf>,
     /// The mounts that systemd starts for this unit.
     pub(super) required_mounts: Vec<Unit>,
+}
+
+impl Member {
+    /// The guards among the drop-ins. `systemctl show` cannot print conditions.
+    pub(super) fn guards(&self) -> Vec<GuardFile<'_>> {
+        let mut guards = Vec::new();
+        for file in &self.drop_ins {
+            for service in file.values("ConditionPathExists").filter_map(guarding_service) {
+                guards.push(GuardFile { path: &file.path, service });
+            }
+        }
+        guards
+    }
 }
 
 /// What is known about a group on this host.
@@ -135,8 +149,6 @@ pub(super) struct GroupFacts {
     pub(super) members: Vec<Member>,
     /// The working directory and the program of this process.
     pub(super) own_paths: Vec<PathBuf>,
-    /// Whether the service has a `--check`.
-    pub(super) has_check: bool,
 }
 
 impl GroupFacts {
@@ -144,7 +156,7 @@ impl GroupFacts {
     pub(super) fn check_runnable(&self) -> Result<(), GroupRefusal> {
         for member in &self.members {
             self.check_member(member)?;
-            if member.guards.is_empty() {
+            if member.guards().is_empty() {
                 return Err(GroupRefusal::Unguarded(member.unit.name().to_owned()));
             }
         }
@@ -164,10 +176,10 @@ impl GroupFacts {
 
     fn check_member(&self, member: &Member) -> Result<(), GroupRefusal> {
         check_unit(&member.unit)?;
-        for guard in &member.guards {
+        for guard in member.guards() {
             let unit = member.unit.name().to_owned();
-            let service = guard.service.clone();
-            let path = guard.path.clone();
+            let service = guard.service.to_owned();
+            let path = guard.path.to_owned();
             if path.ends_with(HANDWRITTEN_GUARD) {
                 return Err(GroupRefusal::HandwrittenGuard { unit, service, path });
             }
@@ -213,6 +225,11 @@ impl GroupFacts {
 /// The file name of the guards of a service.
 pub(super) fn guard_name(service: &str) -> String {
     format!("keva-{service}.conf")
+}
+
+/// The service to whose lock the path of a condition ties its unit.
+fn guarding_service(path: &str) -> Option<&str> {
+    path.strip_prefix(DIRECTORY_PREFIX)?.strip_suffix("/held")
 }
 
 /// The instances of its own name for which a unit stands, as `postfix.service` does for `postfix@-.service`.
@@ -338,14 +355,9 @@ pub(super) mod tests {
         let member = |properties: &&str| {
             let unit = unit(properties);
             let device = unit.list("What").first().map(PathBuf::from);
-            Member { unit, device, guards: vec![], drop_ins: vec![], required_mounts: vec![] }
+            Member { unit, device, drop_ins: vec![], required_mounts: vec![] }
         };
-        GroupFacts {
-            service: "web".into(),
-            members: units.iter().map(member).collect(),
-            own_paths: vec![],
-            has_check: false,
-        }
+        GroupFacts { service: "web".into(), members: units.iter().map(member).collect(), own_paths: vec![] }
     }
 
     #[test]
@@ -427,7 +439,8 @@ pub(super) mod tests {
     fn a_unit_runs_only_with_the_guard_of_its_own_service() {
         let check = |path: &str, service: &str| {
             let mut facts = group(&[APP]);
-            facts.members[0].guards.push(GuardFile { path: path.into(), service: service.into() });
+            let text = format!("ConditionPathExists={DIRECTORY_PREFIX}{service}/held");
+            facts.members[0].drop_ins.push(UnitFile::parse(path, &text));
             facts.check_runnable()
         };
         assert_eq!(check("/a/keva-web.conf", "web"), Ok(()));
@@ -439,7 +452,7 @@ pub(super) mod tests {
     #[test]
     fn a_reservation_needs_its_mount_and_gets_no_warning() {
         let facts = group(&[RESERVER, MOUNT]);
-        assert_eq!((facts.check_installable(), facts.warnings()), (Ok(()), vec![]));
+        assert_eq!((facts.check_installable(), facts.warnings(false)), (Ok(()), vec![]));
         assert!(matches!(group(&[MOUNT, RESERVER]).check_installable(), Err(GroupRefusal::Order { .. })));
         let result = group(&[RESERVER, "Id=date.mount Where=/date"]).check_installable();
         assert_eq!(result, Err(GroupRefusal::UnmatchedReserver("keva-scsi@data.service".into())));

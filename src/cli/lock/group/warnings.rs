@@ -24,10 +24,10 @@ impl GroupFacts {
     }
 
     /// Describes what is allowed, but often a mistake.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self, has_check: bool) -> Vec<String> {
         let mut warnings = Vec::new();
         for Member { unit, .. } in &self.members {
-            self.add_warnings(unit, &mut warnings);
+            self.add_warnings(unit, has_check, &mut warnings);
         }
         if let Some(mount_point) = self.members.last().and_then(|member| member.unit.mount_point())
             && self.members.iter().any(|member| member.unit.is_service() && !is_helper(&member.unit))
@@ -37,7 +37,7 @@ impl GroupFacts {
         warnings
     }
 
-    fn add_warnings(&self, unit: &Unit, warnings: &mut Vec<String>) {
+    fn add_warnings(&self, unit: &Unit, has_check: bool, warnings: &mut Vec<String>) {
         let name = unit.name();
         for trigger in unit.list("TriggeredBy") {
             if kind_of(&trigger) == "timer" && !self.lists(&trigger) {
@@ -62,7 +62,7 @@ impl GroupFacts {
                 warnings.push(format!(
                     "{name} stays active, so its timer cannot start it again; run a job with keva once"
                 ));
-            } else if self.has_check {
+            } else if has_check {
                 warnings.push(format!(
                     "{name} counts as stopped even if its ExecStop= fails; if another unit runs the server, list that"
                 ));
@@ -87,7 +87,6 @@ impl GroupFacts {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::cli::lock::group::rules::tests::{APP, MOUNT, RESERVER, group};
 
     #[test]
@@ -109,9 +108,9 @@ mod tests {
 
     #[test]
     fn likely_mistakes_get_one_warning_each() {
-        assert!(group(&[MOUNT, APP]).warnings().is_empty());
-        let checked = GroupFacts { has_check: true, ..group(&["Id=a.service RemainAfterExit=yes"]) };
-        assert!(!checked.warnings().concat().contains("--check"));
+        assert!(group(&[MOUNT, APP]).warnings(false).is_empty());
+        let checked = group(&["Id=a.service RemainAfterExit=yes"]);
+        assert!(!checked.warnings(true).concat().contains("--check"));
         for (units, advice) in [
             (&[APP, MOUNT][..], "list it before"),
             (&["Id=a.service TriggeredBy=a.timer"], "disable the timer"),
@@ -126,7 +125,7 @@ mod tests {
             (&["Id=a.service RequiredBy=b.service"], "b.service needs a.service"),
             (&["Id=a.service KillMode=process"], "KillMode=mixed"),
         ] {
-            let warnings = group(units).warnings();
+            let warnings = group(units).warnings(false);
             assert!(matches!(&warnings[..], [warning] if warning.contains(advice)), "{warnings:?}");
         }
     }
