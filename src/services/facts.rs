@@ -285,7 +285,12 @@ impl Record {
     }
 
     pub(super) fn recent_failures(&self, now: u64) -> usize {
-        self.failures.iter().filter(|at| now.saturating_sub(**at) < CRASH_LOOP_S).count()
+        self.failures_within(CRASH_LOOP_S, 0, now)
+    }
+
+    /// Counts the failures of the last `seconds`, except those before the time `count_from`.
+    pub(super) fn failures_within(&self, seconds: u64, count_from: u64, now: u64) -> usize {
+        self.failures.iter().filter(|at| **at >= count_from && now.saturating_sub(**at) < seconds).count()
     }
 
     /// Whether this host has failed three times within five minutes.

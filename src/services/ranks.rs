@@ -102,14 +102,11 @@ pub(crate) fn check_fitness(
         return if record.is_flapping(now) { Err(Unfitness::Flapping) } else { Ok(()) };
     }
 
-    let failures_within = |seconds| {
-        record.failures.iter().filter(|at| **at >= count_from && now.saturating_sub(**at) < seconds).count()
-    };
     if has_failed_start {
         Err(Unfitness::FailedStart)
-    } else if failures_within(FLAPPING_GAP_MAX_S) > 0 {
+    } else if record.failures_within(FLAPPING_GAP_MAX_S, count_from, now) > 0 {
         Err(Unfitness::RecentFailure)
-    } else if failures_within(DAY_S) >= CRASH_LOOP_FAILURES {
+    } else if record.failures_within(DAY_S, count_from, now) >= CRASH_LOOP_FAILURES {
         Err(Unfitness::FrequentFailures)
     } else if record.is_flapping(now) {
         Err(Unfitness::Flapping)
