@@ -75,6 +75,22 @@ fn an_override_that_removes_the_guard_is_refused_until_it_is_renamed() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+fn a_unit_that_is_never_killed_ends_with_its_group() {
+    let Some(host) = BootedHost::start() else { return };
+    host.add_unit("own.service", "[Service]\nExecStart=sleep infinity\nExecStop=true\nKillMode=none\n");
+    for verb in ["installed", "unchanged"] {
+        assert!(host.run("keva service install web --unit own").starts_with(verb));
+    }
+
+    let process = host.run("systemctl show --property MainPID --value own");
+    let is_running = format!("test -d /proc/{}", process.trim());
+    host.run(&is_running);
+    host.run("systemctl stop keva-web");
+    assert_eq!(host.outcome(&is_running).0, 1);
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
 fn a_late_unit_makes_no_cycle_and_its_order_needs_no_restart() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web --unit app";

@@ -17,9 +17,9 @@ pub(super) enum Hazard {
     )]
     LooseContainer(String),
     #[error(
-        "{0} has KillMode=none, so it can still run when the next host starts it; give it KillMode=mixed"
+        "'{path}' gives {unit} KillMode=none, so it can still run when the next host starts it; remove that line"
     )]
-    NeverKilled(String),
+    NeverKilled { unit: String, path: String },
     #[error("{unit} starts {instance}, which could then run on a standby; list {instance} instead, or too")]
     UnlistedInstance { unit: String, instance: String },
     #[error(
@@ -41,9 +41,6 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool)
     if has_loose_container(&member.unit) {
         hazards.push(Hazard::LooseContainer(unit.clone()));
     }
-    if member.unit.is_service() && member.unit.text("KillMode") == "none" {
-        hazards.push(Hazard::NeverKilled(unit.clone()));
-    }
     if let Some(instance) = own_instances(&member.unit).into_iter().find(|name| !group.lists(name)) {
         hazards.push(Hazard::UnlistedInstance { unit: unit.clone(), instance });
     }
@@ -58,14 +55,21 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool)
             file_name: file_name(file),
         });
     }
-    let last_restart = later.iter().rev().find_map(|file| Some((file, file.values("Restart").next_back()?)));
-    if let Some((file, policy)) = last_restart
+    if let Some((path, "none")) = last_setting(&later, "KillMode") {
+        hazards.push(Hazard::NeverKilled { unit: unit.clone(), path });
+    }
+    if let Some((path, policy)) = last_setting(&later, "Restart")
         && policy != "no"
         && !has_check
     {
-        hazards.push(Hazard::Restart { unit, path: file.path.clone() });
+        hazards.push(Hazard::Restart { unit, path });
     }
     hazards
+}
+
+/// The path of the last file that has a setting, and the value there.
+fn last_setting<'a>(files: &[&'a UnitFile], setting: &'a str) -> Option<(String, &'a str)> {
+    files.iter().rev().find_map(|file| Some((file.path.clone(), file.values(setting).next_back()?)))
 }
 
 /// Whether a unit starts a container that it does not watch, does not remove, or that its engine starts at boot.
@@ -141,15 +145,6 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_must_at_least_end_the_main_process() {
-        assert_eq!(
-            hazards_of(&group(&["Id=a.service KillMode=none"])),
-            [Hazard::NeverKilled("a.service".into())]
-        );
-        assert_eq!(hazards_of(&group(&["Id=a.service KillMode=process"])), []);
-    }
-
-    #[test]
     fn a_unit_stands_only_for_instances_of_its_own_name() {
         for property in ["Wants", "Requires", "ConsistsOf"] {
             let mail = format!("Id=mail.service {property}=mail@main.service");
@@ -170,6 +165,8 @@ mod tests {
             (&[("/a/override.conf", "Restart=always")], true, 0),
             (&[("/z/10-own.conf", "Restart=always\nConditionHost=")], false, 0),
             (&[("/a/override.conf", "Restart=always"), ("/a/z.conf", "Restart=no")], false, 0),
+            (&[("/a/override.conf", "KillMode=none")], true, 1),
+            (&[("/a/10-own.conf", "KillMode=none"), ("/a/override.conf", "KillMode=process")], false, 0),
             (&[("/a/override.conf", "ConditionHost=")], true, 1),
             (&[("/a/override.conf", "ConditionHost=a")], false, 0),
         ] {

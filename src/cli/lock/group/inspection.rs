@@ -11,7 +11,7 @@ use crate::cli::lock::group::hazards::find_hazards;
 use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name};
 use crate::cli::systemd::start_links::start_links;
 use crate::cli::systemd::systemctl::Systemctl;
-use crate::cli::systemd::unit::{Unit, kind_of};
+use crate::cli::systemd::unit::kind_of;
 use crate::cli::systemd::unit_file::last_value;
 use crate::cli::systemd::{BOOT_TARGET, unit_path};
 use crate::cli::terminal::output::warn;
@@ -44,14 +44,18 @@ pub(in crate::cli) fn guard_path(service: &str, unit: &str) -> PathBuf {
     unit_path(&format!("{unit}.d/{}", guard_name(service)))
 }
 
-fn guard_text(service: &str, unit: &Unit) -> String {
+fn guard_text(service: &str, member: &Member) -> String {
     let mut text = format!(
         "# Written by keva service install. This unit starts only where the service {service} is active.\n\
          [Unit]\nConditionPathExists={}\n",
         GroupDirectory::of(service).path_of(Marker::Held).display()
     );
-    if unit.is_service() {
+    if member.unit.is_service() {
         text += "\n[Service]\nRestart=no\n";
+    }
+    // This is systemd's default. It affects only the processes that `ExecStop=` has left.
+    if member.is_never_killed() {
+        text += "KillMode=control-group\n";
     }
     text
 }
@@ -82,7 +86,7 @@ pub(super) fn inspect(
         let unit = &member.unit;
         let name = unit.name();
         inspection.units.push(name.to_owned());
-        inspection.guards.push((guard_path(service, name), guard_text(service, unit)));
+        inspection.guards.push((guard_path(service, name), guard_text(service, member)));
         inspection.mount_points.extend(unit.mount_point().map(String::from));
         if unit.is_service() {
             let earlier = unit.list("After").into_iter().filter(|name| !facts.lists(name));
@@ -127,7 +131,7 @@ fn read_facts(service: &str, units: &[String], systemctl: Systemctl<'_>) -> Resu
         let own_file = unit.read_own_file();
         let drop_ins = unit.read_drop_ins();
         let device = device_of(&unit, last_value("What", &own_file, &drop_ins));
-        members.push(Member { unit, drop_ins, device, required_mounts });
+        members.push(Member { unit, own_file, drop_ins, device, required_mounts });
     }
     let own_paths = [env::current_dir(), env::current_exe()].into_iter().flatten().collect();
     Ok(GroupFacts { service: service.to_owned(), members, own_paths })

@@ -6,7 +6,7 @@ use crate::cli::lock::group::directory::DIRECTORY_PREFIX;
 use crate::cli::lock::group::disks::mount_reserved_by;
 use crate::cli::mistakes::delegated::is_container_client;
 use crate::cli::systemd::unit::{Unit, kind_of};
-use crate::cli::systemd::unit_file::UnitFile;
+use crate::cli::systemd::unit_file::{UnitFile, last_value};
 
 /// The kinds of units whose state shows whether their work has stopped.
 const KINDS: [&str; 5] = ["service", "mount", "socket", "timer", "path"];
@@ -122,6 +122,7 @@ pub(super) struct GuardFile<'a> {
 /// A listed unit.
 pub(super) struct Member {
     pub(super) unit: Unit,
+    pub(super) own_file: UnitFile,
     /// The drop-ins that systemd has loaded, in the order in which it applies them.
     pub(super) drop_ins: Vec<UnitFile>,
     /// The block device, if the unit is a mount that has one.
@@ -140,6 +141,13 @@ impl Member {
             }
         }
         guards
+    }
+
+    /// Whether the unit has `KillMode=none`, apart from its guards. Its stop then leaves even the main process running.
+    pub(super) fn is_never_killed(&self) -> bool {
+        let guards = self.guards();
+        let others = self.drop_ins.iter().filter(|file| guards.iter().all(|guard| guard.path != file.path));
+        self.unit.is_service() && last_value("KillMode", &self.own_file, others) == Some("none")
     }
 }
 
@@ -355,7 +363,13 @@ pub(super) mod tests {
         let member = |properties: &&str| {
             let unit = unit(properties);
             let device = unit.list("What").first().map(PathBuf::from);
-            Member { unit, device, drop_ins: vec![], required_mounts: vec![] }
+            Member {
+                unit,
+                own_file: UnitFile::parse("", ""),
+                device,
+                drop_ins: vec![],
+                required_mounts: vec![],
+            }
         };
         GroupFacts { service: "web".into(), members: units.iter().map(member).collect(), own_paths: vec![] }
     }
