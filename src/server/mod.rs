@@ -44,6 +44,7 @@ use crate::server::setup::reserve_descriptors;
 use crate::server::system::clock::Clock;
 use crate::server::system::memory::Memory;
 use crate::server::system::signals::Signals;
+use crate::server::system::yielding::YieldBackoff;
 use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
 
@@ -93,8 +94,18 @@ pub(crate) fn run_with<S: NodeStorage>(
     }
 
     let events = Events::with_capacity(POLL_EVENTS_MAX);
-    let mut event_loop =
-        EventLoop { poll, events, tcp, clock, signals, listeners, memory, date_ends_at: Millis(0), node };
+    let mut event_loop = EventLoop {
+        poll,
+        events,
+        tcp,
+        clock,
+        signals,
+        listeners,
+        memory,
+        yield_backoff: YieldBackoff::default(),
+        date_ends_at: Millis(0),
+        node,
+    };
     while !event_loop.is_done() {
         event_loop.turn()?;
     }
@@ -118,6 +129,7 @@ struct EventLoop<S: NodeStorage> {
     signals: Signals,
     listeners: Listeners,
     memory: Memory,
+    yield_backoff: YieldBackoff,
     /// When the wall clock's current second ends.
     date_ends_at: Millis,
     node: Node<S>,
@@ -160,11 +172,9 @@ impl<S: NodeStorage> EventLoop<S> {
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(turn_end, is_making_snapshot);
 
-        // If clients and peers share this processor, yielding lets more requests arrive. Otherwise each turn
-        // would find only one or two requests, and send a whole round of messages for them. On an idle
-        // processor this returns at once.
-        if self.node.is_busy() {
+        if self.node.is_busy() && self.yield_backoff.is_over(turn_end) {
             std::thread::yield_now();
+            self.yield_backoff.on_yield(turn_end, self.clock.elapsed());
         }
         // An interrupted poll returns no events.
         let polled = self.poll.poll(&mut self.events, Some(timeout));

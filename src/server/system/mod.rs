@@ -1,4 +1,4 @@
-//! What the poll loop needs from the operating system: clock, memory, signals and listening sockets.
+//! What the poll loop needs from the operating system: clock, memory, signals, listening sockets and the processor.
 
 pub mod clock;
 pub mod listeners;
@@ -6,3 +6,4 @@ pub(crate) mod memory;
 pub mod signals;
 #[cfg(feature = "tls")]
 pub mod tls_acceptor;
+pub(super) mod yielding;
