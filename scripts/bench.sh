@@ -20,6 +20,9 @@ Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers,services
                        services needs the right to create a user namespace, and takes --wear-seconds.
+                       busy runs only if named, and beside etcd unless you name other stores: writes and
+                       reads at 1, 16 and 64 connections, with each of --neighbors. Takes 120 times
+                       --seconds for each store, and a minute more
                        These run only if named, with or without --beside. All but the last need the right
                        to create a network namespace, in which they drop packets:
                          silent-leader    the pause of a write when the leader loses power or freezes;
@@ -72,6 +75,11 @@ Options:
                          rate    values have 1 MiB, and the nodes share 20 Mbit/s
                          stalls  the leader stalls for 1 s every 10 s
                          busy    four busy threads for each core; runs alone, after the others
+  --neighbors LIST     for busy, some of these [default: all]:
+                         none        an idle host
+                         same-group  two busy loops in the scheduling group of the nodes
+                         own-groups  two busy loops, each in a group of its own; needs Linux's autogroup
+                         large-file  a program writes 1 GiB to the same disk, again and again
   --holders N          for silent-locks: how many commands run at a time [default: 60]
   --connections N      client connections for the throughput [default: 64]
   --value-bytes N      length of the values in bytes [default: 256]
@@ -97,6 +105,7 @@ Examples:
   scripts/bench.sh --beside etcd --only encrypted,slow-link
   scripts/bench.sh --beside etcd --only hand-overs,renewals
   scripts/bench.sh --beside etcd --only silent-leader --rounds 5
+  scripts/bench.sh --only busy --seconds 1
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
 TEXT
@@ -108,7 +117,7 @@ usage_error() {
 }
 
 check_options "$@"
-arguments=() programs=(rust cc) clients=
+arguments=() programs=(rust cc) clients='' is_busy='' is_beside=''
 while (($# > 0)); do
     case $1 in
     --beside)
@@ -116,15 +125,18 @@ while (($# > 0)); do
         if [[ $2 == *etcd* ]]; then programs+=(etcd); fi
         if [[ $2 == *redis* ]]; then programs+=(redis-server); fi
         arguments+=("$1" "$2")
+        is_beside=1
         shift
         ;;
     --beside-keva)
         [[ -f ${2:-} && -x $2 ]] || usage_error "$1 takes the path of a keva program"
+        is_beside=1
         arguments+=("$1" "$(realpath -- "$2")")
         shift
         ;;
     --only)
         if [[ ${2:-} =~ silent-|steadiness ]]; then programs+=(ip nft); fi
+        if [[ ,${2:-}, == *,busy,* ]]; then is_busy=1; fi
         arguments+=("$1")
         ;;
     --clients) clients=1 programs+=(etcd node openssl python3) ;;
@@ -141,6 +153,10 @@ while (($# > 0)); do
 done
 
 if [[ -n $clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
+if [[ -n $is_busy && -z $is_beside ]]; then
+    arguments+=(--beside etcd)
+    programs+=(etcd)
+fi
 if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
 # nft and tc are there, and on Debian only root has it in PATH.
 PATH=$PATH:/usr/sbin

@@ -90,7 +90,7 @@ case_options_of_earlier_releases_are_accepted() {
 api --nodes 3 --seed 1 --seeds 1 --examples 1 --minutes 1
 bench --only size --seconds 1 --idle-seconds 1 --connections 1 --value-bytes 1 --rounds 1 --overwrites 1 --directory .
 bench --overwritten-keys 1 --keys 1 --key-value-bytes 1 --watchers 1 --followers 1 --beside etcd,redis --no-install
-bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --holders 1 --clients
+bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --neighbors none --holders 1 --clients
 chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
@@ -143,6 +143,10 @@ case_options_are_passed_on_to_the_simulator_and_the_benchmark() {
     ends_with 2 scripts/sim.sh --see 1
     ends_with 2 scripts/sim.sh 4711
     ends_with 2 scripts/bench.sh --second 1
+
+    stub etcd ''
+    ends_with 0 scripts/bench.sh --only busy
+    grep -qxF 'bench --locked --quiet --bench load -- --only busy --beside etcd' calls
     (($(wc -l <calls) == 2))
 }
 

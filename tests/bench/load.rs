@@ -7,6 +7,7 @@
 mod amplification;
 mod background;
 mod beside;
+mod busy;
 mod delay_line;
 mod disk;
 mod etcd;
@@ -16,6 +17,7 @@ mod hand_overs;
 mod listing;
 mod lock_client;
 mod memory;
+mod neighbors;
 mod network;
 mod patroni;
 mod protocol;
@@ -100,6 +102,8 @@ enum Part {
     Background,
     /// The time of a verdict on 100 services, and the disk writes of ten idle ones.
     Services,
+    /// The throughput while other programs use the processors or the disk.
+    Busy,
 }
 
 /// The parts that run unless others are named.
@@ -138,6 +142,9 @@ struct Options {
     /// Only these conditions of the steadiness part
     #[arg(long, value_delimiter = ',', value_enum)]
     conditions: Vec<steadiness::Condition>,
+    /// Only these neighbors of the busy part
+    #[arg(long, value_delimiter = ',', value_enum)]
+    neighbors: Vec<neighbors::Neighbor>,
     /// Commands of the silent-locks part that each hold a lock
     #[arg(long, default_value_t = 60)]
     holders: usize,
@@ -231,6 +238,7 @@ fn main() {
             Part::Steadiness => steadiness::steadiness(&options),
             Part::Background => background::background(&options),
             Part::Services => services::services(&options),
+            Part::Busy => busy::busy(&options),
         }
     }
     let arguments: Vec<String> = std::env::args().skip(1).filter(|argument| argument != "--bench").collect();
@@ -269,7 +277,7 @@ fn parts(options: &Options) -> Vec<Part> {
                 .exit();
         }
         let is_compared =
-            matches!(part, Part::Throughput | Part::Encrypted | Part::Memory | Part::Background);
+            matches!(part, Part::Throughput | Part::Encrypted | Part::Memory | Part::Background | Part::Busy);
         if is_beside && !needs_etcd && !is_compared && !NAMESPACE_PARTS.contains(part) {
             let message = "with --beside, --only takes the parts that --help lists for it";
             Options::command().error(ErrorKind::ArgumentConflict, message).exit();
