@@ -7,6 +7,9 @@ unset CDPATH
 # shellcheck source=scripts/tools.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/tools.bash"
 
+# The version of Debian 11, on which many a Raspberry Pi still runs.
+readonly OLDEST_GLIBC=2.31
+
 usage() {
     cat <<'TEXT'
 Usage: scripts/package.sh [OPTIONS]
@@ -26,7 +29,9 @@ Options:
                        root on Debian, with debootstrap. The first time it fetches a compiler, of 2 GB, into
                        target/package/compiler; the program takes some minutes. armhf is ARMv7: a Raspberry Pi 1, Zero
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
-  --architecture NAME  the target architecture, by its Debian name [default: this one]
+  --architecture NAME  the target architecture, by its Debian name [default: this one]. Without --static, a program for
+                       another one is built with your Rust and its target from rustup, and runs on Debian 11 or later.
+                       That needs no root, and makes no image. The first time it fetches Zig from PyPI, with python3
   --no-package         only build the program, and print where it is
   --with-names         keep the names of the functions in the program, for scripts/backtrace.sh
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
@@ -111,13 +116,40 @@ build_static() {
     printf '%s\n' "$compiler/build/$triple/release/keva"
 }
 
-# Builds the program for this machine and prints its path. The result does not depend on the user or the directory.
-build_here() {
+# build_with COMMAND...: runs a command like `cargo build`. The result does not depend on the user or the directory.
+build_with() {
     local cargo=${CARGO_HOME:-$HOME/.cargo}
-    need cc certificates rust >&2
     CARGO_ENCODED_RUSTFLAGS="--remap-path-prefix=$cargo=/cargo"$'\x1f'"--remap-path-prefix=$PWD=/keva"$'\x1f'"-Cstrip=$strip" \
-        KEVA_VERSION=$version cargo build --release --locked --bin keva --target-dir "$target/package/build" >&2
+        KEVA_VERSION=$version "$@" --release --locked --bin keva --target-dir "$target/package/build" >&2
+}
+
+# Builds the program for this machine and prints its path.
+build_here() {
+    need cc certificates rust >&2
+    build_with cargo build
     printf '%s\n' "$target/package/build/release/keva"
+}
+
+# Builds the program for another architecture and prints its path. Zig provides the linker, the C compiler, and the
+# list of glibc's symbols.
+build_foreign() {
+    local zig=$target/package/zig triple
+    case $1 in
+    amd64) triple=x86_64-unknown-linux-gnu ;;
+    arm64) triple=aarch64-unknown-linux-gnu ;;
+    armhf) triple=armv7-unknown-linux-gnueabihf ;;
+    *) usage_error "--architecture knows amd64, arm64 and armhf; $1 needs --program" ;;
+    esac
+    need cc certificates rust >&2
+    if [[ ! -d $(rustc --print target-libdir --target "$triple") ]]; then
+        printf 'package.sh: Rust has no standard library for %s. Run this, and start again:\n' "$1" >&2
+        printf '  rustup target add %s\n' "$triple" >&2
+        exit 2
+    fi
+
+    install_python_tools scripts/package/zig.txt "$zig" >&2
+    CARGO_ZIGBUILD_PYTHON_PATH=$zig/bin/python build_with "$zig/bin/cargo-zigbuild" zigbuild --target "$triple.$OLDEST_GLIBC"
+    printf '%s\n' "$target/package/build/$triple/release/keva"
 }
 
 # The same files, in the same order, give the same bytes.
@@ -135,7 +167,7 @@ make_image() {
     # A static program has no shared libraries.
     mapfile -t shared < <(ldd "$program" 2>/dev/null | sed -n 's:.*[[:space:]]/\([^ ]*\) .*:\1:p')
     if ((${#shared[@]} == 0)) && [[ -n $libraries ]]; then
-        printf 'package.sh: no image: the libraries for %s are not on this machine; see --static\n' "$program" >&2
+        printf 'package.sh: no image for containers: this machine lacks the libraries for %s; --static makes one\n' "$architecture" >&2
         return
     fi
     ((${#shared[@]} == 0)) || pack -C / --dereference -rf "$image/layer.tar" "${shared[@]}"
@@ -292,8 +324,9 @@ out=${out:-$target/package}
 architecture=${architecture:-$(dpkg --print-architecture)}
 if [[ -z $program ]] && $is_static; then
     program=$(build_static "$architecture")
+elif [[ -z $program && $architecture != "$(dpkg --print-architecture)" ]]; then
+    program=$(build_foreign "$architecture")
 elif [[ -z $program ]]; then
-    [[ $architecture == "$(dpkg --print-architecture)" ]] || usage_error "--architecture needs --static or --program"
     program=$(build_here)
 fi
 if ! $is_packaged; then

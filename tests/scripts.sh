@@ -321,6 +321,25 @@ case_a_program_without_a_time_in_its_version_is_packaged() {
     done
 }
 
+# shellcheck disable=SC2016 # for the stubs
+case_a_program_for_arm_needs_only_its_target_from_rustup() {
+    mkdir -p src rustlib/aarch64-unknown-linux-gnu target/package/zig/bin
+    stub ../src/version.sh 'echo 0.1.0+20231114.221320.abcdef0'
+    stub dpkg 'echo amd64'
+    stub dpkg-deb ''
+    stub objdump ''
+    stub rustc 'echo "rustlib/$4"'
+    ends_with 2 scripts/package.sh --architecture armhf
+    said '  rustup target add armv7-unknown-linux-gnueabihf'
+
+    cp scripts/package/zig.txt target/package/zig/installed.txt
+    stub ../target/package/zig/bin/python ''
+    cp bin/cargo target/package/zig/bin/cargo-zigbuild
+    ends_with 0 scripts/package.sh --architecture arm64 --no-package
+    said target/package/build/aarch64-unknown-linux-gnu/release/keva
+    [[ $(<calls) == 'zigbuild --target aarch64-unknown-linux-gnu.2.31 --release '* ]]
+}
+
 # The real script makes the release. Stubs make its parts.
 # shellcheck disable=SC2016 # for the stubs
 case_a_release_has_the_files_of_the_help_and_their_checksums() {
