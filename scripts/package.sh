@@ -214,7 +214,7 @@ Architecture: $architecture
 Maintainer: The Keva developers <keva@localhost>
 Installed-Size: $(find "$root/usr" -type f -printf '%s\n' | awk '{ kib += int(($1 + 1023) / 1024) } END { print kib }')
 Depends: ${libraries}passwd
-Recommends: sg3-utils
+Suggests: sg3-utils
 Section: database
 Priority: optional
 Description: replicated, linearizable key-value store, driven with curl
