@@ -172,9 +172,11 @@ impl<S: NodeStorage> EventLoop<S> {
         let is_making_snapshot = self.node.replica.raft().storage().snapshot_draft().is_some();
         self.node.turns.end(turn_end, is_making_snapshot);
 
-        if self.node.is_busy() && self.yield_backoff.is_over(turn_end) {
-            std::thread::yield_now();
-            self.yield_backoff.on_yield(turn_end, self.clock.elapsed());
+        if self.node.is_busy() {
+            self.yield_backoff.try_yield(turn_end, || {
+                std::thread::yield_now();
+                self.clock.elapsed()
+            });
         }
         // An interrupted poll returns no events.
         let polled = self.poll.poll(&mut self.events, Some(timeout));

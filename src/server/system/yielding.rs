@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-/// A longer yield has probably run an unrelated program. Linux's time slices are about as long, or longer.
+/// A longer yield has probably run an unrelated program. Linux gives such a program 2 to 4 ms on most
+/// systems. With a tick of 1 ms and one core, its slices can be shorter than this, and then start no backoff.
 const QUICK_YIELD_MAX: Duration = Duration::from_micros(1500);
 /// The backoff is this many times as long as the slow yield, so such yields take about 3 % of the time.
 const BACKOFF_FACTOR: u32 = 30;
@@ -20,12 +21,13 @@ pub(in crate::server) struct YieldBackoff {
 }
 
 impl YieldBackoff {
-    pub(in crate::server) fn is_over(&self, now: Duration) -> bool {
-        now >= self.ends_at
-    }
-
-    pub(in crate::server) fn on_yield(&mut self, began_at: Duration, ended_at: Duration) {
-        let duration = ended_at.saturating_sub(began_at);
+    /// Calls `yield_processor`, unless a backoff lasts. That function returns the time after the yield.
+    pub(in crate::server) fn try_yield(&mut self, now: Duration, yield_processor: impl FnOnce() -> Duration) {
+        if now < self.ends_at {
+            return;
+        }
+        let ended_at = yield_processor();
+        let duration = ended_at.saturating_sub(now);
         if duration > QUICK_YIELD_MAX {
             self.ends_at = ended_at + BACKOFF_MAX.min(duration * BACKOFF_FACTOR);
         }
@@ -44,18 +46,18 @@ mod tests {
         let mut count = 0;
         for _ in 0..10_000 {
             now += Duration::from_micros(100);
-            if backoff.is_over(now) {
-                backoff.on_yield(now, now + yield_time);
+            backoff.try_yield(now, || {
                 now += yield_time;
                 count += 1;
-            }
+                now
+            });
         }
         count
     }
 
     #[test]
     fn each_turn_yields_while_the_processor_comes_back_quickly() {
-        assert_eq!(count_yields(&mut YieldBackoff::default(), START, Duration::from_millis(1)), 10_000);
+        assert_eq!(count_yields(&mut YieldBackoff::default(), START, Duration::from_micros(300)), 10_000);
     }
 
     #[test]
@@ -69,8 +71,8 @@ mod tests {
     fn yields_resume_soon_after_the_host_was_suspended() {
         let mut backoff = YieldBackoff::default();
         let woken_at = START + Duration::from_secs(3600);
-        backoff.on_yield(START, woken_at);
-        assert!(!backoff.is_over(woken_at));
+        backoff.try_yield(START, || woken_at);
+        assert_eq!(count_yields(&mut backoff, woken_at, Duration::ZERO), 0);
         assert_eq!(count_yields(&mut backoff, woken_at + BACKOFF_MAX, Duration::ZERO), 10_000);
     }
 }
