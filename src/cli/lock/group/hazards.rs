@@ -55,7 +55,9 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool)
             file_name: file_name(file),
         });
     }
-    if let Some((path, "none")) = last_setting(&later, "KillMode") {
+    if let Some((path, "none")) = last_setting(&later, "KillMode")
+        && member.unit.is_service()
+    {
         hazards.push(Hazard::NeverKilled { unit: unit.clone(), path });
     }
     if let Some((path, policy)) = last_setting(&later, "Restart")
