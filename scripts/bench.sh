@@ -41,6 +41,7 @@ Options:
                                      included
                          encrypted   with etcd: the same with TLS for clients and encryption between
                                      the nodes. Keva's clients send a stored token. Takes as long
+                         busy        only if named: see above
                          memory      with redis: the memory of --keys keys, written in order, at random,
                                      and with a TTL. Takes ten minutes or more
                          slow-disk   with etcd, and only if named: writes and reads while each sync
@@ -153,10 +154,7 @@ while (($# > 0)); do
 done
 
 if [[ -n $clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
-if [[ -n $is_busy && -z $is_beside ]]; then
-    arguments+=(--beside etcd)
-    programs+=(etcd)
-fi
+if [[ -n $is_busy && -z $is_beside ]]; then programs+=(etcd); fi
 if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
 # nft and tc are there, and on Debian only root has it in PATH.
 PATH=$PATH:/usr/sbin

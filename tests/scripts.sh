@@ -143,10 +143,6 @@ case_options_are_passed_on_to_the_simulator_and_the_benchmark() {
     ends_with 2 scripts/sim.sh --see 1
     ends_with 2 scripts/sim.sh 4711
     ends_with 2 scripts/bench.sh --second 1
-
-    stub etcd ''
-    ends_with 0 scripts/bench.sh --only busy
-    grep -qxF 'bench --locked --quiet --bench load -- --only busy --beside etcd' calls
     (($(wc -l <calls) == 2))
 }
 
@@ -319,6 +315,16 @@ case_a_program_without_a_time_in_its_version_is_packaged() {
         ends_with 0 scripts/package.sh --program bin/keva --architecture amd64
         said "keva_${version%+*}_amd64.deb"
     done
+}
+
+case_the_busy_host_needs_etcd_unless_another_store_is_named() {
+    echo 'need() { echo "needs $*."; }' >>scripts/tools.bash
+    ends_with 0 scripts/bench.sh --only size,busy
+    said 'needs rust cc etcd.'
+    ends_with 0 scripts/bench.sh --only busy --beside redis
+    said 'needs rust cc redis-server.'
+    ends_with 0 scripts/bench.sh --only busy --beside-keva bin/cargo
+    said 'needs rust cc.'
 }
 
 # shellcheck disable=SC2016 # for the stubs

@@ -6,7 +6,7 @@ use super::Options;
 use super::beside::{COLUMNS, KEYS, Turn, row, start_stores, turn};
 use super::generator::Kind;
 use super::neighbors::Neighbor;
-use super::store::{Links, Store};
+use super::store::{Links, Other, Store};
 use super::table::Table;
 
 /// Turns of each store for each load. An odd number has a median.
@@ -14,12 +14,18 @@ const ROUNDS: usize = 5;
 const CONNECTIONS: [usize; 3] = [1, 16, 64];
 
 pub fn busy(options: &Options) {
-    let stores = start_stores(options, Links::Plain);
+    let mut options = options.clone();
+    if !options.is_beside() {
+        println!("\n{}", Other::Etcd.version());
+        options.beside.push(Other::Etcd);
+    }
+
+    let stores = start_stores(&options, Links::Plain);
     let neighbors =
         if options.neighbors.is_empty() { Neighbor::value_variants() } else { &options.neighbors };
     for neighbor in neighbors {
         if neighbor.is_possible() {
-            measure(*neighbor, &stores, options);
+            measure(*neighbor, &stores, &options);
         } else {
             println!("\n{}: NOT measured; set kernel.sched_autogroup_enabled=1", neighbor.describe());
         }
