@@ -29,9 +29,10 @@ Options:
                        root on Debian, with debootstrap. The first time it fetches a compiler, of 2 GB, into
                        target/package/compiler; the program takes some minutes. armhf is ARMv7: a Raspberry Pi 1, Zero
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
-  --architecture NAME  the target architecture, by its Debian name [default: this one]. Without --static, a program for
-                       another one is built with your Rust and its target from rustup, and runs on Debian 11 or later.
-                       That needs no root, and makes no image. The first time it fetches Zig from PyPI, with python3
+  --architecture NAME  the target architecture, by its Debian name [default: this one]. Without --static, another one is
+                       built with your Rust and its target from rustup, for the glibc of Debian 11; armhf is untested.
+                       That needs no root, and makes no image. The first time it fetches Zig from PyPI, with python3.
+                       The program is also built for this machine, to print the manual
   --no-package         only build the program, and print where it is
   --with-names         keep the names of the functions in the program, for scripts/backtrace.sh
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
