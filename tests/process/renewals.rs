@@ -144,8 +144,9 @@ fn a_signal_for_the_command_does_not_reach_the_check() {
     let (_cluster, caller) = start();
     let check = "test -e passed || exec touch passed; echo x > checking; \
                  until test -e go; do sleep 0.01; done; touch checked";
-    let script =
-        "exec 2> /dev/null; trap 'touch go' TERM; echo x > begun; until test -e checked; do sleep 0.01; done";
+    // Without `exit`, the status would be that of the last `sleep`, which the signal may have killed.
+    let script = "exec 2> /dev/null; trap 'touch go' TERM; echo x > begun; \
+                  until test -e checked; do sleep 0.01; done; exit 0";
     let options = ["--ttl", "1h", "--check", check, "--check-interval", "10ms"];
     let hold = caller.start(&[&["hold", "web/a", "x"], &options[..], &["--", "sh", "-c", script]].concat());
     caller.wait_file("begun");

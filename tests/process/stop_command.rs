@@ -124,7 +124,8 @@ fn no_process_outlives_a_command_with_one() {
 fn it_gets_no_signal_that_is_meant_for_the_command() {
     let (_cluster, caller) = start();
     let stop = "if test -e running; then echo $$ >> runs; until test -e go; do sleep 0.01; done; fi";
-    let script = "exec 2> /dev/null; trap 'echo x >> asked' TERM; echo x > running; until test -e go; do sleep 0.01; done";
+    let script = "exec 2> /dev/null; trap 'echo x >> asked' TERM; echo x > running; \
+                  until test -e go; do sleep 0.01; done; exit 0";
     let lock = start_lock(&caller, "--ttl 10h", stop, script);
     caller.wait_file("running");
     lock.send(Signal::TERM);
