@@ -53,7 +53,7 @@ Options:
   --changed     leave out the stages that have passed with the same files and programs. This also resumes a failed
                 run. Without a tier or a stage, it takes --commit
   --since COMMIT  where your change begins, for "gate-mutants" [default: origin/main, or else the last release]
-  --strict      fail if a check cannot run, unless it lacks only micromamba
+  --strict      fail if a check cannot run, unless it lacks only micromamba, or the control groups for "install"
   --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
 
@@ -82,6 +82,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            alerts         the rules for Prometheus, while nodes are killed
            doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
                           set up as the help says (tests/doors)
+           install        keva service install under a real systemd, where root and control groups exist
            upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
   gate:    gate-seeds     2,000 of the 16,000 seeds of "simulator"
            gate-mutants   the planted bugs in the files that you have changed: the checks must find each
@@ -97,7 +98,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            web-servers    the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)
            libraries      the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)
            hosts          bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
-                          keva service install under a real systemd; needs root
+                          groups of units on a loop device; needs root
            manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)
@@ -128,7 +129,7 @@ usage_error() {
 
 # Each stage is a function named check_STAGE in scripts/check, and has a row in inputs.bash there.
 readonly QUICK=(format references scripts python javascript lints units)
-readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors upgrade-ends)
+readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors install upgrade-ends)
 readonly GATE=("${COMMIT[@]}" gate-seeds gate-mutants)
 readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers libraries hosts manifests patroni powercut fuzz)
 readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill shared-disk container fresh)
@@ -138,7 +139,7 @@ declare -rA PARTS=(
     [upgrade]='upgrade-ends upgrade-between'
 )
 # The stages that run side by side, in the order of their start. Those with real nodes wait much of the time.
-readonly WAITING=(processes upgrade-ends doors packages api browser examples alerts)
+readonly WAITING=(processes upgrade-ends doors install packages api browser examples alerts)
 readonly COMPUTING=(format references lints units seeds scripts python javascript night-lints components documentation)
 
 tier=()

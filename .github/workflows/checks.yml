@@ -34,7 +34,7 @@ jobs:
           - job: tests
             stages: tests
           - job: integrations
-            stages: packages api browser alerts doors upgrade-ends
+            stages: packages api browser alerts doors install upgrade-ends
     name: ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm

@@ -25,8 +25,16 @@ check_hosts() {
     tests/hosts/founding.sh
     tests/hosts/following.sh
     tests/hosts/own_certificate.sh
-    require 'the installation of services' systemd-analyze strace
-    cargo_test_waiting --test=process -- --ignored install:: groups::
+    cargo_test_waiting --test=process -- --ignored groups::
+}
+
+check_install() {
+    if ((EUID != 0)) || ! new_control_group >/dev/null; then
+        skip_stage 'keva service install was NOT tried with a real systemd' control-groups
+    fi
+    require 'the installation of services' network-namespace systemd-analyze strace
+    use_test_program
+    cargo_test_waiting --test=process -- --ignored install::
 }
 
 check_arm() {

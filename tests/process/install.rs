@@ -23,7 +23,7 @@ const ADD_NETWORK: &str = "ip link add eth0 up type veth peer cable; ip link set
     ip address add 192.0.2.11/24 dev eth0";
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn each_kind_is_verified_started_and_removed() {
     let Some(host) = BootedHost::start() else { return };
     host.run(ADD_NETWORK);
@@ -76,7 +76,7 @@ fn each_kind_is_verified_started_and_removed() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn only_a_change_restarts_the_service() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva service install web pull web/ /srv --watch --allow-empty");
@@ -115,7 +115,7 @@ fn only_a_change_restarts_the_service() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_group_is_announced_and_its_guards_stay() {
     let Some(host) = BootedHost::start() else { return };
     host.run("systemctl enable --now app");
@@ -140,7 +140,7 @@ fn a_group_is_announced_and_its_guards_stay() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_failed_start_names_the_way_back_and_a_correction_is_healthy_at_once() {
     let Some(host) = BootedHost::start() else { return };
     let (code, output, errors) = host.outcome("keva service install web --check false -- false");
@@ -152,7 +152,7 @@ fn a_failed_start_names_the_way_back_and_a_correction_is_healthy_at_once() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_equal_installation_does_not_hide_a_failed_start_and_its_advice_works() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web -- sh -c 'test -e /repaired && exec sleep infinity'";
@@ -225,7 +225,7 @@ fn interrupt_each_step(host: &BootedHost, prepare: &str, command: &str, check: i
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_interrupted_change_can_be_repeated() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web --unit app --ttl 77s";
@@ -241,7 +241,7 @@ fn an_interrupted_change_can_be_repeated() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_interrupted_first_installation_or_removal_can_be_repeated() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web --at 2199-01-01 once web/runs --every 1d -- true";
@@ -260,7 +260,7 @@ fn an_interrupted_first_installation_or_removal_can_be_repeated() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_full_disk_leaves_no_stray_file_and_no_silent_stop() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva put web/lock other; keva service install web -- true");
@@ -312,7 +312,7 @@ const SPECIAL_WORDS: [&str; 22] = [
 ];
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn any_argument_reaches_the_program_unchanged() {
     let Some(host) = BootedHost::start() else { return };
     let runs = Cell::new(0);

@@ -10,7 +10,7 @@ fn add_scsi_disk(host: &BootedHost) {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn each_installation_warns_until_the_disk_is_reserved() {
     let Some(host) = BootedHost::start() else { return };
     add_scsi_disk(&host);
@@ -23,7 +23,7 @@ fn each_installation_warns_until_the_disk_is_reserved() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_reservation_after_its_mount_is_refused() {
     let Some(host) = BootedHost::start() else { return };
     add_scsi_disk(&host);
@@ -32,7 +32,7 @@ fn a_reservation_after_its_mount_is_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_group_stops_before_its_storage_even_without_netdev() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("remote-fs-pre.target", "[Unit]\n");

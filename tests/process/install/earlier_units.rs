@@ -16,7 +16,7 @@ fn write_files(host: &BootedHost, listing: &str) {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_equal_installation_restarts_no_unit_of_a_release() {
     let Some(host) = BootedHost::start() else { return };
     host.run(ADD_NETWORK);

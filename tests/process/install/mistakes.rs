@@ -49,7 +49,7 @@ fn a_wrong_command_line_is_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_service_that_cannot_work_is_refused() {
     let Some(host) = BootedHost::start() else { return };
     host.run(
@@ -88,7 +88,7 @@ fn a_service_that_cannot_work_is_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_program_that_another_user_can_replace_is_refused() {
     let Some(host) = BootedHost::start() else { return };
     host.run("install -D /usr/bin/keva '/opt/100% keva/keva'");
@@ -102,7 +102,7 @@ fn a_program_that_another_user_can_replace_is_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn other_units_and_other_hosts_are_respected() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web -- sleep infinity";
@@ -138,7 +138,7 @@ fn other_units_and_other_hosts_are_respected() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_mistyped_address_or_preferred_host_is_noticed() {
     let Some(host) = BootedHost::start() else { return };
     host.run(ADD_NETWORK);
@@ -164,7 +164,7 @@ fn a_mistyped_address_or_preferred_host_is_noticed() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_access_file_that_another_user_may_have_planted_must_be_named() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web pull web/ /tmp/web --watch --allow-empty";

@@ -24,7 +24,7 @@ fn check_hazard(host: &BootedHost, file: &str, text: &str, message: &str) {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn detached_containers_are_refused() {
     let Some(host) = BootedHost::start() else { return };
     let text = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=\n\
@@ -33,7 +33,7 @@ fn detached_containers_are_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_unit_that_stands_for_an_instance_is_refused() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("own@.service", SLEEPER);
@@ -46,7 +46,7 @@ fn a_unit_that_stands_for_an_instance_is_refused() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_override_that_restarts_the_unit_needs_a_check() {
     let Some(host) = BootedHost::start() else { return };
     check_hazard(
@@ -59,7 +59,7 @@ fn an_override_that_restarts_the_unit_needs_a_check() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_override_that_removes_the_guard_is_refused_until_it_is_renamed() {
     let Some(host) = BootedHost::start() else { return };
     check_hazard(
@@ -74,7 +74,7 @@ fn an_override_that_removes_the_guard_is_refused_until_it_is_renamed() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_unit_that_is_never_killed_ends_with_its_group() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("own.service", "[Service]\nExecStart=sleep infinity\nExecStop=true\nKillMode=none\n");
@@ -90,7 +90,7 @@ fn a_unit_that_is_never_killed_ends_with_its_group() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_late_unit_makes_no_cycle_and_its_order_needs_no_restart() {
     let Some(host) = BootedHost::start() else { return };
     let install = "keva service install web --unit app";
@@ -110,7 +110,7 @@ fn a_late_unit_makes_no_cycle_and_its_order_needs_no_restart() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn only_the_links_that_start_a_unit_are_removed() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("/opt/own.service", &format!("{SLEEPER}Also=app.service\n"));
@@ -123,7 +123,7 @@ fn only_the_links_that_start_a_unit_are_removed() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_alias_stays_valid() {
     let Some(host) = BootedHost::start() else { return };
     host.run("systemctl enable app; keva service install web --unit alias");
@@ -131,7 +131,7 @@ fn an_alias_stays_valid() {
 }
 
 #[test]
-#[ignore = "boots systemd, as root: scripts/check.sh hosts"]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn at_a_shutdown_a_member_stops_before_the_service_that_it_needs() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("shutdown.target", "[Unit]\nDefaultDependencies=no\n");
