@@ -13,6 +13,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use crate::program::{outcome, read, write};
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::http_client::{Connection, HttpClient};
 use support::launch;
@@ -176,10 +177,9 @@ fn a_slow_backup_gets_the_memory_that_a_small_node_has_free() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
-#[test]
-fn a_backup_is_restored() {
+fn a_backup_is_restored(age: Age) {
     let old = Cluster::start(1);
-    let mut new = Cluster::start(1);
+    let mut new = age.start(1);
     let directory = old.directory().to_owned();
     let mut client = old.client(0);
     let mut put = |key: &str, headers: &[(&str, &str)], value: &[u8]| {
@@ -244,7 +244,10 @@ fn a_backup_is_restored() {
         keva(&directory, endpoint, &["restore", "--merge", "saved", "--timeout", "100ms"]);
     assert!(code == 1 && stderr.contains("the same command with --merge"), "{code} {stderr}");
     new.start_node(0);
-    assert_eq!(new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "1107\n");
+    assert_eq!(
+        new.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(),
+        format!("{}\n", 1107 + age.keys())
+    );
 }
 
 /// A backup by the previous version. This version refuses the working directories of that one.
@@ -270,3 +273,5 @@ fn a_backup_of_the_previous_version_is_restored() {
     assert_eq!(get("typed").header("content-type"), Some("application/json"));
     assert!(get("short").header("keva-ttl").is_some());
 }
+
+test_on_both_ages!(a_backup_is_restored,);

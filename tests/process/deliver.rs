@@ -17,12 +17,17 @@ use serde_json::{Value, json};
 
 use crate::long_commands::next_error_line;
 use crate::program::write;
+use crate::used::Age;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::disks::{empty_directory, file_names};
 
 fn start() -> (Cluster, Caller) {
-    let cluster = Cluster::start(1);
+    start_at(Age::New)
+}
+
+fn start_at(age: Age) -> (Cluster, Caller) {
+    let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
     (cluster, caller)
 }

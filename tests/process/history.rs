@@ -15,6 +15,7 @@ use crate::commands::Shell;
 use crate::program::{outcome, write};
 use crate::secrets::create;
 use crate::stored::unpack_sample;
+use crate::used::Age;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{SMALL_FILES, empty_directory, file_names, get, put};
 use support::http_message::Answer;
@@ -24,9 +25,23 @@ use support::launch;
 const LOCAL: &str = "127.0.0.1";
 
 fn start() -> (Cluster, Shell) {
-    let cluster = Cluster::start(1);
+    start_at(Age::New)
+}
+
+fn start_at(age: Age) -> (Cluster, Shell) {
+    let cluster = age.start(1);
     let shell = Shell::new(&[cluster.client_address(0)]);
     (cluster, shell)
+}
+
+/// Limits the history to `size`. If the cluster has tokens, only root may do that.
+fn keep_history(cluster: &Cluster, shell: &Shell, size: &str) {
+    let root_file = cluster.directory().join("root.access");
+    let mut words = vec!["history", "--keep", size];
+    if root_file.exists() {
+        words.extend(["--access-file", root_file.to_str().expect("the path is text")]);
+    }
+    shell.run(&words);
 }
 
 /// Sends a write that must succeed, and returns its revision. `target` follows `/v1/storage/`.

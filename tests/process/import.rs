@@ -5,6 +5,7 @@ use std::fs::File;
 use serde_json::{Value, json};
 
 use crate::program::{outcome, write};
+use crate::used::{Age, test_on_both_ages};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, ClusterOptions};
 use support::launch;
@@ -39,7 +40,7 @@ fn export(caller: &Caller, prefix: &str) -> String {
     output
 }
 
-/// The keys without the prefix, each with its value and whether it has a time to live.
+/// The user's keys without the prefix, each with its value and whether it has a time to live.
 fn keys(caller: &Caller, prefix: &str) -> Vec<(String, Value, bool)> {
     let parse = |line: &str| {
         let json: Value = serde_json::from_str(line).expect("JSON");
@@ -47,12 +48,11 @@ fn keys(caller: &Caller, prefix: &str) -> Vec<(String, Value, bool)> {
         let value = json.get("value").cloned().unwrap_or_else(|| json!({"base64": json["value_base64"]}));
         (key, value, json.get("ttl").is_some())
     };
-    export(caller, prefix).lines().map(parse).collect()
+    export(caller, prefix).lines().filter(|line| !line.contains("\"_services/")).map(parse).collect()
 }
 
-#[test]
-fn consul_and_etcd_arrive_with_a_word_about_what_is_lost() {
-    let cluster = Cluster::start(1);
+fn consul_and_etcd_arrive_with_a_word_about_what_is_lost(age: Age) {
+    let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
     let logo = (String::from("logo"), json!({"base64": "/wAK"}), false);
     let empty = |key: &str| (key.to_owned(), json!(""), false);
@@ -172,10 +172,8 @@ fn an_env_file_gives_the_same_keys_however_it_was_saved() {
     assert!(code == 0 && errors.contains("no slash at its end, so a key is named eA"), "{errors}");
 }
 
-#[test]
-fn a_refused_file_changes_no_key() {
-    let cluster =
-        Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nmax_value_size = '4KiB'\n"));
+fn a_refused_file_changes_no_key(age: Age) {
+    let cluster = age.start_with(&ClusterOptions::new(1).settings("[limits]\nmax_value_size = '4KiB'\n"));
     let caller = Caller::new(&cluster, "caller");
     caller.check(&["put", "Z", "old", "--timeout", "4m"], 0, "", "");
     let before = export(&caller, "");
@@ -210,9 +208,8 @@ fn a_refused_file_changes_no_key() {
     assert_eq!(export(&caller, ""), before);
 }
 
-#[test]
-fn overwriting_spares_a_held_lock() {
-    let cluster = Cluster::start(1);
+fn overwriting_spares_a_held_lock(age: Age) {
+    let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
     caller.check(&["put", "LOCK", "holder", "--ttl", "1h", "--timeout", "4m"], 0, "", "");
     caller.check(&["put", "A", "old", "--timeout", "4m"], 0, "", "");
@@ -225,9 +222,8 @@ fn overwriting_spares_a_held_lock() {
     );
 }
 
-#[test]
-fn an_exported_time_to_live_replaces_no_key_and_is_named() {
-    let cluster = Cluster::start(1);
+fn an_exported_time_to_live_replaces_no_key_and_is_named(age: Age) {
+    let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
     caller.check(&["put", "kept", "old", "--timeout", "4m"], 0, "", "");
 
@@ -258,3 +254,10 @@ fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
         assert_fails(&cluster, "import file --dry-run --access-file web.access --timeout 4m", 1, &reason);
     }
 }
+
+test_on_both_ages!(
+    consul_and_etcd_arrive_with_a_word_about_what_is_lost,
+    a_refused_file_changes_no_key,
+    overwriting_spares_a_held_lock,
+    an_exported_time_to_live_replaces_no_key_and_is_named,
+);

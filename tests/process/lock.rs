@@ -42,6 +42,24 @@ fn only_one_has_the_lock() {
     assert_eq!(caller.file("done").as_deref(), Some("x\n".repeat(8).as_str()));
 }
 
+#[test]
+fn a_command_inherits_the_open_files_of_its_wrapper() {
+    let cluster = Cluster::start(1);
+    assert_eq!(support::disks::put(&mut cluster.client(0), "app/colour", "blue").status, 200);
+    let mut bash = launch::command("bash");
+    bash.env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
+    bash.args([
+        "-ec",
+        r#"for words; do keva $words --timeout 4m -- cat <(echo "$words") /dev/fd/3 3< <(echo 3); done"#,
+        "-",
+    ]);
+    let wrappers = ["lock l", "hold k v", "once o", "env app/", "env app/ --restart"];
+    assert_eq!(
+        launch::output_of(bash.args(wrappers)),
+        wrappers.map(|words| format!("{words}\n3\n")).concat()
+    );
+}
+
 /// The TTL is so long that the test would time out if a waiting command had to wait for the lock to expire.
 #[test]
 fn the_lock_passes_to_the_next_waiter() {

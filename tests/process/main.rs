@@ -84,6 +84,7 @@ mod system;
 #[cfg(feature = "tls")]
 mod tls;
 mod upgrade;
+mod used;
 mod watch;
 mod wire;
 mod wrapper_events;

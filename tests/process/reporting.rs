@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::disks::{SmallDisk, write_until_full};
 use crate::program::{outcome, write};
 use crate::upgrade::older_program;
+use crate::used::{Age, test_on_both_ages};
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{SMALL_FILES, stop};
@@ -214,9 +215,9 @@ fn a_hold_that_cannot_keep_its_key_is_sick() {
     wait_verdict(&caller, "down", "is sick");
 }
 
-#[test]
-fn a_job_fails_succeeds_and_becomes_late() {
-    let (_cluster, caller) = one_node();
+fn a_job_fails_succeeds_and_becomes_late(age: Age) {
+    let cluster = age.start(1);
+    let caller = Caller::new(&cluster, "caller");
     assert_eq!(wrap(&caller, "once first --every 366d", "exit 3").end().0, Some(3));
     wait_verdict(&caller, "failed", "exit code 3");
     let (code, table, errors) = outcome(&mut caller.keva(&["services", "--strict"]));
@@ -346,3 +347,5 @@ fn a_key_that_looks_like_a_ping_is_restored_where_it_is_absent() {
     cluster.start_node(0);
     assert!(has_verdict(&caller, "ok", "timeout"));
 }
+
+test_on_both_ages!(a_job_fails_succeeds_and_becomes_late,);

@@ -4,6 +4,7 @@ use std::net::TcpListener;
 
 use crate::commands::Shell;
 use crate::program::wait_stopped;
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions};
 
 #[test]
@@ -26,9 +27,8 @@ fn the_wait_outlasts_a_node_that_does_not_answer() {
     assert_eq!(String::from_utf8_lossy(&output.stdout).matches("seen by: ").count(), 1);
 }
 
-#[test]
-fn a_strict_wait_ends_when_the_last_node_is_back() {
-    let mut cluster = Cluster::start(3);
+fn a_strict_wait_ends_when_the_last_node_is_back(age: Age) {
+    let mut cluster = age.start(3);
     let shell = Shell::new(&[0, 1, 2].map(|node| cluster.client_address(node)));
     for node in 0..3 {
         cluster.node(node).kill();
@@ -73,3 +73,5 @@ fn a_refused_token_ends_the_wait() {
     succeed(&cluster, "access remove gone");
     assert_fails(&cluster, "status --wait 1d --access-file gone.access", 1, "token");
 }
+
+test_on_both_ages!(a_strict_wait_ends_when_the_last_node_is_back,);

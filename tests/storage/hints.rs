@@ -50,3 +50,16 @@ fn rights_reach_only_the_next_process() {
     assert_eq!(must_open(&disk, 3).previous_rights(), Some(rights));
     assert_eq!(must_open(&disk, 4).previous_rights(), None);
 }
+
+#[test]
+fn new_rights_keep_the_commit_hint() {
+    let disk = hinted_disk(1, 1);
+    let mut storage = must_open(&disk, 2);
+    storage.hint_rights(FileRights { digest: [7; 32], cluster: ClusterId(5), since: Index(2) });
+    storage.maintain(true).unwrap();
+    drop(storage);
+
+    let storage = must_open(&disk, 3);
+    assert!(storage.previous_rights().is_some());
+    assert_eq!(storage.hard_state().commit_index, Index(2));
+}

@@ -152,6 +152,10 @@ pub enum StoryCommand {
         #[arg(key)]
         reserve: Option<u64>,
     },
+    /// From here on, a sync of the node begins, but does not end. Example: hang 2
+    Hang(u64),
+    /// The node's syncs end again. Example: resume 2
+    Resume(u64),
     /// The node makes its commit index durable. Example: checkpoint 1
     Checkpoint(u64),
     /// Messages from one node to another are lost from here on. Example: cut from=1 to=2
@@ -299,6 +303,8 @@ fn run_command(
                 cluster.replace_disk(parse_node(node)?, parse_disk(text)?);
             }
         }
+        StoryCommand::Hang(id) => cluster.set_hanging(NodeId(*id), true),
+        StoryCommand::Resume(id) => cluster.set_hanging(NodeId(*id), false),
         StoryCommand::Checkpoint(id) => cluster.checkpoint(NodeId(*id))?,
         StoryCommand::Space { node, bytes, reserve } => {
             let space = bytes.map(|bytes| Space { bytes, reserve: reserve.unwrap_or(0) });

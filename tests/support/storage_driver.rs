@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
 use keva::limits::{REUSED_FOR_VERSIONS_MAX, REUSED_SEGMENTS_MIN};
+use keva::raft::entry::{EntryKind, encode_entry};
 use keva::raft::storage::{
     NodeStorage, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
@@ -10,7 +11,7 @@ use keva::util::rng::Rng;
 
 use super::sim_disk::{Faults, SimDisk};
 use super::storage_fixture::{
-    SMALL_MARGIN_BYTES, SMALL_SEGMENT_BYTES, SimStorage, append, contents, open, snapshot_contents,
+    SMALL_MARGIN_BYTES, SMALL_SEGMENT_BYTES, SimStorage, contents, open, snapshot_contents,
 };
 
 /// What the storage should hold: (term, payload) of each entry, term and vote, and the newest snapshot.
@@ -30,6 +31,9 @@ struct Draft {
     written: usize,
     received: bool,
 }
+
+/// The payload of each configuration entry. The storage does not decode it.
+const CONFIGURATION: &[u8] = b"members";
 
 /// An entry that this node never had: no real one is like it.
 fn unknown() -> (u64, Vec<u8>) {
@@ -142,8 +146,11 @@ impl Driver {
         bytes
     }
 
-    /// A value of any size, some all zero, some made of what a segment holds.
+    /// A configuration, or a value of any size: some all zero, some made of what a segment holds.
     fn payload(&mut self) -> Vec<u8> {
+        if self.chance(10) {
+            return CONFIGURATION.to_vec();
+        }
         let len = match self.rng.range(0, 12) {
             0 => 0,
             1 => self.rng.range(3000, 9000),
@@ -218,7 +225,9 @@ impl Driver {
     pub fn append(&mut self, payload: &[u8]) -> Result<(), StorageError> {
         let term = self.state().hard_state.term.0;
         self.change(|state| state.log.push((term, payload.to_vec())));
-        append(self.storage(), term, payload)
+        let kind = if payload == CONFIGURATION { EntryKind::Configuration } else { EntryKind::Command };
+        let id = EntryId::new(Term(term), self.storage().last_index().next());
+        self.storage().append(encode_entry(id, kind, payload, &mut Vec::new()))
     }
 
     fn truncate(&mut self, last_kept: u64) -> Result<(), StorageError> {
@@ -376,7 +385,22 @@ impl Driver {
             written: draft.written as u64,
         });
         assert_eq!(storage.snapshot_draft(), draft);
+        self.check_configurations();
         self.check_files();
+    }
+
+    /// For each entry of the log, the storage knows the last configuration up to there.
+    fn check_configurations(&self) {
+        let storage = self.storage.as_ref().expect("the storage is open");
+        let start = storage.log_start().index;
+        let mut expected = None;
+        for (number, (_, payload)) in (1..).zip(&self.state().log).skip(start.0 as usize) {
+            if payload == CONFIGURATION {
+                expected = Some(Index(number));
+            }
+            let found = storage.configuration_index(Index(number)).filter(|index| *index > start);
+            assert_eq!(found, expected, "up to entry {number}");
+        }
     }
 
     /// No file is left that nothing needs, and no segment but those that the margin asks for.

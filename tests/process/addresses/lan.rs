@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use crate::used::Age;
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::get;
@@ -37,13 +38,17 @@ pub(super) struct Lan {
 impl Lan {
     /// `None` outside the test's own network: see [`network::isolate_test`].
     pub(super) fn start() -> Option<Lan> {
+        Lan::start_at(Age::New)
+    }
+
+    pub(super) fn start_at(age: Age) -> Option<Lan> {
         if !network::isolate_test(&[BRIDGES, "ip address add ::2 dev lo"]) {
             return None;
         }
         Host::local().run(SWITCH);
         let mut options = ClusterOptions::new(1).settings("trusted_network = true\n");
         options.ips = vec![Ipv4Addr::new(198, 51, 100, 1)];
-        let cluster = Cluster::start_with(&options);
+        let cluster = age.start_with(&options);
         Some(Lan { switch: Machine::new(Host::local(), &cluster), cluster })
     }
 

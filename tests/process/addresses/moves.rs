@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use super::lan::{Lan, Logged, Machine};
 use super::{BOTH, await_both, has_none};
 use crate::upgrade::older_program;
+use crate::used::{Age, test_on_both_ages};
 use keva::services::{CRASH_LOOP_FAILURES, Record};
 use support::cluster::wait_until;
 use support::relay::Relays;
@@ -23,7 +24,11 @@ struct Site {
 impl Site {
     /// Three hosts for the service `s`.
     fn new(options: &str, program: &str) -> Option<Site> {
-        let lan = Lan::start()?;
+        Site::at(Age::New, options, program)
+    }
+
+    fn at(age: Age, options: &str, program: &str) -> Option<Site> {
+        let lan = Lan::start_at(age)?;
         let hosts = (1..=3).map(|number| lan.add_host(number)).collect();
         Some(Site { lan, hosts, arguments: format!("{options} --service s {program}") })
     }
@@ -116,9 +121,10 @@ fn a_service_moves_to_and_from_a_host_right_after_its_crash_loop() {
     wait_until("the end in the record", || site.run("keva get _services/s/host1").contains("claimed"));
 }
 
-#[test]
-fn a_drained_host_is_the_last_resort_until_it_is_undrained() {
-    let Some(site) = Site::new(BOTH, "") else { return };
+fn a_drained_host_is_the_last_resort_until_it_is_undrained(age: Age) {
+    let Some(site) = Site::at(age, BOTH, "") else { return };
+    let list_history = "keva history --prefix _services/ 2>/dev/null || true";
+    let history = site.run(list_history);
     let mut first = site.start(1, "active");
     site.check_failure("drain host1 --wait 1ms", "host1 stays drained");
     site.await_view("host1 is drained, but still has the lock");
@@ -137,12 +143,11 @@ fn a_drained_host_is_the_last_resort_until_it_is_undrained() {
     assert_eq!(site.run("keva undrain host1"), "s: active on host1\n");
     let _third = site.start(3, "ready");
     assert_eq!(site.run("keva drain host1"), "s: moved from host1 to host3\n");
-    assert_eq!(site.run("keva history --prefix _services/ 2>/dev/null || true"), "");
+    assert_eq!(site.run(list_history), history, "reports and drains have no history");
 }
 
-#[test]
-fn a_drain_passes_a_sick_host_and_reaches_a_repaired_one() {
-    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+fn a_drain_passes_a_sick_host_and_reaches_a_repaired_one(age: Age) {
+    let Some(site) = Site::at(age, "lock seat --ttl 10h", PROGRAM) else { return };
     site.fail_start(2);
     site.fail_start(3);
     let _first = site.start(1, "active");
@@ -164,6 +169,26 @@ fn a_drain_passes_a_sick_host_and_reaches_a_repaired_one() {
         second.text()
     );
     site.await_view("host2 sick");
+}
+
+#[test]
+fn a_drain_waits_for_a_slow_stop_after_a_lost_lock() {
+    // On host1, the program ignores the request to stop for as long as its file exists.
+    let program = "-- sh -c 'test $(hostname) = host1 || exec sleep infinity; \
+        trap \"\" TERM; touch stubborn; while test -e stubborn; do sleep 0.05; done'";
+    let Some(site) = Site::new("lock seat --ttl 10h --grace 1h", program) else { return };
+    let mut first = site.start(1, "active");
+    let _second = site.start(2, "ready");
+    wait_until("the program's file", || site.run("ls").contains("stubborn"));
+    site.run("keva rm seat");
+    site.await_view("host1 stopping");
+    // This ends only when the start on host2 is proven, so nothing else can keep the drain waiting.
+    site.run("keva service move s host2");
+    site.check_failure("drain host1 --wait 1ms", "host1 is still stopping");
+
+    site.run("rm stubborn");
+    assert_eq!(first.exit_code(), Some(125));
+    assert_eq!(site.run("keva drain host1"), "s: active on host2\n");
 }
 
 #[test]
@@ -273,9 +298,8 @@ fn a_failing_ready_check_takes_only_a_standby_out_of_the_queue() {
     assert!(!first.text().contains("check"), "{}", first.text());
 }
 
-#[test]
-fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone() {
-    let Some(site) = Site::new("lock seat --slots 2", PROGRAM) else { return };
+fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone(age: Age) {
+    let Some(site) = Site::at(age, "lock seat --slots 2", PROGRAM) else { return };
     let _slot = site.start(2, "active");
     let mut job = site.hosts[1].keva("job", "once j --every 1d --service job -- sleep infinity");
     site.await_view("once host2 active");
@@ -295,9 +319,8 @@ fn a_drain_waits_for_a_job_and_leaves_other_kinds_alone() {
     site.hosts[0].keva("usage", "lock k --prefer host1 -- true").check_failure("--service");
 }
 
-#[test]
-fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_service() {
-    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_service(age: Age) {
+    let Some(site) = Site::at(age, "lock seat --ttl 10h", PROGRAM) else { return };
     site.run("keva put seat host1");
     let standby = site.start(2, "ready");
     site.check_failure("drain host1 --wait 1ms", "the holder of the lock does not report");
@@ -343,3 +366,10 @@ fn during_an_upgrade_a_drain_passes_a_sick_host_between_older_wrappers() {
     site.run("rm host2.broken");
     assert_eq!(site.run("keva service move s host2"), "s: moved from host3 to host2\n");
 }
+
+test_on_both_ages!(
+    a_drained_host_is_the_last_resort_until_it_is_undrained,
+    a_drain_passes_a_sick_host_and_reaches_a_repaired_one,
+    a_drain_waits_for_a_job_and_leaves_other_kinds_alone,
+    a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_service,
+);

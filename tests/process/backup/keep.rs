@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::disks::SmallDisk;
 use crate::program::{keva, outcome, read, write};
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::disks::put;
 use support::launch;
@@ -23,8 +24,8 @@ struct Host {
 }
 
 impl Host {
-    fn start() -> Host {
-        let cluster = Cluster::start(1);
+    fn start(age: Age) -> Host {
+        let cluster = age.start(1);
         let backups = cluster.directory().join("backups");
         fs::create_dir(&backups).expect("a name that is free");
         Host { cluster, backups }
@@ -112,7 +113,7 @@ fn send(node: &mut TcpStream, chunk: &str) {
 
 #[test]
 fn a_full_disk_leaves_every_backup() {
-    let host = Host::start();
+    let host = Host::start(Age::New);
     fs::remove_dir(&host.backups).expect("it is empty");
     let Some(disk) = SmallDisk::mount(&host.backups, "1m") else { return };
     host.save("old", 1);
@@ -127,7 +128,7 @@ fn a_full_disk_leaves_every_backup() {
 
 #[test]
 fn killed_backups_leave_one_file_that_does_not_count() {
-    let host = Host::start();
+    let host = Host::start(Age::New);
     host.save("old", 1);
     for _ in 0..2 {
         let (mut child, _finish) = host.start_half_a_backup();
@@ -143,7 +144,7 @@ fn killed_backups_leave_one_file_that_does_not_count() {
 
 #[test]
 fn a_clock_that_was_set_back_does_not_change_the_order() {
-    let host = Host::start();
+    let host = Host::start(Age::New);
     host.save("first", 2);
     host.save("second", 2);
     // These two were made while the clock was far ahead.
@@ -159,7 +160,7 @@ fn a_clock_that_was_set_back_does_not_change_the_order() {
 
 #[test]
 fn the_second_of_two_backups_at_once_is_refused() {
-    let host = Host::start();
+    let host = Host::start(Age::New);
     host.save("old", 1);
     let (mut first, finish) = host.start_half_a_backup();
     let (code, _, stderr) = host.run("backup --keep 1 backups");
@@ -170,9 +171,8 @@ fn the_second_of_two_backups_at_once_is_refused() {
     assert_eq!((host.listing().as_str(), host.restored().0.len()), ("2", 50_000));
 }
 
-#[test]
-fn damaged_backups_and_other_files_do_not_count() {
-    let host = Host::start();
+fn damaged_backups_and_other_files_do_not_count(age: Age) {
+    let host = Host::start(age);
     for value in ["first", "second", "third"] {
         host.save(value, 3);
     }
@@ -190,9 +190,8 @@ fn damaged_backups_and_other_files_do_not_count() {
     assert_eq!(host.listing(), " 2 3 4 mine", "the link has the number 0");
 }
 
-#[test]
-fn the_last_backup_with_keys_stays() {
-    let host = Host::start();
+fn the_last_backup_with_keys_stays(age: Age) {
+    let host = Host::start(age);
     host.save("precious", 1);
     assert_eq!(host.run("delete k").0, 0);
     for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore backups"] {
@@ -202,9 +201,8 @@ fn the_last_backup_with_keys_stays() {
     assert_eq!(host.listing(), "1 3");
 }
 
-#[test]
-fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data() {
-    let host = Host::start();
+fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data(age: Age) {
+    let host = Host::start(age);
     for line in
         ["lock worker --service web -- true", "put _services/backup/nightly 26h", "put leader me --ttl 1h"]
     {
@@ -219,9 +217,8 @@ fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data() {
     assert_eq!(host.listing(), "1 3");
 }
 
-#[test]
-fn the_last_large_backup_stays() {
-    let host = Host::start();
+fn the_last_large_backup_stays(age: Age) {
+    let host = Host::start(age);
     for number in 0..10 {
         assert_eq!(put(&mut host.cluster.client(0), &format!("many/{number}"), "1").status, 200);
     }
@@ -235,10 +232,9 @@ fn the_last_large_backup_stays() {
     assert_eq!(host.listing(), "1 3");
 }
 
-#[test]
-fn two_clusters_in_one_directory_are_told_apart() {
-    let host = Host::start();
-    let other = Host::start();
+fn two_clusters_in_one_directory_are_told_apart(age: Age) {
+    let host = Host::start(age);
+    let other = Host::start(Age::New);
     host.save("own", 1);
     let status = host.cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json();
     assert!(read(host.path(0)).contains(&format!("\"cluster\":{}", status["cluster"])));
@@ -254,9 +250,8 @@ fn two_clusters_in_one_directory_are_told_apart() {
     assert!(stderr.contains("and this cluster is"), "{stderr}");
 }
 
-#[test]
-fn stopped_nodes_and_mistakes() {
-    let mut host = Host::start();
+fn stopped_nodes_and_mistakes(age: Age) {
+    let mut host = Host::start(age);
     for (line, expected, message) in [
         ("backup --keep 0 backups", 2, "at least 1"),
         ("backup --keep 1", 2, "required"),
@@ -275,12 +270,12 @@ fn stopped_nodes_and_mistakes() {
     let saved = host.run("backup --keep 1 --working-directory stopped backups");
     assert_eq!((saved, host.listing().as_str()), ((0, String::new(), String::new()), "2"));
     let (code, stdout, stderr) = host.run("restore --working-directory new --node-identity a backups");
-    assert_eq!((code, stdout.as_str()), (0, "1\n"), "{stderr}");
+    assert_eq!((code, stdout), (0, format!("{}\n", 1 + age.keys())), "{stderr}");
 }
 
 #[test]
 fn a_terminal_shows_the_progress_of_a_long_backup() {
-    let host = Host::start();
+    let host = Host::start(Age::New);
     let screen = host.cluster.directory().join("screen");
     let (mut terminal, mut node) = host.start_backup(|line| {
         let mut command = launch::command("script");
@@ -296,3 +291,12 @@ fn a_terminal_shows_the_progress_of_a_long_backup() {
     drop(node);
     assert_eq!((terminal.wait().expect("it ends").code(), host.listing().as_str()), (Some(1), ""));
 }
+
+test_on_both_ages!(
+    damaged_backups_and_other_files_do_not_count,
+    the_last_backup_with_keys_stays,
+    locks_pings_and_reports_do_not_hide_the_loss_of_all_data,
+    the_last_large_backup_stays,
+    two_clusters_in_one_directory_are_told_apart,
+    stopped_nodes_and_mistakes,
+);

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::process::Stdio;
 
 use crate::program::{keva, outcome, read_request, write};
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::put;
 use support::http_client::Connection;
@@ -152,8 +153,8 @@ fn without_query(target: &str) -> &str {
 }
 
 /// A cluster whose keys have changed since the backup `saved`, and in which two Patroni clusters run.
-fn cluster_in_use() -> Cluster {
-    let cluster = Cluster::start(1);
+fn cluster_in_use(age: Age) -> Cluster {
+    let cluster = age.start(1);
     let mut client = cluster.client(0);
     for (target, ..) in KEYS {
         assert_eq!(put(&mut client, target, "old").status, 200);
@@ -174,16 +175,15 @@ fn cluster_in_use() -> Cluster {
     cluster
 }
 
-#[test]
-fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty() {
-    let cluster = cluster_in_use();
+fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty(age: Age) {
+    let cluster = cluster_in_use(age);
     let (count, errors) = run(&cluster, "restore --merge saved");
     for (target, now, is_written) in KEYS {
         let key = without_query(target);
         let expected = if is_written { "old" } else { now.map_or("", |_| "new") };
         assert_eq!(value(&cluster, key), expected, "{key}");
     }
-    assert_eq!(count, "8\n");
+    assert_eq!(count, format!("{}\n", 8 + age.keys()));
     for name in ["in service/pg/:", "in db/main/:", "terraform/a/lock:", "app/lock:", "app/now-a-lock:"] {
         assert_eq!(errors.matches(name).count(), 1, "{name} {errors}");
     }
@@ -191,12 +191,14 @@ fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty() {
     assert!(errors.contains("created app/expired again"), "{errors}");
 
     assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
-    assert_eq!(run(&cluster, "restore --merge saved"), (format!("{}\n", KEYS.len()), String::new()));
+    let (count, errors) = run(&cluster, "restore --merge saved");
+    assert_eq!(count, format!("{}\n", KEYS.len() + age.keys()));
+    let is_about_the_age = |line: &&str| line.contains("the ping of a job") || line.contains("these tokens");
+    assert_eq!(errors.lines().find(|line| !is_about_the_age(line)), None);
 }
 
-#[test]
-fn a_dry_run_tells_what_a_restore_with_a_prefix_does() {
-    let cluster = cluster_in_use();
+fn a_dry_run_tells_what_a_restore_with_a_prefix_does(age: Age) {
+    let cluster = cluster_in_use(age);
     let before = revision(&cluster);
     let (plan, _) = run(&cluster, "restore --merge --dry-run --prefix terraform/a/ saved");
     assert_eq!(plan, "skip terraform/a/lock\nskip terraform/a/lock-id\noverwrite terraform/a/state\n");
@@ -218,8 +220,19 @@ fn a_dry_run_tells_what_a_restore_with_a_prefix_does() {
 }
 
 #[test]
-fn a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live() {
-    let cluster = Cluster::start(1);
+fn a_key_after_many_pings_is_not_overwritten_without_merge() {
+    let cluster = Age::Used.start(1);
+    assert_eq!(put(&mut cluster.client(0), "colour", "new").status, 200);
+    write_backup(&cluster, 1, &[r#"{"put":"colour","value":"old"}"#]);
+
+    let (code, _, errors) =
+        super::keva(cluster.directory(), cluster.client_address(0), &["restore", "saved"]);
+    assert!(code == 1 && errors.contains("has keys already"), "{errors}");
+    assert_eq!(value(&cluster, "colour"), "new");
+}
+
+fn a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live(age: Age) {
+    let cluster = age.start(1);
     assert_eq!(put(&mut cluster.client(0), "other", "1").status, 200);
     let lines: Vec<String> =
         (100..203).map(|key| format!(r#"{{"put":"{key}","value":"","ttl":"1h"}}"#)).collect();
@@ -279,3 +292,9 @@ fn a_new_cluster_is_made_with_little_more_memory_than_its_data() {
     let output = command.output().expect("there is a shell");
     assert!(output.status.success(), "{output:?}");
 }
+
+test_on_both_ages!(
+    locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty,
+    a_dry_run_tells_what_a_restore_with_a_prefix_does,
+    a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live,
+);

@@ -9,8 +9,9 @@ use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 
-use super::{change, expect_warning, set, start, wait_text};
+use super::{change, expect_warning, set, start, start_at, wait_text};
 use crate::program::{outcome, read, write};
+use crate::used::{Age, test_on_both_ages};
 use support::caller::Caller;
 use support::cluster::{Cluster, wait_until};
 
@@ -53,9 +54,8 @@ fn revision(cluster: &Cluster) -> u64 {
     answer.revision().expect("a read has one")
 }
 
-#[test]
-fn a_thousand_files_make_the_way_there_and_back() {
-    let (cluster, caller) = start();
+fn a_thousand_files_make_the_way_there_and_back(age: Age) {
+    let (cluster, caller) = start_at(age);
     let mut random = fastrand::Rng::with_seed(1);
     let odd_names =
         ["-n", "a b", "$(touch ran)", "'\"", "line\nend", "..a", "...", "%2F?#", "ä/😀", "\\", ".hidden"];
@@ -94,9 +94,8 @@ fn a_thousand_files_make_the_way_there_and_back() {
     assert!(!caller.directory.join("ran").exists());
 }
 
-#[test]
-fn a_push_is_one_revision_with_only_the_differences() {
-    let (cluster, caller) = start();
+fn a_push_is_one_revision_with_only_the_differences(age: Age) {
+    let (cluster, caller) = start_at(age);
     change(
         &caller,
         &[("p/same", Some("1")), ("p/other", Some("1")), ("p/old", Some("1")), ("px", Some("1"))],
@@ -116,16 +115,16 @@ fn a_push_is_one_revision_with_only_the_differences() {
     let lines = "changed  p/other\ncreated  p/sub/new\ndeleted  p/old\n";
     let done = format!("{lines}4 keys: 1 created, 1 changed, 1 deleted, 1 unchanged; revision {after}\n");
     caller.check(&["push", "in", "p", "--delete"], 0, &done, "");
-    caller.check(&["keys"], 0, "p/other\np/same\np/sub/new\npx\n", "");
+    caller.check(&["keys", "p"], 0, "p/other\np/same\np/sub/new\npx\n", "");
+    caller.check(&["keys", "--count"], 0, &format!("{}\n", 4 + age.keys()), "");
     caller.check(&["get", "p/same", "--revision"], 0, &format!("{before}\n"), "");
 
     summary(&caller, &["undo", "--rev", &after.to_string()]);
     caller.check(&["keys", "p/"], 0, "p/old\np/other\np/same\n", "");
 }
 
-#[test]
-fn a_push_that_is_refused_changes_nothing() {
-    let (cluster, caller) = start();
+fn a_push_that_is_refused_changes_nothing(age: Age) {
+    let (cluster, caller) = start_at(age);
     set(&caller, "p/folder/key", "1");
     let before = revision(&cluster);
     let refused =
@@ -151,9 +150,8 @@ fn a_push_that_is_refused_changes_nothing() {
     assert_eq!(revision(&cluster), before);
 }
 
-#[test]
-fn a_pull_changes_only_what_differs() {
-    let (_cluster, caller) = start();
+fn a_pull_changes_only_what_differs(age: Age) {
+    let (_cluster, caller) = start_at(age);
     change(
         &caller,
         &[("p/same", Some("1")), ("p/secret", Some("1")), ("p/a/b", Some("")), ("p/a/", Some(""))],
@@ -245,9 +243,8 @@ fn a_pull_that_has_waited_writes_the_latest_keys() {
     assert_eq!(read(caller.directory.join("out/a")), "new");
 }
 
-#[test]
-fn no_key_writes_outside_the_directory() {
-    let (_cluster, caller) = start();
+fn no_key_writes_outside_the_directory(age: Age) {
+    let (_cluster, caller) = start_at(age);
     create(&caller, "outside/file", "old");
     create(&caller, "out/mine", "old");
     let before = files(&caller, ".");
@@ -304,3 +301,11 @@ fn a_directory_stays_current() {
     fs::remove_dir(obstacle).expect("it is empty");
     wait_text(&caller, "runs", "1 1\n2 2\n2 2 3\n");
 }
+
+test_on_both_ages!(
+    a_thousand_files_make_the_way_there_and_back,
+    a_push_is_one_revision_with_only_the_differences,
+    a_push_that_is_refused_changes_nothing,
+    a_pull_changes_only_what_differs,
+    no_key_writes_outside_the_directory,
+);

@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use super::undo_interrupted::{run_intercepted, run_through_proxy};
-use super::{assert_lines, delete_prefix, paste, read, send, set, start, transact};
+use super::{assert_lines, delete_prefix, keep_history, paste, read, send, set, start, start_at, transact};
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::wait_until;
 
-#[test]
-fn the_last_change_lies_before_the_repetitions() {
-    let (cluster, shell) = start();
+fn the_last_change_lies_before_the_repetitions(age: Age) {
+    let (cluster, shell) = start_at(age);
     let put_old = || send(&cluster, "PUT", "key/a", &[("Content-Type", "text/csv")], b"old");
     put_old();
     let [changed, ..] = ["new"; 4].map(|value| set(&cluster, "a", value));
@@ -22,8 +22,8 @@ fn the_last_change_lies_before_the_repetitions() {
     put_old();
     shell.fail(&["undo", "a", "--last-change"], 1, "no other value");
 
-    shell.run(&["history", "--keep", "0"]);
-    shell.run(&["history", "--keep", "1MiB"]);
+    keep_history(&cluster, &shell, "0");
+    keep_history(&cluster, &shell, "1MiB");
     put_old();
     shell.fail(&["undo", "a", "--last-change"], 1, "no longer has the one before");
 }
@@ -49,7 +49,7 @@ fn a_hundred_identical_writes_push_no_value_out() {
 #[test]
 fn the_last_change_is_not_guessed_across_a_dropped_creation() {
     let (cluster, shell) = start();
-    shell.run(&["history", "--keep", "64KiB"]);
+    keep_history(&cluster, &shell, "64KiB");
     set(&cluster, "b", "old");
     shell.run(&["put", "b", "tmp", "--ttl", "1h"]);
     shell.run(&["rm", "b"]);
@@ -61,9 +61,8 @@ fn the_last_change_is_not_guessed_across_a_dropped_creation() {
     shell.fail(&["undo", "b", "--last-change"], 1, "no longer has the one before; it has older changes");
 }
 
-#[test]
-fn a_prefix_goes_back_to_a_revision() {
-    let (cluster, shell) = start();
+fn a_prefix_goes_back_to_a_revision(age: Age) {
+    let (cluster, shell) = start_at(age);
     let keys = ["a/changed", "a/deleted", "a/new", "a/passing", "a/same", "b"];
     let values = || keys.map(|key| read(&cluster, key).text());
     let [.., good] = ["a/changed", "a/deleted", "a/same"].map(|key| set(&cluster, key, "old").to_string());
@@ -91,9 +90,8 @@ fn a_prefix_goes_back_to_a_revision() {
     assert_eq!(values()[..2], ["old", ""]);
 }
 
-#[test]
-fn a_key_whose_past_is_not_certain_is_named() {
-    let (cluster, shell) = start();
+fn a_key_whose_past_is_not_certain_is_named(age: Age) {
+    let (cluster, shell) = start_at(age);
     let [.., good] =
         ["a/busy", "a/fine", "a/recreated", "a/secret"].map(|key| set(&cluster, key, "old").to_string());
     // The deletion is pushed out, so the key looks new.
@@ -120,8 +118,8 @@ fn a_key_whose_past_is_not_certain_is_named() {
 
     // Neither the history nor a watch has this deletion.
     shell.run(&["rm", "a/fine", "--forget"]);
-    shell.run(&["history", "--keep", "0"]);
-    shell.run(&["history", "--keep", "1MiB"]);
+    keep_history(&cluster, &shell, "0");
+    keep_history(&cluster, &shell, "1MiB");
     set(&cluster, "a/fine", "new");
     let ended = shell.run_with(&words, b"");
     assert!(ended.code == 1 && ended.stderr.contains("does not reach back"), "{ended:?}");
@@ -182,3 +180,9 @@ fn a_time_selects_the_later_writes_unless_it_is_doubtful() {
     shell.run(&words);
     assert_eq!(read(&cluster, "a/key").text(), "old");
 }
+
+test_on_both_ages!(
+    the_last_change_lies_before_the_repetitions,
+    a_prefix_goes_back_to_a_revision,
+    a_key_whose_past_is_not_certain_is_named,
+);

@@ -2,13 +2,13 @@
 
 use serde_json::json;
 
-use super::{LOCAL, assert_lines, delete_prefix, paste, read, send, set, start, transact};
+use super::{LOCAL, assert_lines, delete_prefix, keep_history, paste, read, send, set, start_at, transact};
 use crate::commands::Shell;
+use crate::used::{Age, test_on_both_ages};
 use support::cluster::Cluster;
 
-#[test]
-fn an_undo_takes_back_one_write_and_nothing_else() {
-    let (cluster, shell) = start();
+fn an_undo_takes_back_one_write_and_nothing_else(age: Age) {
+    let (cluster, shell) = start_at(age);
     last_change_of_a_key(&cluster, &shell);
     notes_that_must_be_true(&cluster, &shell);
     all_of_a_transaction(&cluster, &shell);
@@ -162,7 +162,7 @@ fn state_of_terraform(cluster: &Cluster, shell: &Shell) {
 
 /// The history has room for only some of the deleted keys, and the undo's own writes push those out.
 fn part_of_a_write(cluster: &Cluster, shell: &Shell) {
-    shell.run(&["history", "--keep", "16KiB"]);
+    keep_history(cluster, shell, "16KiB");
     transact(cluster, (0..100).map(|number| json!({"put": format!("part/{number:02}"), "value": "v"})));
     let revision = delete_prefix(cluster, "part/").to_string();
 
@@ -179,9 +179,8 @@ fn part_of_a_write(cluster: &Cluster, shell: &Shell) {
     assert_eq!(shell.run(&["keys", "part/", "--count"]), format!("{kept}\n"));
 }
 
-#[test]
-fn a_deleted_prefix_comes_back_except_for_the_keys_that_were_written_since() {
-    let (cluster, shell) = start();
+fn a_deleted_prefix_comes_back_except_for_the_keys_that_were_written_since(age: Age) {
+    let (cluster, shell) = start_at(age);
     let key = |number: usize| format!("app/{number:04}");
     for first in (0..5_000).step_by(1_000) {
         let put =
@@ -217,3 +216,8 @@ fn a_deleted_prefix_comes_back_except_for_the_keys_that_were_written_since() {
     }
     assert_eq!(read(&cluster, "app/4998").header("content-type"), Some("text/x"));
 }
+
+test_on_both_ages!(
+    an_undo_takes_back_one_write_and_nothing_else,
+    a_deleted_prefix_comes_back_except_for_the_keys_that_were_written_since,
+);

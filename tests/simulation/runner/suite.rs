@@ -37,7 +37,8 @@ pub(crate) fn tests() -> Vec<Trial> {
     for run in corpus::runs() {
         tests.push(test_of(&format!("corpus::{:?}", run.goals[0]), run).with_ignored_flag(true));
     }
-    for (group, list) in [("directed", directed::TESTS), ("allowances", allowances::TESTS)] {
+    for (group, list) in [("scenarios::directed", directed::TESTS), ("checks::allowances", allowances::TESTS)]
+    {
         for (name, test) in list {
             tests.push(Trial::test(format!("{group}::{name}"), move || Ok(catch(test)?)));
         }

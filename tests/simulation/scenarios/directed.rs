@@ -19,6 +19,7 @@ use crate::cluster::network::{Network, Status};
 use crate::cluster::sockets::HostNetwork;
 use crate::runner::plan::{Overrides, Plan};
 use crate::runner::suite::{NamedTest, named};
+use crate::scenarios::incidents::a_clone_of_a_restarted_node_stops;
 use support::lone_node::LoneNode;
 use support::members::member;
 use support::raft_cluster::disks::disk_of_terms;
@@ -32,6 +33,7 @@ pub(crate) const TESTS: &[NamedTest] = named![
     an_interrupted_install_ends_on_a_full_disk,
     forgetting_a_member_closes_links_to_contacts,
     a_disk_with_waiting_work_is_freed,
+    a_clone_of_a_restarted_node_stops,
 ];
 
 /// A run may end while a disk has work. If that disk stayed in memory, thousands of seeds would need gigabytes.

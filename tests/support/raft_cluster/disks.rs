@@ -1,5 +1,7 @@
 //! The disks of a [`Cluster`]: their initial content, replacement, space limits and snapshots.
 
+use std::sync::atomic::Ordering;
+
 use keva::raft::storage::{SnapshotProgress, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
@@ -37,6 +39,11 @@ impl Cluster {
     /// The node's disk has this much space from here on.
     pub fn set_space(&mut self, id: NodeId, space: Option<Space>) {
         self.disk_mut(id).space = space;
+    }
+
+    /// Sets whether the node's syncs hang.
+    pub fn set_hanging(&mut self, id: NodeId, hangs: bool) {
+        self.disk_mut(id).faults.hangs.store(hangs, Ordering::SeqCst);
     }
 
     /// How many bytes of entries stay under the node's snapshots from here on.

@@ -4,6 +4,7 @@ use keva::raft::storage::StorageError;
 use keva::replica::io::Consistency;
 
 use crate::runner::marks::Mark;
+use crate::runner::plan::Class;
 use crate::scenarios::incidents::site::Site;
 
 /// A second for the probe, and some time for the handshakes.
@@ -106,4 +107,20 @@ fn restart(site: &mut Site) -> Mark {
     assert_eq!(site.links(host), site.size - 1, "a restarted node is not accepted");
     site.put(host, "colour", "blue");
     Mark::RestartProbed
+}
+
+/// After a power cut, the peers have let one new process of the node pass. That must not open the door for the next one.
+pub(crate) fn a_clone_of_a_restarted_node_stops() {
+    let mut site = Site::new(1, Class::Clones, false);
+    site.found(&[3]);
+    site.cut_power(0);
+    site.start(0);
+    site.await_health();
+
+    let clone = take_image(&mut site, 0);
+    site.may_exit.push(clone);
+    site.start(clone);
+    site.run(3_000);
+    assert!(matches!(site.exits.get(&clone), Some(StorageError::Removed)), "a clone goes on running");
+    site.put(0, "colour", "blue");
 }

@@ -10,6 +10,7 @@ mod shortage;
 mod site;
 mod unlink;
 
+pub(crate) use self::clones::a_clone_of_a_restarted_node_stops;
 use crate::cluster::world::World;
 use crate::runner::marks::Mark;
 use crate::runner::plan::Class;
