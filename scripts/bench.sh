@@ -20,9 +20,10 @@ Options:
   --only PARTS         some of: throughput,latency,idle,failover,size [default: these],
                        growth,keys,rejoin,amplification,listing,watchers,services
                        services needs the right to create a user namespace, and takes --wear-seconds.
-                       busy runs only if named, and beside etcd unless you name other stores: writes and
-                       reads at 1, 16 and 64 connections, with each of --neighbors. Takes 120 times
-                       --seconds for each store, and a minute more
+                       busy runs only if named: writes and reads at 1, 16 and 64 connections, while other
+                       programs use the processors or the disk (--neighbors). It compares Keva with etcd,
+                       unless you name other stores. Takes 120 times --seconds for each store, Keva
+                       included, and a minute more
                        These run only if named, with or without --beside. All but the last need the right
                        to create a network namespace, in which they drop packets:
                          silent-leader    the pause of a write when the leader loses power or freezes;
@@ -32,7 +33,7 @@ Options:
                          silent-locks     commands under keva lock --ttl 3s that a silent leader stops.
                                           Takes as long
                          steadiness       elections under each of --conditions. Takes --steady-seconds,
-                                          and as long again for busy
+                                          and as long again for the condition busy
                          background       traffic and disk writes without clients, and with one keva
                                           lock; also of the other Keva. Takes --wear-seconds
   --beside STORES      instead of the report: compare Keva with etcd, redis or both, in alternating runs.
@@ -76,7 +77,7 @@ Options:
                          rate    values have 1 MiB, and the nodes share 20 Mbit/s
                          stalls  the leader stalls for 1 s every 10 s
                          busy    four busy threads for each core; runs alone, after the others
-  --neighbors LIST     for busy, some of these [default: all]:
+  --neighbors LIST     for --only busy, some of these [default: all]:
                          none        an idle host
                          same-group  two busy loops in the scheduling group of the nodes
                          own-groups  two busy loops, each in a group of its own; needs Linux's autogroup

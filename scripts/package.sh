@@ -29,10 +29,10 @@ Options:
                        root on Debian, with debootstrap. The first time it fetches a compiler, of 2 GB, into
                        target/package/compiler; the program takes some minutes. armhf is ARMv7: a Raspberry Pi 1, Zero
                        or Zero W cannot run it. Such a program finds hosts by /etc/hosts and DNS, not as pi2.local
-  --architecture NAME  the target architecture, by its Debian name [default: this one]. Without --static, another one is
-                       built with your Rust and its target from rustup, for the glibc of Debian 11; armhf is untested.
-                       That needs no root, and makes no image. The first time it fetches Zig from PyPI, with python3.
-                       The program is also built for this machine, to print the manual
+  --architecture NAME  the target architecture, by its Debian name [default: this one]. Without --static, a build for
+                       another one needs "rustup target add", but no root, and makes no image. Its package runs on
+                       Debian 11 or later. The first time it fetches Zig from PyPI, with python3. The program is also
+                       built for this machine, to print the manual. armhf is tested only with --static
   --no-package         only build the program, and print where it is
   --with-names         keep the names of the functions in the program, for scripts/backtrace.sh
   --out DIRECTORY      where the files go [default: target/package; with --all, a new one in there]
@@ -60,7 +60,10 @@ while (($# > 0)); do
     --program | --architecture | --out)
         (($# > 1)) || usage_error "$1 takes a value"
         case $1 in
-        --program) program=$(realpath -- "$2") ;;
+        --program)
+            [[ -f $2 ]] || usage_error "there is no file $2"
+            program=$(realpath -- "$2")
+            ;;
         --architecture) architecture=$2 ;;
         --out) out=$(realpath -m -- "$2") ;;
         esac
@@ -127,6 +130,7 @@ build_with() {
 # Builds the program for this machine and prints its path.
 build_here() {
     need cc certificates rust >&2
+    echo 'package.sh: building the program for this machine' >&2
     build_with cargo build
     printf '%s\n' "$target/package/build/release/keva"
 }
@@ -139,7 +143,7 @@ build_foreign() {
     amd64) triple=x86_64-unknown-linux-gnu ;;
     arm64) triple=aarch64-unknown-linux-gnu ;;
     armhf) triple=armv7-unknown-linux-gnueabihf ;;
-    *) usage_error "--architecture knows amd64, arm64 and armhf; $1 needs --program" ;;
+    *) usage_error "cannot build for $1: use arm64 (a Raspberry Pi with 64 bits), armhf or amd64" ;;
     esac
     need cc certificates rust >&2
     if [[ ! -d $(rustc --print target-libdir --target "$triple") ]]; then
@@ -168,7 +172,7 @@ make_image() {
     # A static program has no shared libraries.
     mapfile -t shared < <(ldd "$program" 2>/dev/null | sed -n 's:.*[[:space:]]/\([^ ]*\) .*:\1:p')
     if ((${#shared[@]} == 0)) && [[ -n $libraries ]]; then
-        printf 'package.sh: no image for containers: this machine lacks the libraries for %s; --static makes one\n' "$architecture" >&2
+        printf 'package.sh: the package is ready; an image for containers on %s would need --static\n' "$architecture" >&2
         return
     fi
     ((${#shared[@]} == 0)) || pack -C / --dereference -rf "$image/layer.tar" "${shared[@]}"

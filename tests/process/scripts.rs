@@ -85,7 +85,8 @@ fn the_demo_takes_a_number_of_nodes() {
 /// A program that is built for this machine cannot go into a package for another architecture.
 #[test]
 fn packages_are_for_the_machine_that_they_name() {
-    assert_fails(script("package.sh").args(["--architecture", "other"]), 2, "other needs --program");
+    assert_fails(script("package.sh").args(["--architecture", "other"]), 2, "cannot build for other");
+    assert_fails(script("package.sh").args(["--program", "missing"]), 2, "there is no file missing");
 }
 
 #[test]
