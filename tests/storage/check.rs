@@ -12,7 +12,9 @@ use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors};
 
-use crate::helpers::{cut_power_after, names_with, new_node, new_sole_voter, sync_fully};
+use crate::helpers::{
+    FIRST, SECOND, cut_everywhere, cut_power_after, names_with, new_node, new_sole_voter, sync_fully,
+};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{
     SMALL_SEGMENT_BYTES, append, append_synced, must_open, must_open_alone, open, options, set_term,
@@ -360,4 +362,59 @@ fn a_bus_error_is_reported() {
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.contains("keva: a file in the working directory could not be read (SIGBUS)"), "{text}");
     assert_eq!(output.status.signal(), Some(6), "the process aborts");
+}
+
+#[test]
+fn a_log_without_its_hard_state_is_not_sound() {
+    let (disk, storage) = new_sole_voter(3);
+    drop(storage);
+    disk.delete("hard-state");
+    let report = check_files(disk.directory(), false).unwrap();
+    assert!(report.problems.concat().contains("holds a log but no hard-state"), "{report:?}");
+}
+
+#[test]
+fn an_interrupted_first_start_is_sound() {
+    let start = |disk: &SimDisk| open(disk, 1).map(drop);
+    cut_everywhere(&SimDisk::default(), start, |disk, _, what| {
+        if disk.names().contains(&String::from("keva.id")) {
+            let report = check_files(disk.directory(), false).unwrap();
+            assert_eq!(
+                (&report.problems[..], &*report.outcome),
+                (&[][..], "a node can be started on it"),
+                "{what}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_directory_is_sound_only_if_a_node_starts_on_it() {
+    let (disk, mut storage) = new_sole_voter(0);
+    fill(&mut storage);
+    drop(storage);
+    for name in disk.names() {
+        let copy = disk.fork();
+        copy.delete(&name);
+        let report = check_files(copy.directory(), false).unwrap();
+        assert!(!report.is_sound() || open(&copy, 2).is_ok(), "without {name}: {report:?}");
+    }
+}
+
+#[test]
+fn a_segment_under_the_name_of_another_is_a_problem() {
+    let (disk, storage) = new_sole_voter(10);
+    drop(storage);
+    disk.put(SECOND, &disk.bytes(FIRST));
+    let report = check_files(disk.directory(), false).unwrap();
+    assert!(report.problems.concat().contains("is segment 1, under a wrong name"), "{report:?}");
+}
+
+#[test]
+fn no_start_is_promised_after_a_conflict() {
+    let (disk, mut storage) = new_sole_voter(3);
+    storage.stop_in_conflict(String::from("the leader lacks entry 3"));
+    drop(storage);
+    let report = check_files(disk.directory(), false).unwrap();
+    assert!(report.outcome.starts_with("no node starts on it: it has committed writes"), "{report:?}");
 }

@@ -99,14 +99,17 @@ pub fn check_files<D: Directory>(directory: D, verbose: bool) -> Result<CheckRep
     report.facts.push(format!("{IDENTITY_NAME}: node \"{identity}\""));
 
     let mut check = Check { directory, names, owner: NodeId(0), may_be_only_copy: false, verbose, report };
-    let can_check_files = check.hard_state();
-    if !can_check_files {
-        check.report.outcome =
-            "without hard-state the owner of these files is unknown, so they were not read".into();
-        return Ok(check.report);
+    // Without that file, the start below decides: it repeats an interrupted first start, and refuses anything else.
+    if check.names.iter().any(|name| name == HARD_STATE_NAME) {
+        let can_check_files = check.hard_state();
+        if !can_check_files {
+            check.report.outcome =
+                "without hard-state the owner of these files is unknown, so they were not read".into();
+            return Ok(check.report);
+        }
+        check.snapshots();
+        check.segments();
     }
-    check.snapshots();
-    check.segments();
 
     let Check { names, may_be_only_copy, mut report, .. } = check;
     for name in names.iter().filter(|name| parse_set_aside_name(name).is_some()) {
@@ -147,14 +150,7 @@ impl<D: Directory> Check<D> {
     /// that.
     ///
     /// Returns whether the other files can be checked. They must carry the node ID from the hard state.
-    /// Before the first start is complete there is no ID, and nothing to compare.
     fn hard_state(&mut self) -> bool {
-        let has_hard_state = self.names.iter().any(|name| name == HARD_STATE_NAME);
-        if !has_hard_state {
-            let has_log = self.names.iter().any(|name| is_log_name(name));
-            return !has_log;
-        }
-
         let file = self.directory.try_open(HARD_STATE_NAME);
         let file = file.map_err(io_error("read", self.directory.path(HARD_STATE_NAME)));
         let found = file.and_then(|file| FoundSlots::read(&file));
