@@ -368,3 +368,35 @@ fn keep() {
     fs::create_dir_all(directory()).expect("the sources can be written");
     fs::write(path, rmp_serde::to_vec(&samples()).expect("plain data")).expect("the sources can be written");
 }
+
+/// Why three voters are refused after `change`.
+fn refusal_of_members(change: impl FnOnce(&mut serde_json::Value)) -> String {
+    let mut fields = serde_json::to_value(voters(3, 1_000)).expect("plain data");
+    change(&mut fields);
+    let encoded = serde_json::from_value::<Configuration>(fields).expect("a configuration").encode();
+    Configuration::decode(&encoded).expect_err("it is refused")
+}
+
+#[test]
+fn members_of_a_later_release_are_refused() {
+    assert!(
+        refusal_of_members(|fields| fields["level"] = (LEVEL + 1).into()).contains("the cluster has format")
+    );
+
+    let mut encoded = members_with_removals();
+    encoded[0] += 1;
+    assert!(Configuration::decode(&encoded).expect_err("it is refused").contains("has version"));
+}
+
+/// It would count twice for a majority.
+#[test]
+fn a_member_that_is_listed_twice_is_refused() {
+    let reason = refusal_of_members(|fields| fields["members"][1] = fields["members"][0].clone());
+    assert!(reason.contains("not sorted"), "{reason}");
+}
+
+#[test]
+fn members_without_a_voter_are_refused() {
+    let reason = refusal_of_members(|fields| fields["members"] = serde_json::json!([]));
+    assert!(reason.contains("has no voter"), "{reason}");
+}

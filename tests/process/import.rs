@@ -255,6 +255,39 @@ fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
     }
 }
 
+#[test]
+fn a_named_format_gives_the_keys_of_the_detected_one() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    for (format, content) in
+        [("consul", CONSUL), ("etcd", ETCD), ("env", "A='b c'"), ("json", r#"{"a": "b"}"#)]
+    {
+        assert_eq!(import(&caller, content, &format!("--prefix detected/{format}/")).0, 0);
+        assert_eq!(import(&caller, content, &format!("--prefix named/{format}/ --format {format}")).0, 0);
+    }
+    let named = keys(&caller, "named/");
+    assert_eq!(named.len(), 8, "{named:?}");
+    assert_eq!(named, keys(&caller, "detected/"));
+}
+
+#[test]
+fn properties_are_decoded_as_java_does() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let (code, _, errors) = import(&caller, b"menu=caf\xe9\\n\\r\\f\n", "--format properties");
+    assert!(code == 0 && errors.contains("ISO 8859-1"), "{errors}");
+    assert_eq!(keys(&caller, ""), [(String::from("menu"), json!("caf\u{e9}\n\r\u{c}"), false)]);
+}
+
+#[test]
+fn half_a_character_in_json_imports_nothing() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let (code, _, errors) = import(&caller, r#"{"a": "whole", "b": "\ud83d"}"#, "");
+    assert!(code != 0 && errors.contains("incomplete Unicode character"), "{errors}");
+    assert_eq!(keys(&caller, ""), []);
+}
+
 test_on_both_ages!(
     consul_and_etcd_arrive_with_a_word_about_what_is_lost,
     a_refused_file_changes_no_key,

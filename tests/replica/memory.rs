@@ -1,13 +1,13 @@
 //! Memory limits: only the keys count, and only the limits of live voters.
 
-use keva::kv::command::{Command, Condition, Write};
+use keva::kv::command::{Command, Condition, Operation, Write};
 use keva::raft::types::NodeId;
 use keva::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, not_applied, put, write_of,
 };
-use support::commands::{op_delete, op_put, put_with_ttl, when};
+use support::commands::{op_delete, op_get, op_put, put_with_ttl, when};
 use support::memory_storage::memory_use;
 
 const MIB: usize = 1 << 20;
@@ -186,4 +186,17 @@ fn keys_count_as_packed_only_after_the_upgrade() {
     };
     assert_eq!(keys_that_fit(Cluster::of_three(1)), 10);
     assert_eq!(keys_that_fit(Cluster::upgraded(1, |_| {})), 20);
+}
+
+#[test]
+fn a_transaction_at_the_limit_may_read_but_not_create_a_counter() {
+    let (mut cluster, leader) = limited(1, MIB);
+    cluster.write(leader, "a", "v");
+    cluster.limit_memory(leader, 0);
+    cluster.run(ELECTION_TIMEOUT_MS);
+
+    let rename = when(Vec::new(), vec![op_get("a"), op_delete("a"), op_put("b", "v")]);
+    assert!(matches!(cluster.ask(leader, write_of(rename)), Outcome::Applied(_)));
+    let count = when(Vec::new(), vec![Operation::Add { key: "c".into(), by: 1, ttl_ms: None }]);
+    assert_eq!(cluster.ask(leader, write_of(count)), not_applied(NotApplied::OutOfMemory));
 }

@@ -475,3 +475,12 @@ fn impossible_numbers_are_damage() {
         assert_eq!(must_open(&disk, 9).hard_state().term, VOTE.term, "field {field}: the other slot holds");
     }
 }
+
+/// The next record would carry the checksum of the damaged one, and so hide the damage.
+#[test]
+fn a_log_is_not_cut_back_to_a_damaged_entry() {
+    let (disk, mut storage) = new_sole_voter(3);
+    disk.flip(FIRST, 4096 + 100, 1);
+    let result = storage.truncate_suffix(Index(1));
+    assert!(matches!(result, Err(StorageError::Damaged { .. })), "{result:?}");
+}

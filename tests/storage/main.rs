@@ -12,6 +12,7 @@ mod model;
 mod recover;
 mod repair;
 mod reuse;
+mod salvage;
 mod snapshot_damage;
 mod snapshot_space;
 mod snapshots;

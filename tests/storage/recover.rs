@@ -15,7 +15,7 @@ use keva::storage::{LogStorage, open_single_node};
 use keva::util::rng::Rng;
 use keva::util::time::LogicalTime;
 
-use crate::helpers::cut_everywhere;
+use crate::helpers::{cut_everywhere, leave_space};
 use support::members::member;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{SimStorage, must_open};
@@ -126,4 +126,27 @@ fn a_cluster_from_a_backup_has_the_newest_level() {
         let entry = configuration_entry(&storage, storage.last_index()).unwrap().unwrap();
         assert_eq!(Configuration::decode(entry.payload()).unwrap().level, LEVEL, "{count} tokens");
     }
+}
+
+#[test]
+fn a_node_that_is_no_member_recovers_nothing() {
+    let (disk, _) = sample();
+    let before = look(&open(&disk).unwrap()).unwrap();
+    let error = recover(&mut open(&disk).unwrap(), NodeId(4), NEW).err();
+    assert!(matches!(error, Some(StorageError::Refused(_))), "{error:?}");
+    assert_eq!(look(&open(&disk).unwrap()).unwrap(), before);
+}
+
+#[test]
+fn a_full_disk_leaves_the_old_cluster() {
+    let (disk, own) = sample();
+    let mut storage = open(&disk).unwrap();
+    let before = look(&storage).unwrap();
+    leave_space(&disk, 0);
+    let error = recover(&mut storage, own, NEW).err().expect("nothing fits");
+    assert!(error.to_string().contains("no space for a snapshot"), "{error}");
+
+    drop(storage);
+    leave_space(&disk, 1 << 30);
+    assert_eq!(look(&open(&disk).unwrap()).unwrap(), before);
 }

@@ -462,4 +462,64 @@ mod tests {
             assert_eq!(failure.is_some(), is_overridden, "{chosen:?}");
         }
     }
+
+    /// Like [`reading`], for a service that can move.
+    fn lock_service() -> Reading {
+        let mut reading = reading("first", None);
+        reading.verdict.kind = Some(Kind::Lock);
+        reading
+    }
+
+    fn unjudged_service() -> Reading {
+        let mut reading = lock_service();
+        reading.verdict.problems.push(parse(&json!({"state": "unknown", "text": "the lock is unreadable"})));
+        reading
+    }
+
+    fn place(goal: Goal, host: &str, reading: &Reading) -> Placement {
+        Placement::new(goal, "s", host, reading, BootTime::default())
+    }
+
+    #[test]
+    fn a_wrapper_of_an_older_release_prevents_a_move_and_a_drain() {
+        let mut older = lock_service();
+        older.roster.hosts.get_mut("web1").expect("it has a record").reports[0].candidacy.yields = false;
+        for goal in [Goal::Move, Goal::Drain] {
+            let refusal = place(goal, "web1", &older).check(&older).expect_err("it would not yield");
+            assert!(refusal.starts_with("web1 runs an older release"), "{refusal}");
+        }
+        assert_eq!(place(Goal::Undrain, "web1", &older).check(&older), Ok(()));
+    }
+
+    #[test]
+    fn a_service_in_an_unknown_state_is_not_moved() {
+        let unjudged = unjudged_service();
+        let result = place(Goal::Move, "web1", &unjudged).check(&unjudged);
+        assert_eq!(result, Err(String::from("the lock is unreadable")));
+    }
+
+    #[test]
+    fn a_move_fails_if_its_service_or_its_target_disappears() {
+        let service = lock_service();
+        let placement = place(Goal::Move, "web2", &service);
+        assert!(matches!(placement.judge_immovable(&service), Progress::Failed(_)));
+        assert!(matches!(placement.judge_unlisted(&service), Progress::Failed(_)));
+    }
+
+    #[test]
+    fn a_host_without_a_record_is_drained_only_if_it_cannot_be_the_holder() {
+        let placement = place(Goal::Drain, "web2", &lock_service());
+        assert!(matches!(placement.judge_unlisted(&lock_service()), Progress::Done(_)));
+        assert!(matches!(placement.judge_unlisted(&unjudged_service()), Progress::Waiting(_)));
+    }
+
+    #[test]
+    fn an_undrain_waits_until_the_host_is_ready() {
+        let mut service = lock_service();
+        let placement = place(Goal::Undrain, "web1", &service);
+        for (state, is_done) in [("gone", false), ("ready", true)] {
+            service.verdict.hosts = vec![parse(&json!({"name": "web1", "state": state, "summary": ""}))];
+            assert_eq!(placement.obstacle_to_undrain(&service).is_none(), is_done, "{state}");
+        }
+    }
 }

@@ -367,6 +367,20 @@ fn during_an_upgrade_a_drain_passes_a_sick_host_between_older_wrappers() {
     assert_eq!(site.run("keva service move s host2"), "s: moved from host3 to host2\n");
 }
 
+#[test]
+fn a_name_that_fits_two_hosts_drains_neither() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    site.hosts[0].run("hostname web.north");
+    site.hosts[1].run("hostname web.south");
+    let _first = site.hosts[0].keva("host1", &site.arguments);
+    site.await_view("web.north active");
+    let _second = site.hosts[1].keva("host2", &site.arguments);
+    site.await_view("web.south ready");
+
+    site.check_failure("drain web", "write one of web.north, web.south");
+    assert!(!site.run("keva services").contains("drained"));
+}
+
 test_on_both_ages!(
     a_drained_host_is_the_last_resort_until_it_is_undrained,
     a_drain_passes_a_sick_host_and_reaches_a_repaired_one,

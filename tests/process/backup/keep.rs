@@ -9,10 +9,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use crate::disks::SmallDisk;
-use crate::program::{keva, outcome, read, write};
+use crate::program::{keva, outcome, read, save_directory, write};
 use crate::used::{Age, test_on_both_ages};
-use support::cluster::{Cluster, wait_for, wait_until};
-use support::disks::put;
+use support::cluster::{Cluster, report, wait_for, wait_until};
+use support::disks::{put, stop};
 use support::launch;
 
 const TEMP: &str = "keva-backup.part";
@@ -290,6 +290,56 @@ fn a_terminal_shows_the_progress_of_a_long_backup() {
     });
     drop(node);
     assert_eq!((terminal.wait().expect("it ends").code(), host.listing().as_str()), (Some(1), ""));
+}
+
+/// A node that returns with an old copy of its disk has the same cluster, but lacks the latest writes.
+#[test]
+fn a_backup_with_a_higher_revision_stays() {
+    let mut host = Host::start(Age::New);
+    host.save("old", 1);
+    stop(&mut host.cluster, 0);
+    let put_back = save_directory(&mut host.cluster, 0);
+    host.cluster.start_all();
+    for _ in 0..10 {
+        host.save("new", 1);
+    }
+
+    stop(&mut host.cluster, 0);
+    put_back();
+    host.cluster.start_all();
+    let (code, _, errors) = host.run("backup --keep 1 backups");
+    assert!(code == 0 && errors.contains("has a lower revision than"), "{errors}");
+    assert_eq!(host.listing(), "11 12");
+}
+
+#[test]
+fn no_backup_gets_a_number_that_would_make_it_the_oldest() {
+    let host = Host::start(Age::New);
+    host.save("old", 1);
+    let name = host.names()[0].replacen("000001", &u64::MAX.to_string(), 1);
+    fs::rename(host.path(0), host.backups.join(&name)).expect("the name is free");
+
+    let (code, _, errors) = host.run("backup --keep 1 backups");
+    assert!(code == 1 && errors.contains("the highest possible number"), "{errors}");
+    assert_eq!(host.names(), [name]);
+}
+
+#[test]
+fn an_unreadable_backup_is_not_passed_over_for_an_older_one() {
+    let host = Host::start(Age::New);
+    host.save("old", 2);
+    host.save("new", 2);
+    fs::set_permissions(host.path(1), fs::Permissions::from_mode(0o000)).expect("it is the test's own");
+
+    // In a user namespace of its own, even root must obey the mode.
+    let mut command = launch::command("unshare");
+    command.args(["--user", "keva", "restore", "--merge", "backups"]).current_dir(host.cluster.directory());
+    let (code, _, errors) = outcome(command.env("KEVA_ENDPOINT", host.cluster.client_address(0).to_string()));
+    if errors.starts_with("unshare:") {
+        return report("SKIPPED: an unreadable backup, which needs a user namespace");
+    }
+    assert!(code == 2 && errors.contains("use sudo"), "{errors}");
+    assert_eq!(host.run("get k").1.trim_end(), "new");
 }
 
 test_on_both_ages!(

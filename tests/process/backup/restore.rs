@@ -293,6 +293,31 @@ fn a_new_cluster_is_made_with_little_more_memory_than_its_data() {
     assert!(output.status.success(), "{output:?}");
 }
 
+#[test]
+fn the_results_of_a_job_are_skipped_with_a_warning() {
+    let cluster = Cluster::start(1);
+    run(&cluster, "once nightly --every 1d --service cleanup -- true");
+    run(&cluster, "backup saved");
+    assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
+
+    let (_, errors) = run(&cluster, "restore saved");
+    assert!(errors.contains("skipping the results of the job cleanup"), "{errors}");
+    assert_eq!(run(&cluster, "keys _services/ --count").0, "0\n");
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_dry_run_makes_no_revoked_token_valid() {
+    let cluster = Age::Used.start(1);
+    let run_as_root = |line: &str| run(&cluster, &format!("{line} --access-file root.access"));
+    run_as_root("backup saved");
+    run_as_root("access remove web");
+
+    let (_, errors) = run_as_root("restore --merge --tokens --dry-run saved");
+    assert!(errors.contains("would make these tokens valid again as in the backup: web"), "{errors}");
+    assert!(!run_as_root("access list").0.contains("web"));
+}
+
 test_on_both_ages!(
     locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty,
     a_dry_run_tells_what_a_restore_with_a_prefix_does,

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 
-use super::{change, expect_warning, set, start, start_at, wait_text};
-use crate::program::{outcome, read, write};
+use super::{change, expect_warning, set, sorted_names, start, start_at, wait_text};
+use crate::program::{make_pipe, outcome, read, write};
 use crate::used::{Age, test_on_both_ages};
 use support::caller::Caller;
-use support::cluster::{Cluster, wait_until};
+use support::cluster::{Cluster, report, wait_until};
 
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
@@ -300,6 +300,92 @@ fn a_directory_stays_current() {
     expect_warning(&mut pull, "which is a folder");
     fs::remove_dir(obstacle).expect("it is empty");
     wait_text(&caller, "runs", "1 1\n2 2\n2 2 3\n");
+}
+
+/// Runs a script for which `/srv` is the caller's folder `srv`. Returns its exit code and its messages, or `None` if the
+/// machine allows no such mount.
+fn run_with_own_srv(caller: &Caller, script: &str) -> Option<(i32, String)> {
+    let script = format!("mount --bind srv /srv || exit 77; {script}");
+    let mut command =
+        caller.command(Path::new("unshare"), &["--map-root-user", "--mount", "sh", "-c", &script]);
+    let (code, _, errors) = outcome(&mut command);
+    if code == 77 || errors.starts_with("unshare:") {
+        report("SKIPPED: a pull into a system directory, which needs a mount namespace");
+        return None;
+    }
+    Some((code, errors))
+}
+
+#[test]
+#[cfg_attr(posix_back_end, ignore = "the system directories are those of Linux")]
+fn a_pull_does_not_empty_a_system_directory() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/a", "1");
+    create(&caller, "srv/www/index.html", "mine");
+    let before = files(&caller, "srv");
+
+    let Some((code, errors)) = run_with_own_srv(&caller, "keva pull app/ /srv --delete") else { return };
+    assert!(code == 2 && errors.contains("which is a system directory"), "{errors}");
+    assert_eq!(files(&caller, "srv"), before);
+}
+
+#[test]
+#[cfg_attr(posix_back_end, ignore = "the system directories are those of Linux")]
+fn a_system_directory_follows_only_the_prefix_that_has_filled_it() {
+    let (_cluster, caller) = start();
+    change(&caller, &[("app/a", Some("1")), ("app/b", Some("2")), ("other/c", Some("3"))]);
+    fs::create_dir(caller.directory.join("srv")).expect("the name is free");
+
+    let script = "keva pull app/ /srv --delete && keva rm app/b && keva pull app/ /srv --delete";
+    let Some((code, errors)) = run_with_own_srv(&caller, script) else { return };
+    assert_eq!(code, 0, "{errors}");
+    let (code, errors) = run_with_own_srv(&caller, "keva pull other/ /srv --delete").expect("it has worked");
+    assert_eq!(code, 2, "{errors}");
+    assert_eq!(sorted_names(&caller, "srv"), ["a"]);
+}
+
+#[test]
+fn the_old_files_of_another_user_are_not_put_back() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/a", "new");
+    create(&caller, "out/a", "mine");
+    create(&caller, "out/.keva-pull-old/list", "");
+    if chown(caller.directory.join("out/.keva-pull-old"), Some(65534), None).is_err() {
+        return report("SKIPPED: the old files of another user, which needs root");
+    }
+    caller.check(&["pull", "app/", "out"], 1, "", "it belongs to another user");
+    assert_eq!(read(caller.directory.join("out/a")), "mine");
+}
+
+#[test]
+fn a_file_that_cannot_be_a_key_stops_the_whole_push() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/kept", "1");
+    for directory in ["pipe", "deep", "large"] {
+        create(&caller, format!("{directory}/fine"), "1");
+    }
+    make_pipe(caller.directory.join("pipe/socket"));
+    create(&caller, format!("deep/{}file", "long-folder-name/".repeat(70)), "1");
+    create(&caller, "large/image", vec![0; (16 << 20) + 1]);
+
+    for (directory, reason) in
+        [("pipe", "a pipe"), ("deep", "shorten its path"), ("large", "larger than a value")]
+    {
+        let (code, _, errors) = outcome(&mut caller.keva(&["push", directory, "app/", "--delete"]));
+        assert!(code != 0 && errors.contains(reason), "{errors}");
+    }
+    caller.check(&["keys", "app/"], 0, "app/kept\n", "");
+}
+
+#[test]
+fn two_templates_do_not_overwrite_each_other() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/a", "1");
+    create(&caller, "one/web.conf.j2", "one");
+    create(&caller, "two/web.conf.j2", "two");
+    let words = ["pull", "app/", "out", "--template", "one/web.conf.j2", "--template", "two/web.conf.j2"];
+    caller.check(&words, 2, "", "two templates would write");
+    assert!(!caller.directory.join("out").exists());
 }
 
 test_on_both_ages!(

@@ -181,6 +181,18 @@ fn a_time_selects_the_later_writes_unless_it_is_doubtful() {
     assert_eq!(read(&cluster, "a/key").text(), "old");
 }
 
+#[test]
+fn a_key_that_has_expired_since_is_not_brought_back() {
+    let (cluster, shell) = start();
+    set(&cluster, "a", "old");
+    let revision = set(&cluster, "a", "wrong").to_string();
+    send(&cluster, "PUT", "key/a?ttl=100ms", &[], b"passing");
+    wait_until("the expiry", || read(&cluster, "a").status != 200);
+
+    shell.fail(&["undo", "--rev", &revision], 1, "has expired or was deleted since");
+    assert_ne!(read(&cluster, "a").status, 200);
+}
+
 test_on_both_ages!(
     the_last_change_lies_before_the_repetitions,
     a_prefix_goes_back_to_a_revision,
