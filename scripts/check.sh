@@ -40,7 +40,7 @@ Usage: scripts/check.sh [OPTIONS] [STAGE...]
 Runs "tests", or else the tier or the stages that you name. Goes on after a failure, and lists all failures at the end.
 The stages of the commit tier run side by side, and the others one after another. Their logs are in target/check.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
-instead, except "tests" and "short". A second run in the same target directory waits for the first.
+instead, except "tests", "short" and "install". A second run in the same target directory waits for the first.
 
 Tiers. Each checks all that the ones above it check:
   --quick       while editing
@@ -53,7 +53,7 @@ Options:
   --changed     leave out the stages that have passed with the same files and programs. This also resumes a failed
                 run. Without a tier or a stage, it takes --commit
   --since COMMIT  where your change begins, for "gate-mutants" [default: origin/main, or else the last release]
-  --strict      fail if a check cannot run, unless it lacks only micromamba, or the control groups for "install"
+  --strict      fail if a check cannot run, unless it lacks only micromamba, or the rights and control groups for "install"
   --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
 

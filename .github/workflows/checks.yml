@@ -17,7 +17,8 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.run_id }}
   cancel-in-progress: true
 
-# With --strict, no check may be skipped. The checks need root, mounts, network namespaces and Debian 12's packages
+# With --strict, no check may be skipped, except "install" on a runner that cannot boot a systemd.
+# The checks need root, mounts, network namespaces and Debian 12's packages
 # (Ubuntu has Chromium only as a snap). So the jobs for Linux run in a privileged container, and get no secrets.
 jobs:
   commit:

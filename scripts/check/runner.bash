@@ -15,7 +15,7 @@ readonly LOG_DAYS=7
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
     [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor kube-apiserver nor Rust for macOS, nor the micromamba that installs them'
-    [control-groups]='only root can boot a systemd, and only with control groups of version 2'
+    [systemd-boot]='that needs root, namespaces, overlayfs, and the control groups of Linux 5.14'
 )
 
 is_chosen() { [[ " ${STAGES[*]} " == *" $1 "* ]]; }

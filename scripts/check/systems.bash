@@ -28,9 +28,19 @@ check_hosts() {
     cargo_test_waiting --test=process -- --ignored groups::
 }
 
+# Whether this user can boot a systemd in namespaces, and kill it again.
+can_boot_systemd() {
+    local group code=0
+    ((EUID == 0)) && unshare --mount --net true 2>/dev/null && grep -q overlay /proc/filesystems || return 1
+    group=$(new_control_group) && mkdir -- "$group" || return 1
+    [[ -e $group/cgroup.kill ]] || code=1
+    rmdir -- "$group"
+    return "$code"
+}
+
 check_install() {
-    if ((EUID != 0)) || ! new_control_group >/dev/null; then
-        skip_stage 'keva service install was NOT tried with a real systemd' control-groups
+    if ! can_boot_systemd; then
+        skip_stage 'keva service install was NOT tried with a real systemd' systemd-boot
     fi
     require 'the installation of services' network-namespace systemd-analyze strace
     use_test_program

@@ -15,7 +15,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 RULES = "tests/mutants/rules.toml"
-COPIED = ("Cargo.toml", "Cargo.lock", "README.md", "keva.toml", "src", "tests")
+COPIED = ("Cargo.toml", "Cargo.lock", "README.md", "keva.toml", "scripts", "src", "tests")
 NO_WARNINGS = b"#![allow(warnings)] "
 # Appended to lib.rs in the copy.
 SWITCH = b"""

@@ -17,6 +17,8 @@ use support::node_process::NodeProcess;
 const PINGS: usize = 350;
 /// The members that have founded the cluster, and were replaced. Two, because a cluster's only voter cannot leave.
 const FOUNDERS: [&str; 2] = ["founder1", "founder2"];
+/// The distance between the ports of the first node, the first founder and the second founder.
+const PORT_DISTANCE: u16 = 10;
 /// The nodes check tokens, but a request without one may write all keys.
 const OPEN_TO_ALL: &str = "[anonymous]\nwrite = ['']\n";
 
@@ -109,13 +111,16 @@ struct Founders {
 impl Founders {
     /// Starts them beside the nodes of `cluster`, on ports that those do not use.
     fn start(cluster: &Cluster) -> Founders {
-        let beside = |address: SocketAddr| SocketAddr::new(address.ip(), address.port() + 10);
+        let beside = |address: SocketAddr| SocketAddr::new(address.ip(), address.port() + PORT_DISTANCE);
         let peer_address = beside(cluster.peer_address(0));
         let client_address = beside(cluster.client_address(0));
         let SocketAddr::V4(first) = peer_address else { unreachable!("clusters of tests use IPv4") };
 
-        let mut config = format!("{}{OPEN_TO_ALL}{SMALL_FILES}", crate::secrets::SETTINGS);
-        for (offset, identity) in [0, 10].into_iter().zip(FOUNDERS) {
+        let mut config = format!(
+            "{}{OPEN_TO_ALL}{SMALL_FILES}[limits]\nrequest_timeout = '5m'\n",
+            crate::secrets::SETTINGS
+        );
+        for (offset, identity) in [0, PORT_DISTANCE].into_iter().zip(FOUNDERS) {
             config +=
                 &node_table(identity, *first.ip(), first.port() + offset, client_address.port() + offset);
         }
@@ -150,9 +155,13 @@ impl Founders {
     fn write_history(&self) {
         let mut client = HttpClient::new(self.client_address);
         let value = "v".repeat(200_000);
-        wait_until("a shorter log", || {
+        let second_address =
+            SocketAddr::new(self.client_address.ip(), self.client_address.port() + PORT_DISTANCE);
+        let mut second = HttpClient::new(second_address);
+        wait_until("a shorter log on both founders", || {
             assert_eq!(put(&mut client, "old/file", &value).status, 200);
             metric(&mut client, "keva_log_start_index") > 0.0
+                && metric(&mut second, "keva_log_start_index") > 0.0
         });
         assert_eq!(client.ask("DELETE", "/v1/storage/key/old/file", &[], b"").status, 200);
     }

@@ -389,7 +389,7 @@ fn an_interrupted_first_start_is_sound() {
 }
 
 #[test]
-fn a_directory_is_sound_only_if_a_node_starts_on_it() {
+fn a_missing_file_that_prevents_a_start_is_a_problem() {
     let (disk, mut storage) = new_sole_voter(0);
     fill(&mut storage);
     drop(storage);

@@ -292,7 +292,7 @@ fn a_terminal_shows_the_progress_of_a_long_backup() {
     assert_eq!((terminal.wait().expect("it ends").code(), host.listing().as_str()), (Some(1), ""));
 }
 
-/// A node that returns with an old copy of its disk has the same cluster, but lacks the latest writes.
+/// A node that returns with an old copy of its disk keeps its cluster ID, but lacks the latest writes.
 #[test]
 fn a_backup_with_a_higher_revision_stays() {
     let mut host = Host::start(Age::New);
@@ -336,7 +336,7 @@ fn an_unreadable_backup_is_not_passed_over_for_an_older_one() {
     command.args(["--user", "keva", "restore", "--merge", "backups"]).current_dir(host.cluster.directory());
     let (code, _, errors) = outcome(command.env("KEVA_ENDPOINT", host.cluster.client_address(0).to_string()));
     if errors.starts_with("unshare:") {
-        return report("SKIPPED: an unreadable backup, which needs a user namespace");
+        return report(&format!("SKIPPED: an unreadable backup, in a user namespace: {errors}"));
     }
     assert!(code == 2 && errors.contains("use sudo"), "{errors}");
     assert_eq!(host.run("get k").1.trim_end(), "new");

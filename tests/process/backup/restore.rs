@@ -193,8 +193,12 @@ fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty(age: Age)
     assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
     let (count, errors) = run(&cluster, "restore --merge saved");
     assert_eq!(count, format!("{}\n", KEYS.len() + age.keys()));
-    let is_about_the_age = |line: &&str| line.contains("the ping of a job") || line.contains("these tokens");
-    assert_eq!(errors.lines().find(|line| !is_about_the_age(line)), None);
+    let is_about_pings_or_tokens =
+        |line: &str| line.contains("the ping of a job") || line.contains("these tokens");
+    match age {
+        Age::New => assert_eq!(errors, ""),
+        Age::Used => assert_eq!(errors.lines().find(|line| !is_about_pings_or_tokens(line)), None),
+    }
 }
 
 fn a_dry_run_tells_what_a_restore_with_a_prefix_does(age: Age) {

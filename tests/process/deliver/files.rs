@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{XattrFlags, setxattr};
 use rustix::process::Signal;
 
 use super::{change, expect_warning, set, sorted_names, start, start_at, wait_text};
@@ -305,12 +306,12 @@ fn a_directory_stays_current() {
 /// Runs a script for which `/srv` is the caller's folder `srv`. Returns its exit code and its messages, or `None` if the
 /// machine allows no such mount.
 fn run_with_own_srv(caller: &Caller, script: &str) -> Option<(i32, String)> {
-    let script = format!("mount --bind srv /srv || exit 77; {script}");
+    let script = format!("mount --bind srv /srv && keva --version >/dev/null || exit 77; {script}");
     let mut command =
         caller.command(Path::new("unshare"), &["--map-root-user", "--mount", "sh", "-c", &script]);
     let (code, _, errors) = outcome(&mut command);
     if code == 77 || errors.starts_with("unshare:") {
-        report("SKIPPED: a pull into a system directory, which needs a mount namespace");
+        report(&format!("SKIPPED: a pull into a system directory, in a mount namespace: {errors}"));
         return None;
     }
     Some((code, errors))
@@ -335,6 +336,9 @@ fn a_system_directory_follows_only_the_prefix_that_has_filled_it() {
     let (_cluster, caller) = start();
     change(&caller, &[("app/a", Some("1")), ("app/b", Some("2")), ("other/c", Some("3"))]);
     fs::create_dir(caller.directory.join("srv")).expect("the name is free");
+    if setxattr(&caller.directory, "user.test", &[], XattrFlags::empty()).is_err() {
+        return report("SKIPPED: a mirror in a system directory, which needs extended attributes");
+    }
 
     let script = "keva pull app/ /srv --delete && keva rm app/b && keva pull app/ /srv --delete";
     let Some((code, errors)) = run_with_own_srv(&caller, script) else { return };

@@ -109,7 +109,7 @@ fn restart(site: &mut Site) -> Mark {
     Mark::RestartProbed
 }
 
-/// After a power cut, the peers have let one new process of the node pass. That must not open the door for the next one.
+/// After a power cut, the peers have let one new process of the node pass. They must still probe the next process.
 pub(crate) fn a_clone_of_a_restarted_node_stops() {
     let mut site = Site::new(1, Class::Clones, false);
     site.found(&[3]);
