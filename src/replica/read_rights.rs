@@ -94,3 +94,18 @@ impl<S: NodeStorage> Replica<S> {
         since.or(self.read_rights.caught_up_at).unwrap_or(self.store.applied_index())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The node has not seen the token change, so the token comes from the snapshot.
+    #[test]
+    fn a_token_from_a_snapshot_has_always_had_only_its_own_prefixes() {
+        let read = vec![String::from("app/public/")];
+        let token = StoredToken { name: String::from("web"), sha256: [0; 32], read, write: Vec::new() };
+        let rights = ReadRights::default();
+        assert_eq!(rights.since(&token, "app/public/images/"), Some(Index(0)));
+        assert_eq!(rights.since(&token, "app/"), None);
+    }
+}

@@ -4,19 +4,24 @@ use keva::raft::storage::{FileRights, NodeStorage, Storage};
 use keva::raft::types::{ClusterId, Index};
 
 use support::sim_disk::SimDisk;
-use support::storage_fixture::{append_synced, must_open, set_term};
+use support::storage_fixture::{SimStorage, append_synced, must_open, set_term};
 
 const NAME: &str = "keva.hints";
 
 /// The disk of the node that `seed` chooses, with three entries of `term`. The hint names the second.
 fn hinted_disk(seed: u64, term: u64) -> SimDisk {
+    hinted_node(seed, term).0
+}
+
+/// Like [`hinted_disk`], with the node still running.
+fn hinted_node(seed: u64, term: u64) -> (SimDisk, SimStorage) {
     let disk = SimDisk::default();
     let mut storage = must_open(&disk, seed);
     set_term(&mut storage, term);
     append_synced(&mut storage, term, &[b"a", b"b", b"c"]);
     storage.hint_committed(Index(2));
     storage.maintain(true).unwrap();
-    disk
+    (disk, storage)
 }
 
 #[test]
@@ -53,8 +58,7 @@ fn rights_reach_only_the_next_process() {
 
 #[test]
 fn new_rights_keep_the_commit_hint() {
-    let disk = hinted_disk(1, 1);
-    let mut storage = must_open(&disk, 2);
+    let (disk, mut storage) = hinted_node(1, 1);
     storage.hint_rights(FileRights { digest: [7; 32], cluster: ClusterId(5), since: Index(2) });
     storage.maintain(true).unwrap();
     drop(storage);

@@ -379,7 +379,7 @@ mod tests {
     use super::*;
     use crate::client::fake_host::{A, FakeHost, Step};
     use crate::client::services::roster::Roster;
-    use crate::services::folder_of;
+    use crate::services::{ServiceState, folder_of};
 
     /// A reading in which web1 waits for the lock with `value`, and its record has the mark `chosen`.
     fn reading(value: &str, chosen: Option<&str>) -> Reading {
@@ -511,6 +511,20 @@ mod tests {
         let placement = place(Goal::Drain, "web2", &lock_service());
         assert!(matches!(placement.judge_unlisted(&lock_service()), Progress::Done(_)));
         assert!(matches!(placement.judge_unlisted(&unjudged_service()), Progress::Waiting(_)));
+    }
+
+    #[test]
+    fn a_drain_waits_for_a_starting_host_beside_a_stopped_one() {
+        let mut service = lock_service();
+        service.verdict.state = ServiceState::Down;
+        let mut stopped = lock_service().roster.hosts.remove("web1").expect("it has a record");
+        stopped.reports.clear();
+        service.roster.hosts.insert(String::from("web2"), stopped);
+        let placement = place(Goal::Drain, "web1", &service);
+        assert!(placement.obstacle_to_drain(&service, BootTime::default()).is_some());
+
+        service.roster.hosts.remove("web1");
+        assert_eq!(placement.obstacle_to_drain(&service, BootTime::default()), None);
     }
 
     #[test]
