@@ -82,7 +82,7 @@ Stages. Where a script is named, it has --help and options for longer runs.
            alerts         the rules for Prometheus, while nodes are killed
            doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
                           set up as the help says (tests/doors)
-           install        keva service install under a real systemd, where root and control groups exist
+           install        keva service install under a real systemd; skipped without root, overlayfs or cgroup v2
            upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
   gate:    gate-seeds     2,000 of the 16,000 seeds of "simulator"
            gate-mutants   the planted bugs in the files that you have changed: the checks must find each

@@ -1,5 +1,5 @@
-//! A cluster as it is after a year of use. Tests of the commands that delete, overwrite or vouch run on it, too, because
-//! some bugs show only in a state that earlier events have left.
+//! A cluster as it is after a year of use. Some bugs show only in a state that earlier events have left, so commands
+//! that delete or overwrite data, or report health, are tested on it too.
 
 use std::net::SocketAddr;
 
@@ -13,7 +13,9 @@ use support::launch::output_of;
 use support::metrics::Metrics;
 use support::node_process::NodeProcess;
 
-/// The pings of a used cluster. They fill several pages of a restore's search, and are listed before lower-case keys.
+/// The pings of a used cluster, which are keys below `_services/backups/`.
+///
+/// They fill several pages of a restore's search, and are listed before lower-case keys.
 const PINGS: usize = 350;
 /// The members that have founded the cluster, and were replaced. Two, because a cluster's only voter cannot leave.
 const FOUNDERS: [&str; 2] = ["founder1", "founder2"];
@@ -31,7 +33,8 @@ pub(crate) enum Age {
     Used,
 }
 
-/// Makes two tests of each function that takes an [`Age`]: `NAME::new` and `NAME::used`.
+/// Makes two tests of each listed function: `NAME::new` and `NAME::used`. Such a function has no `#[test]`, takes an
+/// [`Age`], and starts its cluster with [`Age::start`].
 macro_rules! test_on_both_ages {
     ($($name:ident),* $(,)?) => {$(
         mod $name {

@@ -143,7 +143,7 @@ fn a_full_disk_leaves_the_old_cluster() {
     let mut storage = open(&disk).unwrap();
     let before = look(&storage).unwrap();
     leave_space(&disk, 0);
-    let error = recover(&mut storage, own, NEW).err().expect("nothing fits");
+    let error = recover(&mut storage, own, NEW).expect_err("nothing fits");
     assert!(error.to_string().contains("no space for a snapshot"), "{error}");
 
     drop(storage);
