@@ -39,7 +39,7 @@ declare -A INPUTS=(
     [doors]=". except .github $RUST_TESTS"
     [browser]=". except .github $CORE_TESTS *README.md"
     [alerts]=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
-    [install]="$FOR_SYSTEMS tests/boot.sh tests/process except *.md"
+    [install]="$FOR_SYSTEMS scripts/package tests/boot.sh tests/process except *.md"
     [upgrade-ends]="$FOR_SYSTEMS tests/process except *.md"
 
     [simulator]="$FOR_TESTS scripts/sim.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
