@@ -114,7 +114,6 @@ struct Founders {
 impl Founders {
     /// Starts them beside the nodes of `cluster`, on ports that those do not use.
     fn start(cluster: &Cluster) -> Founders {
-        let beside = |address: SocketAddr| SocketAddr::new(address.ip(), address.port() + PORT_DISTANCE);
         let peer_address = beside(cluster.peer_address(0));
         let client_address = beside(cluster.client_address(0));
         let SocketAddr::V4(first) = peer_address else { unreachable!("clusters of tests use IPv4") };
@@ -158,9 +157,7 @@ impl Founders {
     fn write_history(&self) {
         let mut client = HttpClient::new(self.client_address);
         let value = "v".repeat(200_000);
-        let second_address =
-            SocketAddr::new(self.client_address.ip(), self.client_address.port() + PORT_DISTANCE);
-        let mut second = HttpClient::new(second_address);
+        let mut second = HttpClient::new(beside(self.client_address));
         wait_until("a shorter log on both founders", || {
             assert_eq!(put(&mut client, "old/file", &value).status, 200);
             metric(&mut client, "keva_log_start_index") > 0.0
@@ -181,6 +178,11 @@ impl Founders {
             process.wait_exit();
         }
     }
+}
+
+/// The same port of the next founder.
+fn beside(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip(), address.port() + PORT_DISTANCE)
 }
 
 /// Runs a command that must succeed, with the cluster's secret.

@@ -22,6 +22,16 @@ fn refusal(disk: &SimDisk, allow_loss: bool) -> String {
     }
 }
 
+/// The entries that are saved of a disk that has lost some. That must need the permission, and be reported.
+#[track_caller]
+fn entries_after_loss(disk: &SimDisk) -> Vec<(u64, Vec<u8>)> {
+    assert!(salvage(disk.directory(), false).is_err());
+
+    let saved = salvage(disk.directory(), true).unwrap();
+    assert!(!saved.is_whole);
+    contents(&saved.storage)
+}
+
 #[test]
 fn a_directory_without_a_log_gives_no_empty_backup() {
     let (disk, _) = sample();
@@ -61,22 +71,14 @@ fn files_of_other_programs_are_ignored() {
 fn a_missing_last_segment_is_a_loss() {
     let (disk, all) = sample();
     disk.delete(names_with(&disk, "seg-").last().unwrap());
-    assert!(salvage(disk.directory(), false).is_err());
-
-    let saved = salvage(disk.directory(), true).unwrap();
-    assert!(!saved.is_whole);
-    assert_eq!(contents(&saved.storage), all[..8]);
+    assert_eq!(entries_after_loss(&disk), all[..8]);
 }
 
 #[test]
 fn a_missing_segment_ends_the_log() {
     let (disk, all) = sample();
     disk.delete(SECOND);
-    assert!(salvage(disk.directory(), false).is_err());
-
-    let saved = salvage(disk.directory(), true).unwrap();
-    assert!(!saved.is_whole);
-    assert_eq!(contents(&saved.storage), all[..4]);
+    assert_eq!(entries_after_loss(&disk), all[..4]);
 }
 
 #[test]
