@@ -114,8 +114,6 @@ impl<'a, T: Target> Delivery<'a, T> {
 
     /// Waits between changes, and advances the periodic check. It may return early.
     pub(super) fn wait_idle(&mut self, until: BootTime) {
-        // A signal must not end keva before the script's processes are killed.
-        let _deferral = if self.periodic_check.is_running() { Some(self.signals.defer_exit()) } else { None };
         self.target.wait(until.min(self.periodic_check.due_at()));
         self.periodic_check.advance(&self.target);
     }
@@ -310,8 +308,6 @@ impl<'a, T: Target> Delivery<'a, T> {
         timeout: Duration,
         supervisor: &dyn Supervisor,
     ) -> Result<ScriptResult, Setback> {
-        // A signal must not end keva before the script's processes are killed.
-        let _deferral = self.signals.defer_exit();
         self.periodic_check.cancel();
         let (run, tail) = match self.start_script(script, timeout) {
             Ok(started) => started,

@@ -70,10 +70,6 @@ impl<'a> PeriodicCheck<'a> {
         self.schedule.is_sick()
     }
 
-    pub(super) fn is_running(&self) -> bool {
-        self.run.is_some()
-    }
-
     /// When [`PeriodicCheck::advance`] has something to do, unless the run exits before.
     pub(super) fn due_at(&self) -> BootTime {
         match &self.run {

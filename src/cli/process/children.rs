@@ -5,13 +5,13 @@
 //! signals to the IDs that it has listed, and a reaped ID can be reused.
 
 use std::cell::Cell;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::{io, mem};
 
 use rustix::io::{Errno, retry_on_intr};
 use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait, waitpid};
 
-use crate::cli::process::tree::own_descendants;
+use crate::cli::process::tree::{kill_tree, own_descendants};
 use crate::os::launch::{Launch, PendingExec};
 
 static CHILDREN: Mutex<Children> = Mutex::new(Children { entries: Vec::new(), is_supervised: false });
@@ -78,6 +78,18 @@ pub(super) fn reap_unless_supervised() {
     if !children.is_supervised {
         children.reap();
     }
+}
+
+/// Kills all scripts with their descendants, for a process that dies without running destructors. The table stays
+/// locked, so that no other thread starts another script meanwhile.
+pub(super) fn kill_scripts_before_death() {
+    let children = table();
+    for entry in &children.entries {
+        if entry.role == Role::Script {
+            kill_tree(entry.pid);
+        }
+    }
+    mem::forget(children);
 }
 
 /// A handle to a child process.

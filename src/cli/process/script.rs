@@ -3,11 +3,11 @@
 use std::io;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::children::{Child, Role, reap_unless_supervised};
-use crate::cli::process::tree::descendants;
+use crate::cli::process::tree::kill_tree;
 use crate::os::kill_switch::KillSwitch;
 use crate::os::launch::{Launch, Stream};
 use crate::os::processes::adopt_orphans;
@@ -114,15 +114,8 @@ impl Run {
 
 impl Drop for Run {
     fn drop(&mut self) {
-        // Programs such as `timeout` leave the process group. Any of these may have just exited.
-        self.child.unless_reaped(|shell| {
-            let children = descendants(shell, &[]);
-            // The shell goes first, or it would report the end of its children.
-            let _ = kill_process(shell, Signal::KILL);
-            for pid in children {
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        });
+        // Programs such as `timeout` leave the process group.
+        self.child.unless_reaped(kill_tree);
         let _ = kill_process_group(self.child.pid, Signal::KILL);
     }
 }

@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use signal_hook::{iterator, low_level};
 
 use crate::cli::failure::Failure;
-use crate::cli::process::children::reap_unless_supervised;
+use crate::cli::process::children::{kill_scripts_before_death, reap_unless_supervised};
 use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::log_file::flush_warnings;
@@ -291,8 +291,10 @@ pub(crate) fn call_before_death(function: fn()) {
     BEFORE_DEATH.get_or_init(|| function);
 }
 
-/// Prints a message, then dies from the signal's default action, so that the shell sees the signal.
+/// Kills the running scripts and prints a message. Then dies from the signal's default action, so that the shell sees the
+/// signal.
 pub(crate) fn end_by(signal: Signal) -> ! {
+    kill_scripts_before_death();
     if let Some(function) = BEFORE_DEATH.get() {
         function();
     }
