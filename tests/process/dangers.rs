@@ -25,7 +25,7 @@ fn await_health(cluster: &Cluster) {
 
 /// Deletes the files of a node, and waits until all nodes know that.
 fn delete_files(cluster: &mut Cluster, node: usize) {
-    fs::remove_dir_all(cluster.node(node).working_directory()).expect("it can be deleted");
+    cluster.node(node).delete_files();
     await_problem(cluster, &format!("files of host{} were deleted", node + 1));
 }
 
@@ -122,6 +122,6 @@ fn a_leader_that_can_commit_nothing_does_not_claim_reads() {
     await_status(&cluster, successor, "reads and writes do not work: no majority has stored an entry");
     await_status(&cluster, behind, "reads do not work at host");
 
-    fs::remove_dir_all(cluster.node(successor).working_directory()).expect("it can be deleted");
+    cluster.node(successor).delete_files();
     await_status(&cluster, successor, &format!("but repair host{} first", behind + 1));
 }

@@ -140,7 +140,7 @@ fn nodes_without_files_say_so_and_serve_a_backup() {
         if victim < 2 {
             write_some(&mut cluster.client(2), &format!("before{victim}"), 5, &mut kept);
         }
-        std::fs::remove_dir_all(cluster.node(victim).working_directory()).expect("it can be deleted");
+        cluster.node(victim).delete_files();
         for node in 0..3 {
             await_status(&cluster, node, &format!("files of host{} were deleted", victim + 1));
         }
@@ -163,9 +163,8 @@ fn a_node_in_conflict_waits_for_its_operator() {
     let mut cluster = Cluster::start_with(&ClusterOptions::new(3).wait_time("0.5"));
     let images = [0, 1].map(|node| cluster.directory().join(format!("image{node}")));
     for (node, image) in images.iter().enumerate() {
-        cluster.node(node).pause();
-        copy_directory(cluster.node(node).working_directory(), image);
-        cluster.node(node).resume();
+        let node = cluster.node(node);
+        node.while_paused(|| copy_directory(node.working_directory(), image));
     }
     write_some(&mut cluster.client(2), "newer", 5, &mut Vec::new());
     stop(&mut cluster, 2);

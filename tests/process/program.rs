@@ -5,9 +5,8 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
-
 use support::cluster::Cluster;
+use support::disks::copy_directory;
 use support::launch;
 
 /// The program in `directory`, without a cache, so that no call depends on an earlier one.
@@ -56,27 +55,15 @@ pub(crate) fn change_config(cluster: &mut Cluster, node: usize, from: &str, to: 
 pub(crate) fn save_directory(cluster: &mut Cluster, node: usize) -> impl FnOnce() + use<> {
     let directory = cluster.node(node).working_directory().to_owned();
     let copy = cluster.directory().join("copy");
-    // A running node renames and removes files at any time.
-    let is_running = cluster.node(node).is_running();
-    if is_running {
-        cluster.node(node).pause();
-        wait_stopped(cluster.node(node).pid());
-    }
-    support::disks::copy_directory(&directory, &copy);
-    if is_running {
-        cluster.node(node).resume();
+    if cluster.node(node).is_running() {
+        cluster.node(node).while_paused(|| copy_directory(&directory, &copy));
+    } else {
+        copy_directory(&directory, &copy);
     }
     move || {
         std::fs::remove_dir_all(&directory).expect("the directory exists");
         std::fs::rename(&copy, &directory).expect("the copy exists");
     }
-}
-
-/// Waits until all threads of a child process have stopped after a pause.
-pub(crate) fn wait_stopped(pid: u32) {
-    let child = WaitId::Pid(Pid::from_raw(pid.cast_signed()).expect("a process ID is never 0"));
-    waitid(child, WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
-        .expect("it is a child");
 }
 
 /// Reads a request to a node that the test plays. `None` when the client has closed the connection.

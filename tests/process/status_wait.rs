@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 
 use crate::commands::Shell;
-use crate::program::wait_stopped;
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions};
 
@@ -53,7 +52,7 @@ fn a_node_that_has_just_stopped_does_not_pass_as_healthy() {
     shell.run(&["status", "--strict", "--wait", "5m"]);
 
     cluster.node(follower).pause();
-    wait_stopped(cluster.node(follower).pid());
+    cluster.node(follower).wait_paused();
     // After this read, the leader has taken all that the follower had sent.
     shell.run(&["status", "--wait", "5m"]);
     shell.fail(&["status", "--strict", "--wait", "1s"], 1, "");

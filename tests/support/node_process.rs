@@ -10,7 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once};
 use std::time::Instant;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT};
 use signal_hook::flag::register_conditional_default;
 
@@ -146,6 +146,27 @@ impl NodeProcess {
     /// Lets a paused process run on (SIGCONT).
     pub fn resume(&self) {
         self.signal(Signal::CONT);
+    }
+
+    /// Calls `act` while all threads of the process are paused. Copy or delete a node's files only in this way, because
+    /// a running node creates, renames and removes files at any time.
+    pub fn while_paused(&self, act: impl FnOnce()) {
+        self.pause();
+        self.wait_paused();
+        act();
+        self.resume();
+    }
+
+    /// Waits until all threads of the process have stopped after [`NodeProcess::pause`].
+    pub fn wait_paused(&self) {
+        let pid = Pid::from_raw(self.pid().cast_signed()).expect("a process id is never 0");
+        waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)
+            .expect("it is a child");
+    }
+
+    /// Deletes the working directory under the running process.
+    pub fn delete_files(&self) {
+        self.while_paused(|| std::fs::remove_dir_all(self.working_directory()).expect("it can be deleted"));
     }
 
     /// Asks the process to stop (SIGTERM) and does not wait.
