@@ -15,7 +15,8 @@ release. This command raises it to the highest format level that all members sup
 Run it when all nodes have the new release, and you want to keep it. keva status says when it is possible.
 
 After the upgrade:
-  - No node can go back to an older release. Older keva commands and scripts keep working.
+  - No node can go back to a release before 0.3.0, which brought level 4. Older keva commands and scripts keep
+    working.
   - Keys can be renewed without writing to the disk: keva renew, lock and hold, and Patroni.
   - Clients can queue for locks and share slots: keva lock, and keva put with --wait or --slots.
   - Each change has a writer and a time, and the value that it replaces is kept: keva history and keva undo.
@@ -39,7 +40,7 @@ impl Upgrade {
             ));
         }
         print_line(format!(
-            "the cluster has format level {level}: its nodes cannot go back to an older release\n\
+            "the cluster has format level {level}: its nodes cannot go back to a release without that level\n\
              clients can renew keys without writing to the disk, wait in line for locks, and share slots\n\
              from now on, replaced and deleted values are kept: see keva history and keva undo"
         ))
