@@ -60,8 +60,8 @@
 //! - Data from the disk is verified at every start, at every read, and periodically by
 //!   [`maintain`](crate::raft::storage::NodeStorage::maintain). Damage ends the process.
 //! - A start never cuts off damaged data that was durable. In a cluster it sets log and snapshots aside and
-//!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, and
-//!   so does a node whose term and vote are lost.
+//!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, because
+//!   no other node is sure to have its data. A node whose term and vote are lost refuses too.
 //! - After an erasure, no file has an entry or a snapshot from before its beginning, unless it was set aside.
 //! - A node whose files are deleted stays up, and acts as on a full disk: see `disk/loss.rs`.
 //! - An idle node writes nothing.

@@ -50,6 +50,7 @@ pub(super) fn service_text(request: &InstallRequest, group: &Inspection, has_acc
     }
     text += &stop_time_limit(request);
     if request.wrapper.notifies_systemd() {
+        // The units of --before then wait until the wrapper has restored the old files of an interrupted trial.
         text += "Type=notify\n";
     }
 
