@@ -11,15 +11,17 @@ readonly EXCERPTS_ROOT
 readonly EXCERPTS="\
 demo                 README.md                 line     scripts/cluster.sh demo
 all-tests            README.md                 line     scripts/check.sh short
-floating-address     README.md                 sh       keva service install address
+store-nodes          README.md                 sh       ./workdir1
+store-session        README.md                 console  -X DELETE
 rollout-pull         README.md                 inline   keva pull nginx/
-stopped-typo         README.md                 text     keva rollout nginx/
-first-secret         README.md                 sh       keva secret
-first-service        README.md                 sh       systemctl enable --now keva
-first-tokens         README.md                 sh       keva access add web
-first-client         README.md                 sh       curl -K web.access
+first-secret         README.md                 line     keva secret keva.secret
+first-nodes          README.md                 sh       sudo apt install ./keva_VERSION_*.deb
+first-tokens         README.md                 sh       keva access add root
+first-address        README.md                 sh       keva service install address
+first-failover       README.md                 inline   sudo reboot
 first-services       README.md                 inline   keva services
-more-nodes           README.md                 sh       keva --join host1,host2,host3
+stopped-typo         src/help/rollout.md       text     keva rollout nginx/
+more-nodes           src/help/cluster.md       sh       keva --join host1,host2,host3 --secret-file
 first-node           src/help/cluster.md       sh       keva init
 without-package      src/help/install.md       sh       useradd
 failover-mail        src/help/monitoring.md    sh       keva watch --prefix address/lock
@@ -35,6 +37,9 @@ production-secret    src/help/cluster.md       sh       scp -p keva.secret
 production-service   src/help/cluster.md       sh       sudo systemctl enable --now keva
 production-tokens    src/help/cluster.md       sh       keva access add root
 reboot-check         src/help/cluster.md       sh       keva services --strict
+rolling-reboot       src/help/cluster.md       sh       /run/rebooting
+rolling-upgrade      src/help/cluster.md       sh       sudo apt install ./keva_VERSION_*.deb
+heartbeat-crontab    src/help/monitoring.md    text     curl -fsS URL
 monitor-token        src/help/monitoring.md    inline   keva access add monitor
 monitor-crontab      src/help/monitoring.md    text     sh monitor.sh services
 monitor-script       src/help/monitoring.md    sh       for wait in 10s 4m
@@ -43,6 +48,9 @@ certificate-variable src/help/security.md      inline   export KEVA_CONFIG_FILE
 certificate-update   src/help/security.md      inline   keva access add NAME --config-file
 add-secret           src/help/rotation.md      line     $ keva secret --rotate keva.secret
 drop-secret          src/help/rotation.md      line     $ sed -i '\$d' keva.secret
+secret-to-nodes      src/help/rotation.md      sh       sudo systemctl restart keva
+update-access-files  src/help/rotation.md      line     $ for name in root web backup; do keva access add \$name --secret-file keva.secret; done
+files-to-services    src/help/rotation.md      sh       /etc/keva-*.access
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 kubernetes-install   src/help/containers.md    sh       kubectl create secret generic keva --from-file
 kubernetes-upgrade   src/help/containers.md    sh       kubectl apply -f scripts/package/kubernetes.yml &&

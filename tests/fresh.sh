@@ -3,6 +3,8 @@
 # `scripts/check.sh fresh` makes one, with a clone of the repository in /srv/keva, and runs this there as root.
 # Arguments: the newcomer's name, and the commands, which check.sh takes from README.md.
 set -eEuo pipefail
+# shellcheck source=tests/excerpts.bash
+source "$(dirname -- "${BASH_SOURCE[0]}")/excerpts.bash"
 
 user=$1
 shift
@@ -32,6 +34,20 @@ refuses() {
     fi
 }
 
+# README's section "The store". Its ports are fixed, so it gets a network of its own. A reader waits for the nodes to listen.
+use_the_store() {
+    local nodes session script printed
+    nodes=$(excerpt store-nodes)
+    session=$(excerpt store-session)
+    script="$nodes
+        for port in 8380 8381; do until curl -s localhost:\$port/readyz >/dev/null; do sleep 0.1; done; done
+        $(sed -n 's/^\$ \(.*\)/\1; echo/p' <<<"$session")
+        kill %1 %2; wait"
+    printed=$(timeout 120 unshare --net sh -ec 'ip link set lo up; exec "$@"' - runuser -u "$user" -- bash -c "$script")
+    diff <(grep -v '^\$ ' <<<"$session") <(grep . <<<"$printed")
+    printf -- '-- %s: the store answers as README says\n' "$user"
+}
+
 [[ $user == root ]] || useradd --create-home --shell /bin/bash "$user"
 HOME=$(getent passwd "$user" | cut -d: -f6)
 export HOME
@@ -54,6 +70,7 @@ for line in "$@"; do
     scripts/*) try "${words[@]}" ;;
     *) try env --chdir "$HOME" "${words[@]}" ;;
     esac
+    if [[ $line == *' demo '* ]]; then use_the_store; fi
 done
 if [[ " $* " == *' cargo install '* ]]; then newcomer "$HOME/.cargo/bin/keva" --version; fi
 printf '\n-- %s has waited:\n' "$user"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Does what README.md and the help say to do with an installed Keva, line by line, on a booted Debian that has nothing else.
+# Does what the help says to do with an installed Keva, line by line, on a booted Debian that has nothing else.
 # `scripts/check.sh package` boots one, with the package in the home directory, and runs this there as root.
 set -eEuo pipefail
 # shellcheck source=tests/excerpts.bash
@@ -145,7 +145,7 @@ userdel keva
 rm -rf /etc/keva /var/lib/keva
 unset KEVA_ACCESS_FILE
 run_excerpt without-package
-run_excerpt first-service
+run_excerpt production-service
 line=$(excerpt more-nodes)
 for host in host2 host3; do
     rm -r "$host/keva-data" "$host/keva.toml"
@@ -155,7 +155,7 @@ done
 mkdir clients
 cp keva.secret clients
 cd clients
-run_excerpt first-tokens
+run_excerpt production-tokens
 keva status --strict --wait 5m --access-file root.access
 systemctl is-enabled keva
 echo 'without the package, a node of three is a service that starts at boot'

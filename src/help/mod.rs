@@ -48,6 +48,7 @@ pub(crate) enum Group {
     Start,
     Use,
     Operate,
+    Services,
     Examples,
     Reference,
 }
@@ -58,6 +59,7 @@ impl Group {
             Group::Start => "Start",
             Group::Use => "Use",
             Group::Operate => "Operate",
+            Group::Services => "Run services",
             Group::Examples => "Copy and adapt",
             Group::Reference => "Look up",
         }
@@ -65,7 +67,7 @@ impl Group {
 
     /// Whether the group's pages are guides, which are read from start to end.
     fn has_guides(self) -> bool {
-        matches!(self, Group::Start | Group::Use | Group::Operate)
+        matches!(self, Group::Start | Group::Use | Group::Operate | Group::Services)
     }
 }
 
@@ -83,9 +85,9 @@ macro_rules! pages {
 
 pages! {
     Start {
-        "tutorial": "ten minutes: three nodes, a lock, a pulled plug and an undo",
+        "tutorial": "ten minutes: three nodes, a pulled plug, an undo and a failover",
         "install": "supported systems, the package, cargo, shell completions",
-        "concepts": "nodes, majorities, keys, revisions and tokens",
+        "concepts": "nodes, majorities, keys, revisions, services and tokens",
     }
     Use {
         "scripting": "read, write and watch keys in shell scripts, Ansible and CI",
@@ -97,21 +99,23 @@ pages! {
         "console": "keys, changes and nodes in a browser",
     }
     Operate {
-        "cluster": "run one node or three; add, replace, remove and reboot hosts",
+        "cluster": "run one node or three; add, replace, reboot and upgrade hosts",
         "containers": "Podman, Docker, Compose and Kubernetes",
         "access": "give each client a token with its own rights",
         "backup": "back up every night, and restore",
         "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
-        "moving": "move a service, drain a host, prefer a host",
         "rotation": "change the cluster's secret, even after a theft",
         "recovery": "continue after the loss of a majority",
     }
-    Examples {
+    Services {
         "services": "install a service, a container or a nightly job; retire a host",
         "floating-address": "an IP address that moves to a healthy host, as with keepalived",
         "groups": "a packaged service that moves with its disk and its address",
         "iscsi": "a shared disk that refuses the writes of a former holder",
+        "moving": "move a service, drain a host, prefer a host",
         "switching": "for users of keepalived, Pacemaker and confd",
+    }
+    Examples {
         "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",
@@ -119,7 +123,7 @@ pages! {
     }
     Reference {
         "troubleshooting": "what a message means, and what to do",
-        "upgrade": "move to a new release; what differs beside earlier ones",
+        "upgrade": "move to a new release, or go back",
         "commands": "every command and option of keva",
         "settings": "every setting of keva.toml",
         "api": "HTTP requests and status codes; proxies",
@@ -136,7 +140,7 @@ pages! {
         "import-details": "file formats, and what an import leaves out",
         "backup-details": "the backup file, which backups stay, what is restored",
         "monitoring-details": "the status, problem codes, states of services, metrics",
-        "upgrade-details": "additional steps if you run 0.3.0 or earlier",
+        "upgrade-details": "additional steps if you run 0.5.0 or earlier",
         "figures": "measured speed, pauses and memory use",
     }
 }

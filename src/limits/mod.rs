@@ -327,7 +327,7 @@ pub const LOG_MARGIN_BYTES: u64 = 4 << 20;
 /// Interval between a new node's join requests, in milliseconds.
 pub const JOIN_PAUSE_MS: u64 = 250;
 /// A member that has been silent for this many milliseconds is replaced by a new node with the same identity.
-/// A new node at the same address replaces it at once.
+/// A new node at the same address waits only for an election timeout.
 pub const REPLACEMENT_SILENCE_MS: u64 = 30_000;
 /// Bytes per second that the scrubber reads to verify files. The rate is low so that requests are not
 /// delayed.

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# The monitor of src/help/monitoring.md mails when a state changes, and once a day while a problem lasts.
+# The monitor of src/help/monitoring.md mails when a state changes, and once a day while a problem lasts. The heartbeat of that
+# page is sent only while all is well.
 # shellcheck source=tests/doors/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 
@@ -83,6 +84,45 @@ check_services() {
     patiently mails_once services 'backup +ok'
 }
 
+# sends_heartbeat WAIT: runs the crontab line as cron would. Its receiver is a file.
+sends_heartbeat() {
+    local line
+    line=$(excerpt heartbeat-crontab | cut -d ' ' -f 6- | sed "s/--wait 2m/--wait $1/g; s|URL|-o heartbeat file://$PWD/today|")
+    rm -f heartbeat
+    env -i HOME="$PWD" PATH="$PWD/bin:/usr/bin:/bin" KEVA_ENDPOINT="$endpoints" sh -c "$line" >mail 2>&1 || true
+    [[ -e heartbeat ]]
+}
+
+check_heartbeat() {
+    sends_heartbeat 4m
+    diff /dev/null mail
+    send_ping backup '26h 1'
+    fails sends_heartbeat 1s
+    send_ping backup 26h
+    sends_heartbeat 4m
+}
+
+# Both standbys stop, one after the other. The service is degraded both times.
+check_last_standby() {
+    local number wrappers=()
+    for number in 1 2 3; do
+        unshare --uts sh -c "hostname web$number; exec '$KEVA_BIN' lock web/lock --service web -- sleep 1d" 2>>commands.log &
+        wrappers[number]=$!
+        wait_until shows services "web$number +(active|ready)"
+    done
+    kill "${wrappers[3]}"
+    wait_until shows services 'web +degraded +yes'
+    mails_once services 'web3 is gone'
+    kill "${wrappers[2]}"
+    wait_until shows services 'web +degraded +no'
+    mails_once services 'web2 is gone'
+
+    kill "${wrappers[1]}"
+    wait "${wrappers[@]}" || true
+    keva rm --prefix _services/web/ >>commands.log 2>&1
+    patiently mails_once services 'backup +ok'
+}
+
 check_refused_token() {
     keva access change monitor --read other/ >>commands.log 2>&1
     patiently mails_once services 'give the token --read _services/'
@@ -98,6 +138,7 @@ check_nodes() {
     crash_node 3
     wait_until shows status '^degraded.*host3 is down'
     mails_once status 'host3 is down'
+    fails sends_heartbeat 1s
 
     crash_node 1
     crash_node 2
@@ -114,6 +155,9 @@ endpoints=$NETWORK.1:8380,$NETWORK.2:8380,$NETWORK.3:8380
 run_excerpt monitor-token >>commands.log 2>&1
 patiently is_silent status
 check_services
+check_heartbeat
+# Only root can give a process another host name.
+if $has_own_network; then check_last_standby; fi
 check_refused_token
 check_nodes
 echo 'the monitor: it mails each change once, and a lasting problem once a day'

@@ -11,6 +11,7 @@ import monitored
 import old_tokens
 import packaged
 import stops
+import upkeep
 from faults import Fault
 from hosts import Host
 from subjects import ADDRESS, ADDRESSES, CONTAINER, PACKAGED, SCRIPT, WORKER
@@ -98,6 +99,8 @@ LONG: Faults = {
     "rollout-stopped": monitored.stop_rollout,
     "old-tokens": old_tokens.run_with_old_tokens,
     "maintenance": monitored.maintain,
+    "rolling-upgrade": upkeep.upgrade_hosts,
+    "rotation": upkeep.rotate_secret,
 }
 RANDOM: Faults = {
     **TIMED,

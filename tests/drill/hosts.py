@@ -39,12 +39,17 @@ def mount_copy(original: Path, copy: Path) -> None:
     run("mount", "-t", "overlay", "-o", options, "overlay", copy)
 
 
-def start_monitor(directory: Path) -> None:
-    """Starts sshd in this namespace, for the check of the firewall."""
+def make_fourth_host(directory: Path) -> None:
+    """It is a chroot in this namespace, for the administrator and the monitor."""
     root = directory / "monitor"
     mount_copy(directory.with_name("debian"), root)
     run("mount", "--bind", directory / "shared", root / "srv")
     run("mount", "-t", "proc", "proc", root / "proc")
+    run(*on_monitor(directory, f"{SETUP} workplace"))
+
+
+def start_monitor(directory: Path) -> None:
+    """Starts sshd in this namespace, for the check of the firewall."""
     run(*on_monitor(directory, f"{SETUP} monitor"))
 
 

@@ -54,7 +54,7 @@ class Monitor:
         self.services = services
         self.names = names
         self.home = services.directory / "shared/monitor"
-        self.reboot_check = (self.home / "reboot-check.sh").read_text()
+        self.reboot_check = (self.home / "check.sh").read_text()
         crontab = (self.home / "crontab.txt").read_text()
         crontab = crontab.replace("monitor.sh services", " ".join(["monitor.sh services", *names]))
         self.lines = [line.split(maxsplit=CRON_TIME_FIELDS)[-1] for line in crontab.splitlines()]

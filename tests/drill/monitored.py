@@ -185,13 +185,6 @@ def stop_rollout(fault: Fault) -> None:
         services.publish()
 
 
-def check_before_reboot(monitor: Monitor) -> None:
-    result = monitor.run(monitor.reboot_check)
-    monitor.services.observer.record("monitor", "says", str(result))
-    if result.code != 0 or not re.search(r"^address +ok +yes ", result.output, re.MULTILINE):
-        raise Failure(f"the check before a reboot ends with {result}")
-
-
 @contextmanager
 def drained(services: Services, host: Host) -> Iterator[None]:
     """From the end of `keva drain` until `keva undrain`, the host must have no service."""
@@ -220,14 +213,14 @@ def drain(fault: Fault) -> None:
             fault.strike(GROUP, f"systemctl restart {GROUP}")
 
 
-def reboot_all(monitor: Monitor) -> None:
-    """Only the help's commands decide when the next host goes down."""
-    for host in monitor.services.hosts:
-        check_before_reboot(monitor)
-        with drained(monitor.services, host):
-            host.shut_down()
-            host.power_on()
-    check_before_reboot(monitor)
+def reboot_all(fault: Fault) -> None:
+    """Only the help's loop decides when the next host goes down."""
+    services = fault.services
+    before = {host: host.process for host in services.hosts}
+    services.observer.record("drill", "says", services.administrator.run("rolling_reboot"))
+    for host, process in before.items():
+        if host.process is process:
+            fault.problems.append(f"{host.name} was not rebooted")
 
 
 def term(services: Services) -> int:
@@ -257,7 +250,7 @@ def maintain(fault: Fault) -> None:
     with watched(fault, is_shortened=False) as monitor:
         services.take_mail()
         with monitor.cron() as results:
-            reboot_all(monitor)
+            reboot_all(fault)
             for unit in (ADDRESS, WORKER):
                 services.move_by_command(unit, fault.dice.choice(services.others(services.active(unit))))
             elect(fault)

@@ -2,6 +2,7 @@
 
 import http.client
 import json
+import re
 import shutil
 import socket
 import time
@@ -9,8 +10,9 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.commands import Failure, attempt, run, wait_for
-from hosts import Host, start_monitor
+from administrator import Administrator
+from harness.commands import WAIT_SECONDS_MAX, Failure, attempt, run, wait_for
+from hosts import Host, make_fourth_host, start_monitor
 from observer import Event, Kind, Observer
 from subjects import ADDRESS, ADDRESS_6, ADDRESSES, EXCLUSIVE, GROUP, KEYS, service_of
 from verdict import current_holders
@@ -114,26 +116,52 @@ class Services:
         self.rules = directory / "shared/host1/nftables.d"
         self.hosts = hosts
         self.observer = observer
+        self.administrator = Administrator(directory, hosts)
         self.version = 0
         self.rules_version = 0
         # The addresses and routes of each host, before it had Keva.
         self.networks: dict[Host, set[str]] = {}
 
+    def follow_readme(self) -> None:
+        """From bare hosts to a first failover. The first attempt has a wrong password, and must stop at host1."""
+        administrator = self.administrator
+        first = self.hosts[0]
+        administrator.run("first_secret")
+        refused = administrator.attempt("first_nodes", "wrong")
+        if refused.code == 0 or "host2" in refused.output:
+            raise Failure(f"the loop goes on after a wrong password:\n{refused.output}")
+        for step in ("first_nodes", "first_tokens", "first_address"):
+            administrator.run(step)
+        self.await_holder(ADDRESS)
+
+        since = time.time()
+        old_process = first.process
+        administrator.run("first_failover")
+        self.await_takeover(ADDRESS, first, since)
+        old_process.wait(WAIT_SECONDS_MAX)
+        administrator.boot_hosts()
+        first.await_boot()
+        table = administrator.run("first_services")
+        if not re.search(f"{self.active(ADDRESS).name} +active", table):
+            raise Failure(f"keva services does not show the new holder:\n{table}")
+
     def install(self, plants: list[str]) -> None:
+        make_fourth_host(self.directory)
         for host in self.hosts:
             host.power_on()
         for host in self.hosts:
             host.await_boot()
             self.networks[host] = host.own_network()
-            host.set_up("package")
+            host.set_up("account")
+        # The files of the hosts must not delay the first writes of the nodes.
+        run("sync", "--file-system", self.directory)
+        self.follow_readme()
+        for host in self.hosts:
+            # The drill's address has more options.
+            host.run("keva service uninstall address")
             host.set_up("units")
             for plant in plants:
                 host.set_up(f"plant {plant}")
-        # The installed files must not delay the first writes of the nodes.
-        run("sync", "--file-system", self.directory)
-        self.hosts[0].set_up("secret")
-        for host in self.hosts:
-            host.set_up("node")
         self.write_files()
         self.write_rules()
         self.hosts[0].set_up("tokens")

@@ -6,10 +6,14 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 
 readonly EXAMPLES=/usr/share/doc/keva/examples UNITS=/etc/systemd/system
 
-# scp -p FILE... HOST:
+# scp -p FILE... HOST: only the administrator has a key for SSH. The hosts copy through the shared directory.
 scp() {
     local host=${*: -1}
-    [[ $host == "$HOSTNAME:" ]] || cp "${@:1:$#-1}" "/srv/${host%:}"
+    if [[ -e /root/.ssh/id_ed25519 ]]; then
+        command scp "$@"
+    elif [[ $host != "$HOSTNAME:" ]]; then
+        cp "${@:1:$#-1}" "/srv/${host%:}"
+    fi
 }
 
 write_names() {
@@ -120,28 +124,40 @@ vrrp_instance drill {
 TEXT
 }
 
-# The fourth host answers the firewall's check, and watches the services.
-step_monitor() {
+# The administrator works at the fourth host, as in a clone in which the package is built.
+step_workplace() {
     write_names
     echo "127.0.0.1 $HOSTNAME" >>/etc/hosts
     dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
+    install -D -t /srv/host1/target/package /srv/keva_*.deb
+    printf '%s\n' 'Host host?' 'User admin' 'StrictHostKeyChecking accept-new' | install -D -m 600 /dev/stdin /root/.ssh/config
+    ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
+    cp /root/.ssh/id_ed25519.pub /srv
+}
+
+step_account() {
+    useradd --create-home --shell /bin/bash --groups sudo admin
+    echo 'admin:correct horse' | chpasswd
+    install -D -m 644 /srv/id_ed25519.pub ~admin/.ssh/authorized_keys
+}
+
+# The fourth host answers the firewall's check, and watches the services.
+step_monitor() {
     excerpt monitor-crontab >crontab.txt
     excerpt monitor-script >monitor.sh
-    excerpt reboot-check >reboot-check.sh
+    excerpt reboot-check >check.sh
     # See step_plant.
     if [[ -e no-patience ]]; then sed -i 's/ --wait [^ ]*//' monitor.sh; fi
-    if [[ -e lax-reboot ]]; then sed -i 's/services --strict/services/' reboot-check.sh; fi
+    if [[ -e lax-reboot ]]; then sed -i 's/services --strict/services/' check.sh; fi
+    cp check.sh /srv/host1
     mkdir -p /run/sshd
     run_excerpt firewall-monitor
     /usr/sbin/sshd
 }
 
 step_package() { dpkg --install /srv/keva_*.deb; }
-step_secret() { run_excerpt production-secret; }
-step_node() { run_excerpt production-service; }
 
 step_tokens() {
-    run_excerpt production-tokens
     # Some services share a token, so that the scenario old-tokens covers them too.
     run_excerpt service-tokens 's:add address .*:& --write _services/preferred/ --write _services/script/:
         s:add report .*:& --write _services/report-10s/:'
@@ -275,6 +291,45 @@ step_mend_stop() {
     systemctl daemon-reload
 }
 
+# The steps of the administrator.
+step_first_secret() { run_excerpt first-secret; }
+step_first_nodes() { run_excerpt first-nodes; }
+step_first_tokens() { run_excerpt first-tokens; }
+step_first_address() { run_excerpt first-address; }
+step_first_services() { run_excerpt first-services; }
+step_rolling_reboot() { run_excerpt rolling-reboot; }
+step_rolling_upgrade() { run_excerpt rolling-upgrade 's/apt install/apt reinstall -y/'; }
+
+# ssh exits with 255 if the host ends the connection first.
+step_first_failover() { run_excerpt first-failover || (($? == 255)); }
+
+step_add_secret() {
+    run_excerpt add-secret
+    run_excerpt secret-to-nodes
+}
+
+step_drop_secret() {
+    run_excerpt drop-secret
+    run_excerpt secret-to-nodes
+}
+
+step_new_access_files() {
+    local files=(*.access)
+    KEVA_ACCESS_FILE=root.access run_excerpt update-access-files "s/root web backup/${files[*]%.access}/"
+    # Later scenarios install services from these directories.
+    cp -p -- *.access /srv/host2
+    cp -p -- *.access /srv/host3
+    keva ca --secret-file keva.secret >keva.pem
+    cp -p {monitor,root}.access keva.pem /srv/monitor
+    if [[ -e /srv/monitor/old-access ]]; then return; fi
+
+    # These services have the token of another.
+    cp -p address.access preferred.access
+    cp -p report.access report-10s.access
+    run_excerpt files-to-services 's/address.access worker.access/*.access/'
+    rm preferred.access report-10s.access
+}
+
 # Mistakes that show that each check can fail. README.md in this directory has the command for each.
 step_plant() {
     cd "$EXAMPLES"
@@ -331,7 +386,7 @@ step_plant() {
     waits-for-network) add_settings keva-firewall.service '[Service]' 'ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' ;;
     hidden-failure) edit_command 's:/usr/local/bin/report:sh -c "& || true":' report ;;
     noisy-job) sed -i 's:/usr/local/bin/report:env --debug &:' report.cron ;;
-    no-patience | lax-reboot) touch "/srv/monitor/$1" ;;
+    no-patience | lax-reboot | old-access) touch "/srv/monitor/$1" ;;
     early-alert) sed -i '/ for: /d' /srv/scripts/package/alerts.yml ;;
     *)
         echo "there is no mistake called $1; see tests/drill/setup.sh" >&2

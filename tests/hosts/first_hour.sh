@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows README.md, above all "Run in production", and the guides that it names, on bare hosts. `scripts/check.sh hosts` runs this.
+# Follows "keva help cluster", and the guides that it names, on bare hosts. `scripts/check.sh hosts` runs this.
 # Usage: KEVA_BIN=PROGRAM tests/hosts/first_hour.sh [CASE...]
 set -eEuo pipefail
 # shellcheck source=tests/hosts/production.bash
@@ -160,7 +160,7 @@ case_a_host_is_retired() {
     services_show 'address +ok +yes'
 }
 
-# A stub stands for nginx, and prints the error that README shows.
+# A stub stands for nginx, and prints the error that the manual shows.
 case_a_rollout_stops_a_typo() {
     local host pull sample printed
     three_nodes
@@ -173,14 +173,17 @@ case_a_rollout_stops_a_typo() {
     PATH=$PWD/bin:$PATH
     ask put nginx/site.conf 'server { listen 80; }'
     for host in host1 host2 host3; do
-        start_on "$host" env KEVA_ACCESS_FILE=root.access sh -c "exec ${pull/\/etc\/nginx\//}"
+        start_on "$host" env KEVA_ACCESS_FILE=root.access sh -c "exec $pull"
     done
     ask rollout nginx/ --hosts 3
 
-    printed=$(type_on host1 "export KEVA_ACCESS_FILE=root.access; $(sed -n 's/^\$ //p' <<<"$sample")" 2>&1 || true)
+    mkdir app/conf.d
+    echo 'server { lisen 80; }' >app/conf.d/site.conf
+    cp host1/root.access app
+    printed=$(type_on app "export KEVA_ACCESS_FILE=root.access; $(sed -n 's/^\$ //p' <<<"$sample")" 2>&1 || true)
     echo "$printed"
-    # Any host may be the first.
-    [[ ${printed//host[123]/host} == "$(sed '1d; s/host[123]/host/g' <<<"$sample")" ]]
+    # Any host may be the first. The lines of the push have a revision.
+    [[ $(sed '1,2d; s/host[123]/host/g' <<<"$printed") == "$(sed '1,3d; s/host[123]/host/g' <<<"$sample")" ]]
     [[ $(cat host[123]/{loaded,conf.d/site.conf}) != *lisen* ]]
 }
 

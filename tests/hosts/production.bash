@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The steps of "Run in production" in README.md, on bare hosts. Load it with `source`.
+# The steps of "keva help cluster" and of the pages that follow it, on bare hosts. Load it with `source`.
 # shellcheck source=tests/hosts/lib.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/lib.bash"
 # shellcheck source=tests/excerpts.bash
@@ -36,11 +36,13 @@ has_three_voters() { [[ $(ask status --strict | grep -c -E '(leader|follower) +v
 
 serve_application() {
     local commands
-    commands=$(excerpt first-tokens)
+    commands=$(excerpt production-tokens)
     type_on host1 "$commands"
+    ask access add web --write app/
+    ask access add address --for lock
     cp host1/web.access app
-    commands=$(excerpt first-client)
-    [[ $(type_on app "$commands") == blue ]]
+    on app keva put app/colour blue --access-file web.access
+    [[ $(on app curl -K web.access https://host1:8380/v1/storage/key/app/colour) == blue ]]
 }
 
 monitor_and_back_up() {
@@ -71,12 +73,12 @@ three_nodes() {
     start_three_nodes
 }
 
-# These hosts have neither SSH nor systemd. tests/installed.sh starts the service.
+# These hosts have neither SSH nor systemd. The drill has both.
 start_three_nodes() {
     local host commands
-    commands=$(excerpt first-secret)
+    commands=$(excerpt production-secret)
     # shellcheck disable=SC2016
-    type_on host1 'scp() { cp "$1" "$2" "../${3%:}"; }; '"$commands"
+    type_on host1 'scp() { [ "$3" = host1: ] || cp "$1" "$2" "../${3%:}"; }; '"$commands"
     commands=$(excerpt more-nodes)
     for host in host1 host2 host3; do start_on "$host" sh -c "exec $commands"; done
     serve_application
@@ -89,9 +91,9 @@ has_moved_from() { [[ $(holder) == @(host1|host2|host3) && $(holder) != "$1" ]];
 
 float_address() {
     local line host
-    line=$(excerpt floating-address)
+    line=$(excerpt address-install)
     # These hosts have no systemd, so they run the command of the unit.
-    line=$(type_on host1 "${line#sudo } --print" | sed -n 's:/etc/keva-::; s/^ExecStart=//p')
+    line=$(type_on host1 "${line#sudo } --check 'curl -sf localhost' --print" | sed -n 's:/etc/keva-::; s/^ExecStart=//p')
     for host in host1 host2 host3; do
         mkdir "$host/www"
         echo "$host" | tee "$host/www/name" >"$host/www/index.html"

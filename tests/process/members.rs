@@ -89,7 +89,6 @@ fn new_hosts_create_a_cluster_as_the_help_says() {
     assert_eq!(run(&["secret", secret.to_str().expect("text")]).0, Some(0));
     for (node, (host, line)) in lines.into_iter().enumerate().rev() {
         assert_eq!(host, cluster.node(node).identity());
-        assert!(include_str!("../../README.md").lines().any(|it| it == line), "the README has the same line");
         let at_address = |line: String, node: usize| {
             line.replace(&format!("host{}", node + 1), &cluster.peer_address(node).to_string())
         };

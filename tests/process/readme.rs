@@ -19,6 +19,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use keva::help;
+use tempfile::TempDir;
 
 use support::cluster::{Cluster, node_table, report, wait_for};
 use support::http_client::HttpClient;
@@ -266,14 +267,43 @@ fn run_for_curl(between: Between) {
     parallel::for_each(&pages, |examples| run(examples, &["bash"], "", between));
 }
 
+/// Creates a directory with the repository's `keva.toml`, whose nodes get this address.
+fn directory_with_settings(ip: &str) -> TempDir {
+    let scratch = tempfile::tempdir().expect("a scratch directory");
+    let settings = include_str!("../../keva.toml").replace("'localhost'", &format!("'{ip}'"));
+    std::fs::write(scratch.path().join("keva.toml"), settings).expect("there is space");
+    scratch
+}
+
+/// The reader of README has only a clone, in which the demo has built the program.
+#[test]
+fn the_first_session_needs_no_installed_program() {
+    let address = LoopbackAddress::take();
+    let ip = address.ip().to_string();
+    let clone = directory_with_settings(&ip);
+    let build = clone.path().join("target/debug");
+    std::fs::create_dir_all(&build).expect("there is space");
+    std::os::unix::fs::symlink(launch::program(), build.join("keva")).expect("there is space");
+
+    let nodes = block_with("sh", "PATH=").join("\n");
+    // The first folder of a test's PATH has the program. A reader waits until the nodes listen.
+    let preamble = format!(
+        "PATH=${{PATH#*:}}; trap 'kill $(jobs -p)' EXIT\n{nodes}
+        for port in 8380 8381; do
+            until curl -s localhost:$port/readyz > /dev/null; do kill -0 %1 && kill -0 %2 || exit; sleep 0.1; done
+        done"
+    );
+    let session = examples_in(&blocks("console")[0]);
+    assert!(session.iter().any(|example| example.command.contains("DELETE")), "README begins with the store");
+    execute(&session, &["bash"], &preamble, clone.path(), &[("localhost".into(), ip)]);
+}
+
 /// It starts its own nodes, here on an address of their own.
 #[test]
 fn the_tutorial_works() {
     let address = LoopbackAddress::take();
     let ip = address.ip().to_string();
-    let scratch = tempfile::tempdir().expect("a scratch directory");
-    let settings = include_str!("../../keva.toml").replace("'localhost'", &format!("'{ip}'"));
-    std::fs::write(scratch.path().join("keva.toml"), settings).expect("there is space");
+    let scratch = directory_with_settings(&ip);
 
     let examples = examples("console tutorial");
     assert!(examples.len() >= 20, "the tutorial has lost its examples, or this test no longer finds them");
