@@ -34,13 +34,13 @@ refuses() {
     fi
 }
 
-# README's section "The store". Its ports are fixed, so it gets a network of its own. A reader waits for the nodes to listen.
+# README's section "The store". Its ports are fixed, so it gets a network of its own. A reader waits until the nodes are ready.
 use_the_store() {
     local nodes session script printed
     nodes=$(excerpt store-nodes)
     session=$(excerpt store-session)
     script="$nodes
-        for port in 8380 8381; do until curl -s localhost:\$port/readyz >/dev/null; do sleep 0.1; done; done
+        for port in 8380 8381; do until curl -sf localhost:\$port/readyz >/dev/null; do sleep 0.1; done; done
         $(sed -n 's/^\$ \(.*\)/\1; echo/p' <<<"$session")
         kill %1 %2; wait"
     printed=$(timeout 120 unshare --net sh -ec 'ip link set lo up; exec "$@"' - runuser -u "$user" -- bash -c "$script")

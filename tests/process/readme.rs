@@ -286,11 +286,11 @@ fn the_first_session_needs_no_installed_program() {
     std::os::unix::fs::symlink(launch::program(), build.join("keva")).expect("there is space");
 
     let nodes = block_with("sh", "PATH=").join("\n");
-    // The first folder of a test's PATH has the program. A reader waits until the nodes listen.
+    // The first folder of a test's PATH has the program. A reader waits until the nodes are ready.
     let preamble = format!(
         "PATH=${{PATH#*:}}; trap 'kill $(jobs -p)' EXIT\n{nodes}
         for port in 8380 8381; do
-            until curl -s localhost:$port/readyz > /dev/null; do kill -0 %1 && kill -0 %2 || exit; sleep 0.1; done
+            until curl -sf localhost:$port/readyz > /dev/null; do kill -0 %1 && kill -0 %2 || exit; sleep 0.1; done
         done"
     );
     let session = examples_in(&blocks("console")[0]);
