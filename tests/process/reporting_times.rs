@@ -101,8 +101,8 @@ impl Follower {
     }
 
     /// Returns the log.
-    fn stop(self) -> String {
-        self.running.send(Signal::TERM);
+    fn stop(self, signal: Signal) -> String {
+        self.running.send(signal);
         let (code, output, errors) = self.running.end();
         assert_eq!(code, None, "{errors}");
         output + &errors
@@ -125,7 +125,7 @@ fn a_dead_server_is_sick_until_a_check_or_a_trial_passes() {
         let (_, keys) = caller.ask("GET", "/v1/storage/keys?prefix=_services/&values", "");
         assert!(keys.contains("open_run") && !keys.contains("check"), "no run has ended: {keys}");
 
-        let log = follower.stop();
+        let log = follower.stop(Signal::TERM);
         let counts = ["exit code 7", "succeeds again", "noise"].map(|part| log.matches(part).count());
         assert_eq!(counts, [2, 2, 0], "{log}");
     }
@@ -147,7 +147,7 @@ fn a_restart_beside_a_dead_server_is_never_active() {
 fn a_repeated_check_has_its_timeout() {
     let follower = Follower::start(FOLLOWERS[0], "1h");
     follower.sicken("hangs");
-    let log = follower.stop();
+    let log = follower.stop(Signal::TERM);
     assert!(log.contains("--check did not end within"), "{log}");
 }
 
@@ -164,10 +164,11 @@ fn a_change_kills_a_repeated_check() {
 
 #[test]
 fn a_signal_kills_a_repeated_check() {
-    for line in FOLLOWERS {
+    let [pull, env] = FOLLOWERS;
+    for (line, signal) in [(pull, Signal::TERM), (pull, Signal::USR1), (env, Signal::TERM)] {
         let follower = Follower::start(line, "300d");
         let pid = follower.hang();
-        let log = follower.stop();
+        let log = follower.stop(signal);
         assert!(!log.contains("continuing"), "{log}");
         wait_until("the check is killed", || !runs(&pid));
     }

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::{io, mem};
 
 use rustix::io::{Errno, retry_on_intr};
-use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, kill_process, wait, waitpid};
+use rustix::process::{
+    Pid, Signal, WaitOptions, WaitStatus, kill_process, kill_process_group, wait, waitpid,
+};
 
 use crate::cli::process::tree::{kill_tree, own_descendants};
 use crate::os::launch::{Launch, PendingExec};
@@ -87,6 +89,8 @@ pub(super) fn kill_scripts_before_death() {
     for entry in &children.entries {
         if entry.role == Role::Script {
             kill_tree(entry.pid);
+            // An orphan is no longer in the tree.
+            let _ = kill_process_group(entry.pid, Signal::KILL);
         }
     }
     mem::forget(children);
