@@ -177,7 +177,7 @@ script_lines() {
 # Each name that a script uses leads to one block, each row is used, and no script searches a page by itself.
 check_excerpts() {
     local used name code=0
-    used=$(script_lines | grep -oP '\b(run_)?excerpt \K[^ );]+' | sort -u)
+    used=$(script_lines | grep -oP '\b(run_|paste_)?excerpt \K[^ );"]+' | sort -u)
     for name in $used; do
         excerpt "$name" >/dev/null || code=1
     done

@@ -213,11 +213,23 @@ def drain(fault: Fault) -> None:
             fault.strike(GROUP, f"systemctl restart {GROUP}")
 
 
+def run_draining_loop(fault: Fault, step: str) -> None:
+    """A loop of the help must drain each host that has a service, and leave no host drained."""
+    services = fault.services
+    holders = {services.active(unit).name for unit in (ADDRESS, WORKER, GROUP)}
+    output = services.administrator.run(step)
+    services.observer.record("drill", "says", output)
+    for name in sorted(holders):
+        if f"moved from {name}" not in output:
+            fault.problems.append(f"{name} was not drained")
+    if "drained" in services.keva("services"):
+        fault.problems.append("a host is still drained")
+
+
 def reboot_all(fault: Fault) -> None:
     """Only the help's loop decides when the next host goes down."""
-    services = fault.services
-    before = {host: host.process for host in services.hosts}
-    services.observer.record("drill", "says", services.administrator.run("rolling_reboot"))
+    before = {host: host.process for host in fault.services.hosts}
+    run_draining_loop(fault, "rolling_reboot")
     for host, process in before.items():
         if host.process is process:
             fault.problems.append(f"{host.name} was not rebooted")

@@ -6,14 +6,10 @@ source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 
 readonly EXAMPLES=/usr/share/doc/keva/examples UNITS=/etc/systemd/system
 
-# scp -p FILE... HOST: only the administrator has a key for SSH. The hosts copy through the shared directory.
+# scp -p FILE... HOST:
 scp() {
     local host=${*: -1}
-    if [[ -e /root/.ssh/id_ed25519 ]]; then
-        command scp "$@"
-    elif [[ $host != "$HOSTNAME:" ]]; then
-        cp "${@:1:$#-1}" "/srv/${host%:}"
-    fi
+    [[ $host == "$HOSTNAME:" ]] || cp "${@:1:$#-1}" "/srv/${host%:}"
 }
 
 write_names() {
@@ -291,26 +287,33 @@ step_mend_stop() {
     systemctl daemon-reload
 }
 
+# paste_excerpt NAME [SED_SCRIPT]: runs a loop in a new shell, which has the real scp, and does not stop by itself at a failure.
+paste_excerpt() {
+    local commands
+    commands=$(excerpt "$1" | sed -E "${2:-}")
+    bash -c "$commands"
+}
+
 # The steps of the administrator.
 step_first_secret() { run_excerpt first-secret; }
-step_first_nodes() { run_excerpt first-nodes; }
+step_first_nodes() { paste_excerpt first-nodes; }
 step_first_tokens() { run_excerpt first-tokens; }
-step_first_address() { run_excerpt first-address; }
+step_first_address() { paste_excerpt first-address; }
 step_first_services() { run_excerpt first-services; }
-step_rolling_reboot() { run_excerpt rolling-reboot; }
-step_rolling_upgrade() { run_excerpt rolling-upgrade 's/apt install/apt reinstall -y/'; }
+step_rolling_reboot() { paste_excerpt rolling-reboot; }
+step_rolling_upgrade() { paste_excerpt rolling-upgrade 's/apt install/apt reinstall -y/'; }
 
 # ssh exits with 255 if the host ends the connection first.
 step_first_failover() { run_excerpt first-failover || (($? == 255)); }
 
 step_add_secret() {
     run_excerpt add-secret
-    run_excerpt secret-to-nodes
+    paste_excerpt secret-to-nodes
 }
 
 step_drop_secret() {
     run_excerpt drop-secret
-    run_excerpt secret-to-nodes
+    paste_excerpt secret-to-nodes
 }
 
 step_new_access_files() {
@@ -326,7 +329,7 @@ step_new_access_files() {
     # These services have the token of another.
     cp -p address.access preferred.access
     cp -p report.access report-10s.access
-    run_excerpt files-to-services 's/address.access worker.access/*.access/'
+    paste_excerpt files-to-services 's/address.access worker.access/*.access/'
     rm preferred.access report-10s.access
 }
 

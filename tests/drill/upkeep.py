@@ -4,7 +4,7 @@ import time
 
 from faults import Fault
 from hosts import Host
-from monitored import await_ok, forget_earlier_faults
+from monitored import await_ok, forget_earlier_faults, run_draining_loop
 from services import CONFIGURATIONS, Services
 from subjects import ADDRESS, EXCLUSIVE, KEYS, WORKER
 
@@ -65,6 +65,6 @@ def upgrade_hosts(fault: Fault) -> None:
     forget_earlier_faults(services)
     units = ["keva", *INSTALLED_UNITS]
     before = invocations(services.hosts, units)
-    services.administrator.run("rolling_upgrade")
+    run_draining_loop(fault, "rolling_upgrade")
     for host, unit, _ in sorted(before & invocations(services.hosts, units)):
         fault.problems.append(f"{unit} keeps the old program on {host}")
