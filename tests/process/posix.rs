@@ -100,6 +100,18 @@ fn a_child_that_one_list_has_missed_is_stopped() {
     assert!(!runs(&caller.wait_file("worker")));
 }
 
+/// Until the witness runs, the command would get a signal for the whole job twice. So no `ps` may delay the witness.
+#[test]
+fn the_witness_starts_before_the_next_list() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "client");
+    // With three children, the command has started.
+    let ps = r#"count=$(wc -w < /proc/$PPID/task/$PPID/children)
+        test -s children || test $count -lt 3 || echo $count > children; exec ./real-ps "$@""#;
+    let Some(_running) = start_with_ps(&caller, ps, "exec sleep 600") else { return };
+    assert_eq!(caller.wait_file("children").trim(), "4", "the guard, the command, the witness and ps");
+}
+
 /// `ps` begins to hang after `keva` has seen the worker.
 #[test]
 fn a_hanging_list_does_not_keep_known_processes_alive() {

@@ -62,17 +62,18 @@ struct Witness {
 
 impl Witnesses {
     pub(super) fn start(has_terminal: bool) -> Witnesses {
-        // Without a list of processes, the witnesses could not be told from the command's children.
-        if !has_process_list() {
-            return Witnesses::default();
+        let mut witnesses = Witnesses::default();
+        witnesses.all.extend(Witness::start(Reach::All, ProcessGroup::Own));
+        if has_terminal {
+            witnesses.all.extend(Witness::start(Reach::Job, ProcessGroup::Inherited));
         }
 
-        let mut all = Vec::new();
-        all.extend(Witness::start(Reach::All, ProcessGroup::Own));
-        if has_terminal {
-            all.extend(Witness::start(Reach::Job, ProcessGroup::Inherited));
+        // Without a list of processes, the witnesses could not be told from the command's children. This is asked last,
+        // because it may wait for `ps`, and the command already runs.
+        if !has_process_list() {
+            witnesses.end(BootTime::now());
         }
-        Witnesses { all }
+        witnesses
     }
 
     /// Ends the shells, and waits for them at most until `deadline`.
