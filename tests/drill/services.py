@@ -123,7 +123,7 @@ class Services:
         self.networks: dict[Host, set[str]] = {}
 
     def follow_readme(self) -> None:
-        """From bare hosts to a first failover. The first attempt has a wrong password, and must stop at host1."""
+        """From bare hosts to a first failover. With a wrong password, the loop must stop at host1."""
         administrator = self.administrator
         first = self.hosts[0]
         administrator.run("first_secret")
