@@ -24,12 +24,17 @@ END
 
 next_day() { echo "$(($(<today) + 1))" >today; }
 
-# run_line COMMAND: runs its crontab line as cron would, and writes the file "mail". WAITS replaces the script's two waits.
+# run_as_cron LINE: runs the command of a crontab line, and writes the file "mail". WAITS replaces the script's two waits.
+run_as_cron() {
+    env -i HOME="$PWD" PATH="$PWD/bin:/usr/bin:/bin" WAITS="${WAITS:-1s 1s}" KEVA_ENDPOINT="$endpoints" \
+        sh -c "$(cut -d ' ' -f 6- <<<"$1")" >mail 2>&1
+}
+
+# run_line COMMAND: runs the monitor's line for that command.
 run_line() {
     local line
-    line=$(grep " $1$" crontab.txt | cut -d ' ' -f 6-)
-    env -i HOME="$PWD" PATH="$PWD/bin:/usr/bin:/bin" WAITS="${WAITS:-1s 1s}" KEVA_ENDPOINT="$endpoints" \
-        sh -c "$line" >mail 2>&1
+    line=$(grep " $1$" crontab.txt)
+    run_as_cron "$line"
 }
 
 is_silent() {
@@ -87,9 +92,9 @@ check_services() {
 # sends_heartbeat WAIT: runs the crontab line as cron would. Its receiver is a file.
 sends_heartbeat() {
     local line
-    line=$(excerpt heartbeat-crontab | cut -d ' ' -f 6- | sed "s/--wait 2m/--wait $1/g; s|URL|-o heartbeat file://$PWD/today|")
+    line=$(excerpt heartbeat-crontab | sed "s/--wait 2m/--wait $1/g; s|URL|-o heartbeat file://$PWD/today|")
     rm -f heartbeat
-    env -i HOME="$PWD" PATH="$PWD/bin:/usr/bin:/bin" KEVA_ENDPOINT="$endpoints" sh -c "$line" >mail 2>&1 || true
+    run_as_cron "$line" || true
     [[ -e heartbeat ]]
 }
 
