@@ -214,11 +214,14 @@ def drain(fault: Fault) -> None:
 
 
 def run_draining_loop(fault: Fault, step: str) -> None:
-    """A loop of the help must drain each host that has a service, and leave no host drained."""
+    """A loop of the help must check before each host and at its end, drain each holder, and undrain it."""
     services = fault.services
     holders = {services.active(unit).name for unit in (ADDRESS, WORKER, GROUP)}
     output = services.administrator.run(step)
     services.observer.record("drill", "says", output)
+    checks = re.findall(r"^address +ok +yes ", output, re.MULTILINE)
+    if len(checks) != len(services.hosts) + 1:
+        fault.problems.append(f"{len(checks)} checks have shown that the address survives a failure")
     for name in sorted(holders):
         if f"moved from {name}" not in output:
             fault.problems.append(f"{name} was not drained")
