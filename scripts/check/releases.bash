@@ -10,6 +10,7 @@ readonly RELEASES=(
     ae888d835d0ebc8ebbeb43684692ddc72300de1d
     111546996e82a48e38162cefab1044d328a8e2b0
     995fbc93b711d614178444901b481b3158efa498
+    c7b09d3f571866bddd4d92eee3866e08c517fa25
 )
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE

@@ -3,7 +3,7 @@
 use super::host::BootedHost;
 
 /// systemd takes `/data` for a mount of a SCSI disk. The host stays a standby, so the disk need not exist.
-fn add_scsi_disk(host: &BootedHost) {
+pub(super) fn add_scsi_disk(host: &BootedHost) {
     host.add_unit("data.mount", "[Mount]\nWhat=/dev/sdb\nWhere=/data\n");
     host.add_unit("keva-scsi@.service", include_str!("../../../scripts/package/keva-scsi@.service"));
     host.run("keva put web/lock other");
