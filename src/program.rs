@@ -250,6 +250,13 @@ fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<Da
     let (storage, report) = open_files(directory, &settings.node.identity, segment_bytes)?;
     let level = if report.set_aside.is_some() { log::Level::Error } else { log::Level::Info };
     log::log!(target: LOG_TARGET, level, "{}: {report}", settings.working_directory.display());
+    if let Some(damage) = storage.lost_tail() {
+        log::error!(
+            target: LOG_TARGET,
+            "{damage}. This node waits for a leader that has these writes, so start all other nodes. If no node has \
+             them, stop all nodes and run keva recover; see keva help disks"
+        );
+    }
     Ok(storage)
 }
 

@@ -37,7 +37,7 @@ impl Peers {
         self.replace_links(now, |peer| !peer.is_wanted() || has_just_joined);
     }
 
-    /// Sets what has happened to this node's files while it ran. Peers learn that from greetings, so a
+    /// Sets what is wrong with this node's files. Peers learn that from greetings, so a
     /// change makes the node greet all of them again.
     pub(crate) fn set_file_faults(&mut self, now: Millis, faults: FileFaults) {
         if self.file_faults != faults {

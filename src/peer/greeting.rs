@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
-use crate::raft::types::{NodeId, ProcessId};
+use crate::raft::types::{Index, NodeId, ProcessId};
 use crate::replica::bootstrap::PeerInfo;
 use crate::replica::join_list::ListClaim;
 use crate::secrets::Keyring;
@@ -98,6 +98,9 @@ pub(super) struct Additions {
     /// The sender would not start with its certificate files as they are now.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) unusable_certificate: bool,
+    /// The sender's disk has lost the end of its log, up to this committed entry.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lost_index: Option<Index>,
     /// The two processes that use the receiver's ID. Set only in a hello that checks whether the first of them still
     /// runs. A clone never dials its original, so this is the only way for the original to learn of the clone.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -113,12 +116,14 @@ pub(super) struct Duplicate {
     pub(super) newcomer_address: SocketAddr,
 }
 
-/// What has happened to the files of a node while it ran.
+/// What is wrong with the files of a running node.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub(crate) struct FileFaults {
     pub(crate) has_lost_files: bool,
     pub(crate) is_directory_replaced: bool,
     pub(crate) has_unusable_certificate: bool,
+    /// The index of the committed entry that its log lacks: see [`lost_entry`](crate::raft::storage::lost_entry).
+    pub(crate) lost_index: Option<Index>,
 }
 
 /// The body of a hello or welcome.
@@ -393,6 +398,7 @@ impl Additions {
             has_lost_files: self.lost_files,
             is_directory_replaced: self.replaced_directory,
             has_unusable_certificate: self.unusable_certificate,
+            lost_index: self.lost_index,
         }
     }
 

@@ -163,6 +163,7 @@ impl Peers {
             lost_files: self.file_faults.has_lost_files,
             replaced_directory: self.file_faults.is_directory_replaced,
             unusable_certificate: self.file_faults.has_unusable_certificate,
+            lost_index: self.file_faults.lost_index,
             duplicate: probe.map(|probe| probe.duplicate),
         };
         greeting(hello).encode_with(Some(additions), self.link_mut(key).output.tail());

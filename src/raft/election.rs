@@ -49,9 +49,9 @@ impl<S: Storage> Raft<S> {
 
     // ---- candidate ------------------------------------------------------------------------------
 
-    /// Whether this node is a member and has disk space for a leader's first entry. A learner may campaign
-    /// too: after a crash, the newest log may be on a learner that was about to be promoted. It leads only
-    /// until a voter has caught up.
+    /// Whether this node is a member that could vote for itself, and has disk space for a leader's first entry. A
+    /// learner may campaign too: after a crash, the newest log may be on a learner that was about to be promoted. It
+    /// leads only until a voter has caught up.
     pub(super) fn may_campaign(&mut self) -> Result<bool> {
         let is_eligible = self.is_member() && self.may_lead(self.config.id, self.last_id());
         if !is_eligible || self.is_vote_pending() {
@@ -72,10 +72,15 @@ impl<S: Storage> Raft<S> {
         self.config.is_founding_unanimous && last.index == Index(0)
     }
 
-    /// Whether `candidate`, whose log ends with `last`, may be elected. This restricts only the first election of a
-    /// cluster that needs the votes of all founders: there, only the first voter in the list of founders may lead. A
-    /// node that is not ready to found a cluster has no such list, and so refuses every candidate.
+    /// Whether `candidate`, whose log ends with `last`, may be elected. The candidate may be this node.
+    ///
+    /// Its log must be up to date. And in the first election of a cluster that needs the votes of all founders, only
+    /// the first voter in the list of founders may lead. A node that is not ready to found a cluster has no such list,
+    /// and so refuses every candidate.
     fn may_lead(&self, candidate: NodeId, last: EntryId) -> bool {
+        if !self.is_up_to_date(last) {
+            return false;
+        }
         if !self.needs_all_votes(last) {
             return true;
         }
@@ -230,8 +235,12 @@ impl<S: Storage> Raft<S> {
 
     /// The election restriction: the candidate's log must be at least as up to date as this one (paper,
     /// section 5.4.1). [`EntryId`] compares by term first.
+    ///
+    /// The disk may have lost the end of this log, so the candidate's log must also reach the hinted entry. That
+    /// refuses no candidate that could rightly win: the entry is committed, so every later leader must have it (paper,
+    /// section 5.4.3).
     fn is_up_to_date(&self, last: EntryId) -> bool {
-        last >= self.last_id()
+        last >= self.last_id() && last >= self.storage.hinted_commit()
     }
 
     pub(super) fn handle_pre_vote(&mut self, now: Millis, from: NodeId, campaign_term: Term, last: EntryId) {
@@ -242,7 +251,7 @@ impl<S: Storage> Raft<S> {
             if campaign_term == self.term() { may_still_vote } else { campaign_term > self.term() };
         // Membership is not checked, neither this node's nor the candidate's: the candidate's log may hold a
         // newer configuration.
-        let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
+        let is_eligible = self.may_lead(from, last);
         let wants_election = !self.has_live_leader(now) || self.supports_early(from);
         let granted = vote_is_free && is_eligible && wants_election && !self.is_vote_pending();
         if granted {
@@ -282,8 +291,7 @@ impl<S: Storage> Raft<S> {
             Some(vote) => vote == from,
             None => self.leader().is_none(),
         };
-        let is_eligible = self.is_up_to_date(last) && self.may_lead(from, last);
-        let granted = vote_is_free && is_eligible;
+        let granted = vote_is_free && self.may_lead(from, last);
 
         if granted {
             if self.vote().is_none() {

@@ -3,7 +3,7 @@
 
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::Storage;
+use crate::raft::storage::{Storage, lost_entry};
 use crate::raft::types::{HardState, Term};
 
 /// Earlier values of state that must never decrease.
@@ -47,6 +47,7 @@ impl<S: Storage> Raft<S> {
             Role::PreCandidate { .. } => {}
             Role::Candidate(_) => {
                 assert_eq!(self.vote(), Some(self.config.id), "a candidate must vote for itself");
+                assert_eq!(lost_entry(&self.storage), None, "a candidate must not lack a committed entry");
             }
             Role::Leader(leader) => {
                 assert_eq!(self.vote(), Some(self.config.id), "a leader must have voted for itself");

@@ -51,6 +51,10 @@
 //! state, because every message that they may rely on is released only through [`Synced`](raft::Synced).
 //! [`Message::requires_sync`](message::Message::requires_sync) says which messages those are.
 //!
+//! A disk can break that promise, and lose the end of the log. So the storage also keeps a
+//! [hint](storage::Storage::hinted_commit) of the last committed entry, and a node supports no candidate whose log
+//! ends before it. That includes the node itself.
+//!
 //! # Snapshots
 //!
 //! The layer that applies entries also takes snapshots. It writes them to the [`Storage`](storage::Storage),

@@ -114,6 +114,15 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// Reports that the peer knows that its disk has lost the end of its log. The leader forgets what that peer has
+    /// acknowledged, and sends the entries again. The peer need not start over, because its hint restricts its votes
+    /// meanwhile. If a majority started over, the cluster could not continue. Must be called before
+    /// [`handle_peer_connected`](Raft::handle_peer_connected).
+    #[doc(hidden)]
+    pub fn handle_peer_lost_tail(&mut self, now: Millis, peer: NodeId) {
+        self.reset_progress(now, peer);
+    }
+
     /// Reports that the peer's disk was replaced by an older copy. Must be called before any message from the
     /// peer's new process is passed in. No message from its previous process may be passed in afterwards.
     pub fn handle_peer_rolled_back(&mut self, now: Millis, peer: NodeId) {
@@ -136,7 +145,8 @@ impl<S: Storage> Raft<S> {
     ///   messages are dropped.
     /// - A rejection counts as data loss only on a new connection, before the peer has confirmed its log
     ///   there. Without a new connection, the peer is still the same process and has lost nothing.
-    /// - A node that knows that it lost data has already started over with a new ID.
+    /// - A node that knows that it lost data has already started over with a new ID, or has said so: see
+    ///   [`Raft::handle_peer_lost_tail`].
     pub(super) fn handle_lost_entries(&mut self, now: Millis, peer: NodeId, matched: Index) {
         log::error!(
             "{peer} lost entries that it had acknowledged, up to {matched}: its disk went back in time, and \
@@ -155,10 +165,15 @@ impl<S: Storage> Raft<S> {
         if let Some(pre_votes) = self.role.pre_votes_mut() {
             pre_votes.remove(&peer);
         }
+        self.reset_progress(now, peer);
+        self.replace_successor(now, peer);
+    }
+
+    /// On the leader: forgets all that is known about the peer's log.
+    fn reset_progress(&mut self, now: Millis, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             *progress = Progress::new(self.storage.last_index().next(), now);
         }
-        self.replace_successor(now, peer);
     }
 
     /// Handles the report that this node's own disk is an older copy: makes the storage start over, and

@@ -36,7 +36,7 @@ pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 pub struct Progress {
     /// The peer has acknowledged that its durable log matches the leader's up to this index. The commit rule
     /// counts these values, so this is never a guess. It starts at 0 and only increases, unless the peer
-    /// rejects an entry that it had acknowledged: then it returns to 0.
+    /// has lost an entry that it had acknowledged: then it returns to 0.
     match_index: Index,
     /// The first entry of the next AppendEntries. In Probe mode it is a guess, which rejections lower. In
     /// Replicate mode it advances as soon as entries are sent, so the entries between `match_index` and it

@@ -24,7 +24,7 @@ use crate::raft::message::{Envelope, Message, ReadContext, ReadRound};
 use crate::raft::out_of_space::OutOfSpace;
 use crate::raft::role::{Follower, Role};
 use crate::raft::snapshot::IncomingSnapshot;
-use crate::raft::storage::{Purpose, Result, SnapshotMeta, Storage, StorageError, snapshot_id};
+use crate::raft::storage::{Purpose, Result, SnapshotMeta, Storage, StorageError, last_id, snapshot_id};
 use crate::raft::transfer::Resignation;
 use crate::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use crate::util::time::Millis;
@@ -523,9 +523,7 @@ impl<S: Storage> Raft<S> {
     }
 
     pub(super) fn last_id(&self) -> EntryId {
-        let index = self.storage.last_index();
-        let term = self.storage.term(index).expect("the term of the last entry is always known");
-        EntryId::new(term, index)
+        last_id(&self.storage)
     }
 
     pub(super) fn append_own(&mut self, kind: EntryKind, payload: &[u8]) -> Result<EntryId> {

@@ -143,6 +143,13 @@ pub trait Storage {
         StorageError::Refused(reason)
     }
 
+    /// A committed entry that was durable here, according to a record outside the log. `0@0` if there is none. If the
+    /// disk has lost the end of the log, the log lacks this entry: see [`lost_entry`].
+    #[doc(hidden)]
+    fn hinted_commit(&self) -> EntryId {
+        EntryId::default()
+    }
+
     /// The entry before the first one in the log, or `0@0` if the log was never compacted.
     fn log_start(&self) -> EntryId;
 
@@ -352,8 +359,8 @@ pub trait NodeStorage: Storage {
         Ok(())
     }
 
-    /// Hints that the committed entry at `index` has changed keys. After a power cut, the next start then most likely
-    /// knows that it is committed.
+    /// Hints that the entry at `index` is committed, and durable here. After a power cut, the next start then most
+    /// likely has it as [`Storage::hinted_commit`].
     #[doc(hidden)]
     fn hint_committed(&mut self, _index: Index) {}
 
@@ -471,6 +478,21 @@ pub trait NodeStorage: Storage {
 /// The last entry that the newest snapshot covers, `0@0` without a snapshot.
 pub fn snapshot_id(storage: &impl Storage) -> EntryId {
     storage.snapshot().map_or(EntryId::default(), |snapshot| snapshot.last)
+}
+
+/// The [hinted entry](Storage::hinted_commit), for as long as the log is less up to date than it. A crash cannot cause
+/// that, only damage to the end of the log, or a copy of a running node's files.
+#[doc(hidden)]
+pub fn lost_entry(storage: &impl Storage) -> Option<EntryId> {
+    let hinted = storage.hinted_commit();
+    if hinted > last_id(storage) { Some(hinted) } else { None }
+}
+
+/// The last entry of the log, or the one before an empty log.
+pub(super) fn last_id(storage: &impl Storage) -> EntryId {
+    let index = storage.last_index();
+    let term = storage.term(index).expect("the term of the last entry is always known");
+    EntryId::new(term, index)
 }
 
 const MAKE_SPACE: &str = "; make space on that disk, then start the node again";

@@ -208,7 +208,6 @@ impl<S: NodeStorage> Replica<S> {
         }
         self.after_command(now, entry.term());
         if has_forgotten {
-            self.changed_at = index;
             self.on_forgotten()?;
         }
 
@@ -233,9 +232,6 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let index = self.store.applied_index();
-        if self.store.changed() > 0 {
-            self.changed_at = index;
-        }
         if let Some(changes) = self.store.take_changes() {
             self.history.push(changes);
         }

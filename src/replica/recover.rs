@@ -10,6 +10,7 @@
 //! `keva restore --working-directory` and `keva init` make a new cluster in the same way.
 
 use crate::kv::payload::Payload;
+use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
 use crate::limits::SNAPSHOT_PART_BYTES_MAX;
 use crate::raft::entry::{EntryKind, encode_entry};
@@ -61,6 +62,30 @@ pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
     let commit_index = storage.hard_state().commit_index.max(snapshot.last.index);
     let term = storage.term(index).unwrap_or_default();
     Ok(RemainingData { last: EntryId::new(term, index), commit_index, members })
+}
+
+/// When the last write was made, by the leader's clock, in seconds since 1970. `state` is the state after the last
+/// entry. `None` if no write has a time, as below format level 3.
+#[doc(hidden)]
+#[must_use]
+pub fn last_write_time(storage: &impl Storage, state: &Store) -> Option<u64> {
+    // Only the log has every deletion, and the keys that have expired since.
+    for index in (storage.log_start().index.0 + 1..=storage.last_index().0).rev() {
+        if let Ok(entry) = storage.entry(Index(index))
+            && entry.kind() == EntryKind::Command
+            && let Ok(payload) = Payload::decode(entry.payload())
+            && let Some(attribution) = payload.write.attribution
+        {
+            return Some(attribution.time_s);
+        }
+    }
+
+    let all = KeyRange::default();
+    let items = state.range(&all).filter_map(|(_, item)| Some((item.revision, item.attribution?.time_s)));
+    let last_version = state.versions().iter().next_back();
+    let version = last_version.map(|version| (version.position.revision, version.attribution.time_s));
+    let (_, time_s) = items.chain(version).max()?;
+    Some(time_s)
 }
 
 /// The cluster that the data belongs to. `None` if the files do not record it, as in format version 1.

@@ -63,8 +63,6 @@ pub struct Replica<S: NodeStorage> {
     pub(super) raft: Raft<S>,
     /// The state machine. Its applied index never decreases, and never exceeds Raft's commit index.
     pub(super) store: Store,
-    /// The last applied entry that has changed keys. Renewals and ticks do not count.
-    pub(super) changed_at: Index,
     /// The commit index when this process started. Token changes up to it cause no log message when they are applied
     /// again, because earlier processes have reported them.
     pub(super) committed_at_start: Index,
@@ -200,7 +198,6 @@ impl<S: NodeStorage> Replica<S> {
             stopping: false,
             transferred_in: None,
             store,
-            changed_at: Index(0),
             committed_at_start: raft.storage().hard_state().commit_index,
             restoring: None,
             raft,
@@ -314,6 +311,11 @@ impl<S: NodeStorage> Replica<S> {
     pub fn handle_peer_lost(&mut self, now: Millis, peer: NodeId) {
         self.raft.handle_peer_lost(now, peer);
         self.check_leader_change();
+    }
+
+    /// Reports that a peer knows that it has lost the end of its log: see [`Raft::handle_peer_lost_tail`].
+    pub(crate) fn handle_peer_lost_tail(&mut self, now: Millis, peer: NodeId) {
+        self.raft.handle_peer_lost_tail(now, peer);
     }
 
     /// Sets the list of peers that have lost their files: see [`Raft::set_peers_without_files`].

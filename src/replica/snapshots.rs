@@ -227,8 +227,8 @@ impl<S: NodeStorage> Replica<S> {
             failure.rounds += 1;
         }
 
-        // A hint beyond the durable log would be useless, and replace a useful one.
-        let committed = self.changed_at.min(self.raft.synced_index());
+        // With a hint beyond the durable log, an ordinary power cut would look like damage.
+        let committed = self.raft.commit_index().min(self.raft.synced_index());
         self.raft.storage_mut().hint_committed(committed);
 
         let is_caught_up = match self.member_status() {

@@ -13,6 +13,7 @@ use crate::net::source::Source;
 use crate::peer::greeting::FileFaults;
 use crate::peer::{PeerEvent, Peers};
 use crate::raft::message::Envelope;
+use crate::raft::storage::lost_entry;
 use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
 use crate::replica::replica::Replica;
 use crate::server::client::ClientContext;
@@ -277,6 +278,9 @@ impl<S: NodeStorage> Node<S> {
         match self.peers.events.pop_front() {
             Some(PeerEvent::Message(envelope)) => self.replica.handle_envelope(self.now, envelope)?,
             Some(PeerEvent::Connected { peer, process_id }) => {
+                if self.peers.file_faults_of(peer).lost_index.is_some() {
+                    self.replica.handle_peer_lost_tail(self.now, peer);
+                }
                 self.replica.handle_peer_connected(self.now, peer, process_id);
             }
             Some(PeerEvent::Greeted(other)) => {
@@ -347,6 +351,7 @@ impl<S: NodeStorage> Node<S> {
             has_lost_files: raft.storage().has_lost_files(),
             is_directory_replaced: raft.storage().is_directory_replaced(),
             has_unusable_certificate: self.has_unusable_certificate,
+            lost_index: lost_entry(raft.storage()).map(|entry| entry.index),
         };
         self.peers.set_file_faults(self.now, faults);
         self.peers.send_reports(self.now, raft.role(), raft.is_disk_full());

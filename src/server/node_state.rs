@@ -73,6 +73,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
             let faults = self.peers.file_faults_of(node.id);
             member.is_directory_replaced = faults.is_directory_replaced;
             member.has_unusable_certificate = faults.has_unusable_certificate;
+            member.lost_index = faults.lost_index;
             member.runs_twice_at = self.peers.duplicates.addresses(self.now, node.id);
             if node.id == status.id {
                 member.lacks_commit_in_term = raft.storage().term(status.commit_index) != Some(status.term);

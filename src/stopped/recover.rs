@@ -6,11 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::{Failure, warn_of_recovered_tokens};
+use crate::http::time::time_text;
+use crate::kv::store::Store;
 use crate::raft::members::Member;
 use crate::raft::quorum::majority;
-use crate::raft::storage::NodeStorage;
+use crate::raft::storage::{NodeStorage, Storage, lost_entry};
 use crate::raft::types::NodeId;
-use crate::replica::recover::{Recovered, RemainingData, look, read_state, recover, token_names};
+use crate::replica::recover::{
+    Recovered, RemainingData, last_write_time, look, read_state, recover, token_names,
+};
 use crate::stopped::{random_cluster_id, random_rng};
 use crate::storage::{DataDir, DryRun, LogStorage};
 use crate::util::lookup::socket_addresses;
@@ -43,8 +47,8 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let opened = LogStorage::open_without_repair(directory, random_rng());
     let (mut storage, _) = opened.map_err(Failure::usage)?;
     let own_id = storage.node_id();
-    let members = look(&storage).map_err(Failure::usage)?.members;
-    check_majority_is_lost(own_id, !storage.is_removed(), &members)?;
+    let members = remaining_data(&storage)?.members;
+    check_recovery_is_needed(own_id, &storage, &members)?;
 
     let cluster = random_cluster_id();
     let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
@@ -63,24 +67,87 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
     let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
     let opened = LogStorage::open_without_repair(dry_run, random_rng());
     let (storage, _) = opened.map_err(Failure::usage)?;
-    let RemainingData { last, commit_index, members } = look(&storage).map_err(Failure::usage)?;
-    check_majority_is_lost(storage.node_id(), !storage.is_removed(), &members)?;
+    let RemainingData { last, commit_index, members } = remaining_data(&storage)?;
+    check_recovery_is_needed(storage.node_id(), &storage, &members)?;
 
     let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
     names.sort_unstable();
     names.dedup();
-    let text = format!(
-        "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}\n\
-         run keva recover on every remaining node, then run keva recover --yes on only one: the node with \
-         the highest term and, among those, the highest entry",
+    let mut lines = vec![format!(
+        "has everything up to entry {} of term {}, committed up to {commit_index}; the members were {}",
         last.index,
         last.term,
         names.join(", ")
-    );
+    )];
+    lines.push(String::from(
+        "run keva recover on every remaining node, then run keva recover --yes on only one: the node with the \
+         highest term and, among those, the highest entry",
+    ));
 
     // The operator needs the term and the entry even if the keys cannot be read.
-    let tokens = read_state(&storage).map(|state| token_names(&state)).ok();
-    Ok((text, tokens))
+    let state = read_state(&storage).ok();
+    lines.push(describe_age(&storage, state.as_ref()));
+    if let Some(damage) = storage.lost_tail() {
+        lines.push(damage.to_string());
+    }
+    lines.extend(describe_set_aside(&storage));
+    Ok((lines.join("\n"), state.as_ref().map(token_names)))
+}
+
+/// Like [`look`]. If the node has no data because it has set its files aside, the failure names those files.
+fn remaining_data(storage: &impl NodeStorage) -> Result<RemainingData, Failure> {
+    look(storage).map_err(|error| match describe_set_aside(storage) {
+        Some(files) => Failure::usage(format!("{error}; {files}")),
+        None => Failure::usage(error),
+    })
+}
+
+/// Says how old the data is, so that the operator can compare it with a backup.
+fn describe_age(storage: &impl Storage, state: Option<&Store>) -> String {
+    match state.and_then(|state| last_write_time(storage, state)) {
+        Some(time_s) => format!(
+            "the last write here is from {}; if your newest backup is from a later time, it may have more",
+            time_text(time_s)
+        ),
+        None => format!(
+            "no write here has a time; if the revision in the first line of your newest backup is above {}, it may \
+             have more",
+            storage.last_index()
+        ),
+    }
+}
+
+/// Names the files that were set aside, if there are any. A recovery does not use them, and the new cluster deletes them.
+fn describe_set_aside(storage: &impl NodeStorage) -> Option<String> {
+    let files = storage.set_aside_files();
+    if files.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "these files were set aside as damaged or out of date, and may have newer writes: {}. A recovery deletes \
+         them, so save their keys first; see keva help recovery",
+        files.join(", ")
+    ))
+}
+
+/// Refuses to make a new cluster while the old one can continue without a loss.
+///
+/// A node that has lost the end of its log elects no leader without those writes, even in a majority. So it needs a
+/// recovery unless another member has them, and any member that runs may have them.
+fn check_recovery_is_needed(
+    own_id: NodeId,
+    storage: &impl NodeStorage,
+    members: &[Member],
+) -> Result<(), Failure> {
+    if lost_entry(storage).is_none() {
+        return check_majority_is_lost(own_id, !storage.is_removed(), members);
+    }
+    let running = members.iter().find(|member| member.id != own_id && accepts_connections(member));
+    let Some(Member { name, .. }) = running else { return Ok(()) };
+    Err(Failure::usage(format!(
+        "this node has lost the end of its log, and {name} answers and may have those writes: start all nodes. If \
+         they still have no leader, stop them all, and repeat this command on each"
+    )))
 }
 
 /// Refuses to make a new cluster while the old one works, or would work if this node were started.

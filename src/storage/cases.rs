@@ -28,7 +28,7 @@ pub(crate) enum DirectoryDecision {
 pub(crate) enum Decision {
     /// Keep the data, which is intact.
     Keep,
-    /// Discard the data. Nothing that the node has acknowledged depends on it.
+    /// Discard the data. The log and the hard state show nothing acknowledged that depends on it.
     GiveUp,
     /// Durable data is lost.
     Damaged,
@@ -93,10 +93,13 @@ pub(crate) const HARD_STATE_CASES: [Case<3, Option<usize>>; 5] = [
 /// 4. Nothing is known to have been written after the last valid record.
 ///
 /// Fact 3 uses the highest durable index that is recorded in the hard state or in any intact record of the segment,
-/// even one after the damage. A crash can only tear what was not durable. So damage above that index is a torn tail,
-/// which this node never acknowledged. Damage at or below it means that the disk has lost data. A sector of zeros does
-/// not prove a torn write, because values may be zeros. Damage in a segment that an intact snapshot covers completely
-/// is no loss: that segment and all earlier ones are removed.
+/// even one after the damage. A crash can only tear what was not durable. So damage at or below that index means that
+/// the disk has lost data, and damage above it counts as a torn tail. A sector of zeros does not prove a torn write,
+/// because values may be zeros. Damage in a segment that an intact snapshot covers completely is no loss: that segment
+/// and all earlier ones are removed.
+///
+/// A disk that loses the last page of the log also loses the records that show it to be durable. This table cannot
+/// tell that from a torn tail or a normal end, but the [hints](crate::storage::hints) can.
 ///
 /// Fact 4 must allow for segment files that are reused without being cleared. Where the file held only zeros, any other
 /// byte counts as written. Where it holds old content, only a record whose checksum matches this segment's salt counts.

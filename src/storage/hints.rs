@@ -5,9 +5,14 @@
 //!  | stamp (KEVAHINT) | commit index | commit term | process | cluster | since | digest |
 //! ```
 //!
-//! Without the commit index, a node that is alone after a power cut would serve the keys as they were at its last
-//! election. The other fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and
-//! never synced, so it may be old, torn or missing. An old hint is still true, and a torn or missing file is ignored.
+//! The commit fields name the last entry that was both committed and durable here. The next start has two uses for it:
+//!
+//! - Without it, a node that is alone after a power cut would serve the keys as they were at its last election.
+//! - If the log ends before it, the disk has lost a page that it had synced. Only a record in another file can tell
+//!   that from a torn write.
+//!
+//! The other fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and never synced,
+//! so it may be old, torn or missing. An old hint is still true, and a torn or missing file is ignored.
 
 use crate::raft::storage::{FileRights, StorageError};
 use crate::raft::types::{ClusterId, EntryId, Index, Term};
@@ -33,10 +38,11 @@ const WRITE_BACK_ROUNDS: u32 = 25;
 #[derive(Debug)]
 pub(crate) struct Hints<D: Directory> {
     file: Option<OpenFile<D>>,
-    /// The committed entry that the file names.
+    /// The committed entry that the file names, unless the snapshot covered it at the start. It never decreases. After
+    /// damage, the log may lack it.
     pub(crate) commit: EntryId,
-    /// The last committed entry that has changed keys.
-    pub(crate) changed_at: Index,
+    /// The last entry that is committed and durable. The next write of the file names it.
+    pub(crate) next_commit: Index,
     /// The digest and age of the access rights in keva.toml, as the node's previous process stored them.
     pub(crate) previous_rights: Option<FileRights>,
     pub(crate) rights: Option<FileRights>,
@@ -48,8 +54,9 @@ pub(crate) struct Hints<D: Directory> {
 }
 
 impl<D: Directory> Hints<D> {
-    /// Reads the hints file. `slot` is the hard state record as it was before this start.
-    pub(crate) fn open(log: &Log<D>, slot: &Slot) -> Hints<D> {
+    /// Reads the hints file. `slot` is the hard state record as it was before this start. `covered` is the last
+    /// index of the snapshot.
+    pub(crate) fn open(log: &Log<D>, covered: Index, slot: &Slot) -> Hints<D> {
         let file = log.spare.background.try_open(HINTS_NAME).ok().filter(|file| file.size() == FILE_BYTES);
         let mut commit = EntryId::default();
         let mut previous_rights = None;
@@ -57,7 +64,9 @@ impl<D: Directory> Hints<D> {
             && let Ok(Some(block)) = read_header(file, FILE_BYTES, MAGIC, slot.owner)
         {
             let hinted = EntryId::new(Term(u64_at(block, 56)), Index(u64_at(block, 48)));
-            if log.has(hinted) {
+            // This is how `keva recover` gives lost entries up: its snapshot is above every index. Comparing terms would
+            // not do, because the hint of a copied directory can have a later term than its hard state.
+            if hinted.index > covered {
                 commit = hinted;
             }
             if u64_at(block, 64) == slot.process_id().process {
@@ -71,7 +80,7 @@ impl<D: Directory> Hints<D> {
         Hints {
             file,
             commit,
-            changed_at: Index(0),
+            next_commit: committed_index(log, commit),
             previous_rights,
             rights: None,
             written_rights: None,
@@ -80,27 +89,38 @@ impl<D: Directory> Hints<D> {
         }
     }
 
+    /// The damage, if the log ends before the hinted entry.
+    pub(crate) fn lost_tail(&self, log: &Log<D>) -> Option<StorageError> {
+        let last = log.last_id();
+        if last >= self.commit {
+            return None;
+        }
+        Some(log.damaged_at_end(format!(
+            "the log ends with entry {}, but this node had stored committed writes up to entry {}. The disk has lost \
+             them, unless the files were copied while the node ran",
+            last.index, self.commit.index
+        )))
+    }
+
     /// Queues a write of the file if the hints have changed and the pause is over. Call it in each round of
     /// maintenance.
     pub(crate) fn maintain(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         self.maybe_write_back()?;
         self.pause = self.pause.saturating_sub(1);
-        // An only voter commits its whole log by itself.
-        let is_known =
-            slot.is_sole_voter || self.changed_at <= self.commit.index.max(slot.state.commit_index);
-        if self.pause == 0
-            && !is_known
-            && let Some(term) = log.term(self.changed_at)
-        {
-            return self.write(EntryId::new(term, self.changed_at), log, slot);
+        let term = log.term(self.next_commit).unwrap_or_default();
+        let next = EntryId::new(term, self.next_commit);
+        let is_known = next <= self.commit || next.index <= slot.state.commit_index;
+        if self.pause == 0 && !is_known {
+            return self.write(next, log, slot);
         }
         self.write_new_rights(log, slot)
     }
 
     /// Queues a write of the hints file if it lacks the digest of the current access rights. That happens once in each
-    /// run of the node.
+    /// run of the node. After damage, it waits until the hinted entry is durable again: a second power cut could tear the
+    /// write, and with it the only record of the loss.
     pub(crate) fn write_new_rights(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
-        if self.rights == self.written_rights {
+        if self.rights == self.written_rights || self.next_commit < self.commit.index {
             return Ok(());
         }
         self.write(self.commit, log, slot)
@@ -137,6 +157,13 @@ impl<D: Directory> Hints<D> {
         self.cached_rounds.get_or_insert(0);
         file.write_at(0, &block)
     }
+}
+
+/// The index up to which `hinted` shows the log to be committed. If the log ends before that entry but in its term, all
+/// of the log precedes the entry.
+fn committed_index<D: Directory>(log: &Log<D>, hinted: EntryId) -> Index {
+    let index = hinted.index.min(log.last_index());
+    if log.has(EntryId::new(hinted.term, index)) { index } else { Index(0) }
 }
 
 fn encode(commit: EntryId, rights: Option<FileRights>, slot: &Slot) -> [u8; FILE_BYTES] {

@@ -3,7 +3,7 @@
 //! ```text
 //!  log_storage/  LogStorage        owns the parts below; `open` builds it from the files
 //!  hard_state    ├─ HardStateFile  term, vote, start counter: two copies in one file
-//!  hints         ├─ Hints          what the next start would like to know; never synced
+//!  hints         ├─ Hints          the last committed entry, for the next start; never synced
 //!  log/          ├─ Log
 //!                │  ├─ Segment     a preallocated file of records: entries with a chained checksum
 //!                │  └─ SpareFiles  preallocated files for future segments
@@ -27,7 +27,7 @@
 //! | `LOCK` | locked by the running process; holds its PID |
 //! | `keva.id` | the node's name, as text |
 //! | `hard-state` | the node ID and the hard state, twice |
-//! | `keva.hints` | the last committed change, and the age of the rights; it may be lost |
+//! | `keva.hints` | the last committed entry, and the age of the rights; it may be lost |
 //! | `seg-<number>.log` | segments of the log |
 //! | `snap-<index>-<term>.snap` | the newest snapshot: the state up to that entry |
 //! | `snapshot.tmp`, `snapshot-2.tmp` | the next snapshot, or the file reserved for it |
@@ -59,9 +59,11 @@
 //!   segment. Hard state and snapshots have their own files. A node can start on a full disk.
 //! - Data from the disk is verified at every start, at every read, and periodically by
 //!   [`maintain`](crate::raft::storage::NodeStorage::maintain). Damage ends the process.
-//! - A start never cuts off damaged data that was durable. In a cluster it sets log and snapshots aside and
-//!   takes a new node ID; that new node gets all data from the others. The only voter refuses to start, because
-//!   no other node is sure to have its data. A node whose term and vote are lost refuses too.
+//! - A start never cuts off damaged data that the log or the hard state shows to have been durable. In a cluster it
+//!   sets log and snapshots aside and takes a new node ID; that new node gets all data from the others. The only voter
+//!   refuses to start, because no other node is sure to have its data. A node whose term and vote are lost refuses too.
+//! - If only the hints show that lost entries were durable, the node keeps its ID and its intact entries, and waits
+//!   for a leader that has the rest. A cluster's only member refuses to start, and leaves the log as it is.
 //! - After an erasure, no file has an entry or a snapshot from before its beginning, unless it was set aside.
 //! - A node whose files are deleted stays up, and acts as on a full disk: see `disk/loss.rs`.
 //! - An idle node writes nothing.
@@ -69,6 +71,7 @@
 //! # Limits
 //!
 //! - Damage to both copies of the hard state is not repaired.
+//! - The hints on the disk can be half a minute old. The loss of later entries looks like a torn tail.
 //! - Data that a disk has lost is noticed only after it has left the cache.
 //! - The files are not encrypted.
 

@@ -1,6 +1,7 @@
 //! Opens a working directory: creates its files at the first start, and recovers them at every later one.
 
 use crate::limits::{LOG_MARGIN_BYTES, SEGMENT_BYTES};
+use crate::raft::members::{Configuration, first_entry};
 use crate::raft::storage::StorageError;
 use crate::raft::types::{EntryId, Incarnation, NodeId, ProcessId};
 use crate::storage::cases::{BOTH_SLOTS, DIRECTORY_CASES, DirectoryDecision, find_case};
@@ -8,7 +9,7 @@ use crate::storage::disk::directory::{Directory, damaged};
 use crate::storage::disk::stamp::{RESTORE_ADVICE, with_advice};
 use crate::storage::disk::write_behind::{OpenFile, WriteBehind};
 use crate::storage::hard_state::{HARD_STATE_NAME, HARD_STATE_TEMPORARY, HardStateFile, Slot};
-use crate::storage::hints::HINTS_NAME;
+use crate::storage::hints::{HINTS_NAME, Hints};
 use crate::storage::identity::{
     IDENTITY_NAME, IDENTITY_TEMPORARY, check_identity, create_identity, read_identity,
 };
@@ -17,7 +18,9 @@ use crate::storage::log::spare::{SpareFiles, parse_spare_name};
 use crate::storage::log::{Log, SegmentMaker};
 use crate::storage::log_storage::erasure::ERASURE_MARK;
 use crate::storage::log_storage::{LogStorage, StorageOptions};
-use crate::storage::recovery::{RecoveredLog, RecoveryReport, find_snapshot, read_headers, recover_log};
+use crate::storage::recovery::{
+    RecoveredLog, RecoveryReport, TailRepair, find_snapshot, read_headers, recover_log,
+};
 use crate::storage::set_aside::{parse_set_aside_name, set_aside};
 use crate::storage::snapshot::format::{SnapshotFile, parse_snapshot_name};
 use crate::storage::snapshot::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
@@ -46,7 +49,8 @@ impl<D: Directory> LogStorage<D> {
     /// the storage shows afterwards is durable.
     ///
     /// # Errors
-    /// [`StorageError::Refused`] when the files belong to another node or a newer Keva.
+    /// [`StorageError::Refused`] when the files belong to another node or a newer Keva, or a cluster's only member has
+    /// lost the end of its log.
     /// [`StorageError::Damaged`] when durable data is lost. [`StorageError::Io`] when the disk fails.
     ///
     /// # Panics
@@ -78,12 +82,12 @@ impl<D: Directory> LogStorage<D> {
         LogStorage::open_files(directory, options, false)
     }
 
-    /// Implements [`LogStorage::open`], without the advice in its errors. With `may_set_aside`, a node that
-    /// is not the only voter sets damaged files aside and starts empty.
+    /// Implements [`LogStorage::open`], without the advice in its errors. With `will_run`, a node is about to start on
+    /// the files. If they are damaged, it sets them aside and starts empty, unless it may have the only copy.
     fn open_files(
         directory: WriteBehind<D>,
         options: StorageOptions,
-        may_set_aside: bool,
+        will_run: bool,
     ) -> Result<(LogStorage<D>, RecoveryReport), StorageError> {
         let StorageOptions { identity, segment_bytes, log_margin_bytes, mut rng } = options;
         let is_whole_blocks = segment_bytes.is_multiple_of(SEGMENT_HEADER_BYTES);
@@ -116,7 +120,7 @@ impl<D: Directory> LogStorage<D> {
             Some(damage) => Err(damage),
             None => start.recover(&mut maker, &slot),
         };
-        let may_start_over = may_set_aside && !slot.may_be_only_copy();
+        let may_start_over = will_run && !slot.may_be_only_copy();
         if may_start_over
             && let Err(damage @ StorageError::Damaged { .. }) = &recovered
             && let Some(file) = &mut hard_state_file
@@ -124,14 +128,46 @@ impl<D: Directory> LogStorage<D> {
             maker.owner = new_node_id;
             let empty_log = start.set_aside(&mut maker, file, damage)?;
             recovered = Ok(empty_log);
-            slot = file.slot;
+            // The term and the vote of the old node ID were set aside with its files.
+            slot = Slot { seq: file.slot.seq, ..Slot::new(new_node_id) };
         }
 
-        let recovered = recovered?;
-        let (log, snapshots, report) = start.settle(maker, recovered)?;
-        let storage = LogStorage::start(log, snapshots, hard_state_file, slot, process_id)?;
+        let RecoveredLog { segments, term_index, repair } = recovered?;
+        let spare = start.open_spares(segment_bytes)?;
+        let mut snapshots = Snapshots::new(spare.background.clone(), start.snapshot.take());
+        let mut log = Log::new(maker, segments, term_index, spare);
+        let hints = Hints::open(&log, snapshots.last().index, &slot);
+        if will_run {
+            refuse_lone_loss(&log, &snapshots, &hints)?;
+        }
+
+        let report = start.settle(&mut log, &mut snapshots, repair)?;
+        let storage = LogStorage::start(log, snapshots, hints, hard_state_file, slot, process_id)?;
         Ok((storage, report))
     }
+}
+
+/// Fails if the log has lost its end, and the cluster has no other member. Any other member may have the lost entries,
+/// even one without a vote, so the node starts then, and waits for a leader.
+fn refuse_lone_loss<D: Directory>(
+    log: &Log<D>,
+    snapshots: &Snapshots<D>,
+    hints: &Hints<D>,
+) -> Result<(), StorageError> {
+    let Some(damage) = hints.lost_tail(log) else { return Ok(()) };
+    let entry = match log.configuration_index(log.last_index()) {
+        Some(index) => Some(log.entry(index)?),
+        None => first_entry(snapshots.first_chunk()?),
+    };
+    let configuration = entry.and_then(|entry| Configuration::decode(entry.payload()).ok());
+    if configuration.is_none_or(|configuration| configuration.members().len() > 1) {
+        return Ok(());
+    }
+    Err(StorageError::Refused(format!(
+        "{damage}. No other node has these writes, so this node does not start. To continue without them, run `keva \
+         recover --working-directory {}`; see keva help disks",
+        log.spare.directory.path("")
+    )))
 }
 
 /// A start in progress: the files in the working directory, and what is known about them so far.
@@ -362,23 +398,20 @@ impl<D: Directory> Startup<D> {
         Ok(spare)
     }
 
-    /// Removes unneeded files, and builds the log and the snapshots from what was found.
+    /// Repairs the tail of the log, and removes unneeded files.
     fn settle(
         mut self,
-        maker: SegmentMaker,
-        recovered: RecoveredLog<D>,
-    ) -> Result<(Log<D>, Snapshots<D>, RecoveryReport), StorageError> {
-        let spare = self.open_spares(maker.segment_bytes)?;
-        self.remove_leftovers(&spare)?;
-
-        let drafts = SNAPSHOT_TEMPORARIES.into_iter().filter(|name| self.has(name)).collect::<Vec<_>>();
-        let Startup { directory, snapshot, mut report, .. } = self;
-        let mut snapshots = Snapshots::new(spare.background.clone(), snapshot);
-        for name in drafts {
+        log: &mut Log<D>,
+        snapshots: &mut Snapshots<D>,
+        repair: TailRepair,
+    ) -> Result<RecoveryReport, StorageError> {
+        self.report.rewritten_bytes = repair.apply(log.active_mut())?;
+        self.remove_leftovers(&log.spare)?;
+        for name in SNAPSHOT_TEMPORARIES.into_iter().filter(|name| self.has(name)) {
             snapshots.keep(name)?;
         }
 
-        let mut log = Log::new(maker, recovered.segments, recovered.term_index, spare);
+        let Startup { directory, mut report, .. } = self;
         if let Some(snapshot) = snapshots.meta() {
             // A crash may have come between the publication of a snapshot and the compaction of the log.
             let keeps_log = report.started_over.is_none();
@@ -388,7 +421,7 @@ impl<D: Directory> Startup<D> {
 
         report.segments = log.segments.len();
         report.entries = log.last_index().0 - log.start().index.0;
-        Ok((log, snapshots, report))
+        Ok(report)
     }
 
     /// Removes unneeded files. Call it only after all needed files have been found.

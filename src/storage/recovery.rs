@@ -103,6 +103,29 @@ impl fmt::Display for RecoveryReport {
 pub(crate) struct RecoveredLog<D: Directory> {
     pub(crate) segments: Vec<Segment<D>>,
     pub(crate) term_index: TermIndex,
+    pub(crate) repair: TailRepair,
+}
+
+/// The writes that the last segment needs before the log can be used. They are apart from reading the log, so that a
+/// start can still refuse, and leave the bytes as they were.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TailRepair {
+    /// The length of the torn tail, which is cleared.
+    torn_bytes: usize,
+    /// The last entry that is known to be durable. Later ones are written again.
+    durable: Index,
+}
+
+impl TailRepair {
+    /// Repairs the last segment, durably. Returns the bytes of records that were written again.
+    pub(crate) fn apply<D: Directory>(self, segment: &mut Segment<D>) -> Result<usize, StorageError> {
+        segment.clear_after_end(self.torn_bytes)?;
+        let rewritten_bytes = segment.rewrite_from(self.durable.next())?;
+        if self.torn_bytes > 0 || rewritten_bytes > 0 {
+            segment.file.sync()?;
+        }
+        Ok(rewritten_bytes)
+    }
 }
 
 /// Reads the headers of the segment files, which come with the numbers in their names. Returns the valid
@@ -149,14 +172,14 @@ pub(crate) fn read_headers<D: Directory>(
     Ok(valid)
 }
 
-/// Reads the records of all segments, cuts off a torn tail, and makes the rest durable.
+/// Reads the records of all segments, and finds a torn tail. Nothing on disk is changed.
 ///
 /// There must be no gap between the newest snapshot and the log. The log must also reach the index that the hard state
 /// records as durable. That index is checked only in the segment for which it was recorded: an older segment may have
 /// been truncated on purpose, and ends where its successor begins.
 ///
 /// # Errors
-/// [`StorageError::Damaged`] when durable data is missing; nothing on disk is changed then.
+/// [`StorageError::Damaged`] when durable data is missing.
 /// [`StorageError::Refused`] when a record is from a newer Keva.
 pub(crate) fn recover_log<D: Directory>(
     directory: &WriteBehind<D>,
@@ -172,7 +195,7 @@ pub(crate) fn recover_log<D: Directory>(
 
     let bases: Vec<Index> = found.iter().map(|segment| segment.header.base_index).collect();
     let covered = report.snapshot.unwrap_or_default().index;
-    let mut log = RecoveredLog { segments: Vec::new(), term_index: TermIndex::default() };
+    let mut log = RecoveredLog::of(Vec::new());
     for (position, mut segment) in found.into_iter().enumerate() {
         if let Err(damage) = log.check_chain(&segment) {
             if segment.header.base_index > covered.next() {
@@ -204,7 +227,11 @@ pub(crate) fn recover_log<D: Directory>(
 impl<D: Directory> RecoveredLog<D> {
     /// A log of one empty segment.
     pub(crate) fn empty(first: Segment<D>) -> RecoveredLog<D> {
-        RecoveredLog { segments: vec![first], term_index: TermIndex::default() }
+        RecoveredLog::of(vec![first])
+    }
+
+    fn of(segments: Vec<Segment<D>>) -> RecoveredLog<D> {
+        RecoveredLog { segments, term_index: TermIndex::default(), repair: TailRepair::default() }
     }
 
     /// Discards the segments read so far. The snapshot covers them.
@@ -240,7 +267,7 @@ impl<D: Directory> RecoveredLog<D> {
             synced_upto = synced_upto.max(durable.index);
         }
 
-        settle_tail(segment, successor, synced_upto, report)?;
+        self.repair = judge_tail(segment, successor, synced_upto, report)?;
         if successor.is_some() {
             segment.seal();
         }
@@ -328,14 +355,14 @@ fn check_beginning<D: Directory>(first: &Segment<D>, snapshot: Option<EntryId>) 
     Err(damaged(&first.file.path, 0, detail))
 }
 
-/// Decides whether a segment's records end normally, in a torn write or in lost data, and repairs a torn tail. Entries
-/// up to `synced_upto` are known to have been durable.
-fn settle_tail<D: Directory>(
-    segment: &mut Segment<D>,
+/// Decides whether a segment's records end normally, in a torn write or in lost data. Entries up to `synced_upto` are
+/// known to have been durable. The result matters only for the last segment.
+fn judge_tail<D: Directory>(
+    segment: &Segment<D>,
     successor: Option<Index>,
     synced_upto: Index,
     report: &mut RecoveryReport,
-) -> Result<(), StorageError> {
+) -> Result<TailRepair, StorageError> {
     let next = segment.next_index();
     let leftover = if successor.is_none() { segment.leftover() } else { Leftover::default() };
     let durable = synced_upto.max(leftover.synced_upto);
@@ -346,7 +373,6 @@ fn settle_tail<D: Directory>(
     match find_case(&TAIL_CASES, facts).decision {
         Decision::Keep => {}
         Decision::GiveUp => {
-            segment.clear_after_end(leftover.bytes)?;
             let file = segment.file.path.clone();
             report.torn = Some(TornTail { file, offset: segment.end, bytes: leftover.bytes });
         }
@@ -359,14 +385,7 @@ fn settle_tail<D: Directory>(
             return Err(segment.file.damaged(segment.end, detail));
         }
     }
-
-    if successor.is_none() {
-        report.rewritten_bytes = segment.rewrite_from(durable.next())?;
-        if leftover.bytes > 0 || report.rewritten_bytes > 0 {
-            segment.file.sync()?;
-        }
-    }
-    Ok(())
+    Ok(TailRepair { torn_bytes: leftover.bytes, durable })
 }
 
 /// Chooses among the snapshots with these last entries. The others are marked for removal: older ones, and a

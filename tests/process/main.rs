@@ -48,6 +48,7 @@ mod listing;
 mod lock;
 mod long_commands;
 mod lost_disks;
+mod lost_tails;
 mod members;
 mod memory;
 mod metrics;

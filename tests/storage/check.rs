@@ -219,7 +219,7 @@ fn sound_directories() {
     assert!(check_unchanged(&disk).is_sound());
 }
 
-/// A torn tail is not damage, because its entries were never acknowledged. The check and a start agree on that.
+/// A torn tail is not damage, because a crash leaves it. The check and a start agree on that.
 #[test]
 fn torn_tails_are_sound() {
     let mut torn = 0;

@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 
 use keva::cli::{SavedToken, StoppedNodes as _};
+use keva::kv::command::{Attribution, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
+use keva::kv::store::Store;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::members::{Configuration, LEVEL, configuration_entry};
 use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
 use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
-use keva::replica::recover::{RECOVERY_LEAP, RemainingData, look, recover};
+use keva::replica::recover::{RECOVERY_LEAP, RemainingData, last_write_time, look, read_state, recover};
 use keva::stopped::Files;
 use keva::storage::{LogStorage, open_single_node};
 use keva::util::rng::Rng;
@@ -31,7 +33,9 @@ fn sample() -> (SimDisk, NodeId) {
     let put = |seq| {
         let command = support::commands::put(&format!("k{seq}"), "v");
         let id = WriteId { origin: own, incarnation: Incarnation(1), seq };
-        Payload { id, time: LogicalTime(5), write: command.into() }.encode()
+        let attribution = Attribution { writer: "writer".into(), time_s: 100 * seq };
+        let write = Write { attribution: Some(attribution), ..command.into() };
+        Payload { id, time: LogicalTime(5), write }.encode()
     };
     let entries = [
         (EntryKind::Configuration, Configuration::new(ClusterId(7), None, members).encode()),
@@ -54,6 +58,18 @@ fn sample() -> (SimDisk, NodeId) {
 
 fn open(disk: &SimDisk) -> Result<SimStorage, StorageError> {
     LogStorage::open_without_repair(disk.directory(), Rng::new(3)).map(|(storage, _)| storage)
+}
+
+#[test]
+fn the_last_write_has_its_time_in_the_log_and_in_a_snapshot() {
+    let (disk, own) = sample();
+    let mut storage = open(&disk).unwrap();
+    assert_eq!(last_write_time(&storage, &Store::default()), Some(200));
+
+    recover(&mut storage, own, NEW).unwrap();
+    assert_eq!(storage.log_start().index, storage.last_index());
+    assert_eq!(last_write_time(&storage, &read_state(&storage).unwrap()), Some(200));
+    assert_eq!(last_write_time(&storage, &Store::default()), None);
 }
 
 #[test]

@@ -20,6 +20,8 @@ pub struct MemoryStorage {
     dirty: bool,
     /// Bytes of entries under a snapshot that stay.
     pub margin_bytes: u64,
+    /// The committed entry that a record outside the log names.
+    pub hinted_commit: EntryId,
     /// How much fits; everything when it is `None`.
     pub space: Option<Space>,
     /// What is broken.
@@ -210,6 +212,10 @@ impl Storage for MemoryStorage {
         self.written.hard_state = hard_state;
         self.dirty = true;
         Ok(())
+    }
+
+    fn hinted_commit(&self) -> EntryId {
+        self.hinted_commit
     }
 
     fn log_start(&self) -> EntryId {

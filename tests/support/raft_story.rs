@@ -18,7 +18,7 @@ use super::raft_text::{parse_envelope, parse_id, parse_node};
 pub enum StoryCommand {
     /// Starts a cluster. With `leader`, that node has been elected in term 1 and all nodes know that. With `only`, the
     /// other nodes are down, and the story speaks for them. A node's disk is given as the terms of its entries, and
-    /// optionally term=, vote=, commit= and snapshot=. Spare nodes are new, and run. With `unanimous`, the nodes found
+    /// optionally term=, vote=, commit=, hint= and snapshot=. Spare nodes are new, and run. With `unanimous`, the nodes found
     /// the cluster as the hosts of a `--join` list do.
     /// Example: cluster nodes=3 spare=1 n1="1 1 2 term=3 vote=2"
     Cluster {
@@ -177,6 +177,8 @@ pub enum StoryCommand {
     Lost(u64, u64),
     /// The first node learns that the second has an older copy of its disk. Example: rolled_back 1 2
     RolledBack(u64, u64),
+    /// The first node learns that the second knows that it has lost the end of its log. Example: lost_tail 1 2
+    LostTail(u64, u64),
     /// One line per node.
     Status(#[arg(pos, many, optional)] Vec<u64>),
     /// One line per log: what is known to be committed stands before the bar, `~` marks what is not durable.
@@ -280,6 +282,7 @@ fn run_command(
         StoryCommand::Sending(id, peer) => cluster.sending(NodeId(*id), NodeId(*peer)),
         StoryCommand::Lost(id, peer) => cluster.lost(NodeId(*id), NodeId(*peer)),
         StoryCommand::RolledBack(id, peer) => cluster.rolled_back(NodeId(*id), NodeId(*peer)),
+        StoryCommand::LostTail(id, peer) => cluster.lost_tail(NodeId(*id), NodeId(*peer)),
         StoryCommand::Status(ids) => {
             for id in nodes_or_all(cluster, ids) {
                 writeln!(output, "{}", cluster.status(id))?;
@@ -414,9 +417,11 @@ fn start(
 /// A disk from the terms of its entries and `key=value` settings: `1 1 2 term=3 vote=2`, `snapshot=5@2 3 3`.
 fn parse_disk(text: &str) -> Result<MemoryStorage, Box<dyn Error>> {
     let (mut snapshot, mut terms, mut settings) = (EntryId::default(), Vec::new(), BTreeMap::new());
+    let mut hinted_commit = EntryId::default();
     for word in text.split_whitespace() {
         match word.split_once('=') {
             Some(("snapshot", id)) => snapshot = parse_id(id)?,
+            Some(("hint", id)) => hinted_commit = parse_id(id)?,
             Some((key, value)) => {
                 settings.insert(key, value.parse::<u64>()?);
             }
@@ -431,8 +436,10 @@ fn parse_disk(text: &str) -> Result<MemoryStorage, Box<dyn Error>> {
         vote: settings.remove("vote").map(NodeId),
         commit_index: settings.remove("commit").map_or(snapshot.index, Index),
     };
-    match settings.first_key_value() {
-        Some((unknown, _)) => Err(format!("a disk has no {unknown}").into()),
-        None => Ok(disk(snapshot, &ids, hard_state)),
+    if let Some((unknown, _)) = settings.first_key_value() {
+        return Err(format!("a disk has no {unknown}").into());
     }
+    let mut disk = disk(snapshot, &ids, hard_state);
+    disk.hinted_commit = hinted_commit;
+    Ok(disk)
 }

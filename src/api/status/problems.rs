@@ -36,6 +36,7 @@ pub(crate) enum ProblemCode {
     RunsTwice,
     DirectoryReplaced,
     CertificateUnusable,
+    WritesLost,
 }
 
 /// One problem, as `/v1/cluster` shows it.
@@ -78,6 +79,7 @@ pub(crate) fn problems<'a>(view: &'a NodeView<'_>) -> Vec<ClusterProblem<'a>> {
         }
     }
 
+    problems.extend(view.with_lost_writes().filter_map(|member| lost_writes(view, member)));
     problems.extend(troubled_members(view));
     problems.extend(view.members.iter().filter_map(second_process));
     problems.extend(view.members.iter().filter_map(replaced_directory));
@@ -262,6 +264,29 @@ fn lost_files<'a>(view: &NodeView<'_>, name: &'a str) -> ClusterProblem<'a> {
          stop {name}, empty its working directory, and {next_step}; see keva help disks"
     );
     ClusterProblem::of_node(ProblemCode::FilesLost, name, text)
+}
+
+/// A member whose disk has lost the end of its log, and where it can get those writes again.
+fn lost_writes<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProblem<'a>> {
+    let index = member.lost_index?;
+    let absent = view.members.iter().filter(|other| !other.connected);
+    let absent: Vec<&str> = absent.map(|other| other.identity).collect();
+    let next_step = if view.status.leader.is_some() {
+        String::from("It gets them again from the leader")
+    } else if absent.is_empty() {
+        String::from(
+            "If there is still no leader in a minute, no node has them: stop all nodes, and run keva recover on each; \
+             see keva help recovery",
+        )
+    } else {
+        let names = absent.join(", ");
+        format!("Start {names}, which may have them. If that is impossible, see keva help recovery")
+    };
+
+    let name = member.identity;
+    let text =
+        format!("{name} has lost the end of its log, with the writes up to entry {index}. {next_step}");
+    Some(ClusterProblem::of_node(ProblemCode::WritesLost, name, text))
 }
 
 fn second_process<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {

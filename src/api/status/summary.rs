@@ -122,11 +122,15 @@ fn write_outage(view: &NodeView<'_>) -> Option<String> {
 /// Why nothing works: there is no majority, or no leader.
 fn full_outage(view: &NodeView<'_>) -> String {
     let status = &view.status;
+    let damaged: Vec<&str> = view.with_lost_writes().map(|member| member.identity).collect();
     if !view.has_majority() {
         let up = view.voters().filter(|voter| voter.is_up()).count();
         let voters = view.voters().count();
         let quorum = view.quorum();
         format!("reads and writes do not work: {up} of {voters} voters answer, and a majority needs {quorum}")
+    } else if !damaged.is_empty() {
+        let names = damaged.join(", ");
+        format!("reads and writes do not work: the nodes wait for a leader with the writes that {names} lost")
     } else if !status.awaits.is_empty() {
         let missing = status.awaits.join(", ");
         format!("reads and writes do not work yet: the first start waits up to 30 seconds for {missing}")

@@ -113,6 +113,11 @@ impl<'a> NodeView<'a> {
         self.members.iter().filter(|member| member.connected && member.has_lost_files)
     }
 
+    /// The connected members whose disks have lost the end of their logs.
+    pub(crate) fn with_lost_writes(&self) -> impl Iterator<Item = &Member<'a>> {
+        self.members.iter().filter(|member| member.connected && member.lost_index.is_some())
+    }
+
     /// The names of the members on which `keva recover` has created a new cluster.
     pub(crate) fn separated(&self) -> Vec<&'a str> {
         let members = self.members.iter().filter(|member| self.status.separated.contains(&member.number));
@@ -190,6 +195,9 @@ pub struct Member<'a> {
     /// The member would not start with its certificate files as they are now.
     #[serde(skip)]
     pub(crate) has_unusable_certificate: bool,
+    /// Set while the member's log lacks entries that its disk has lost: the last of them that is known to be committed.
+    #[serde(skip)]
+    pub(crate) lost_index: Option<Index>,
     /// Set if the member runs twice: the address of its accepted process, and that of a clone which keeps being
     /// refused.
     #[serde(skip)]
@@ -274,6 +282,7 @@ impl<'a> Member<'a> {
             has_lost_files: false,
             is_directory_replaced: false,
             has_unusable_certificate: false,
+            lost_index: None,
             runs_twice_at: None,
             lacks_commit_in_term: false,
             trouble: Trouble::none(node.id),

@@ -105,7 +105,8 @@ fn header_field(bytes: usize) -> u32 {
 }
 
 impl<D: Directory> Log<D> {
-    /// Builds the log from the recovered segments, which are all durable, and the spare files.
+    /// Builds the log from the recovered segments and the spare files. The segments count as durable, so a start must
+    /// repair the tail before it relies on them.
     pub(crate) fn new(
         maker: SegmentMaker,
         segments: Vec<Segment<D>>,
@@ -125,6 +126,16 @@ impl<D: Directory> Log<D> {
 
     pub(crate) fn last_index(&self) -> Index {
         self.active().next_index().prev()
+    }
+
+    pub(crate) fn last_id(&self) -> EntryId {
+        let index = self.last_index();
+        EntryId::new(self.term(index).expect("the last term is known"), index)
+    }
+
+    /// The error for entries that are missing after the last one.
+    pub(crate) fn damaged_at_end(&self, detail: String) -> StorageError {
+        self.active().file.damaged(self.active().end, detail)
     }
 
     /// Disk space of the entries after `covered`, in bytes.
@@ -194,7 +205,7 @@ impl<D: Directory> Log<D> {
         self.segments.last().expect("a log has at least one segment")
     }
 
-    fn active_mut(&mut self) -> &mut Segment<D> {
+    pub(crate) fn active_mut(&mut self) -> &mut Segment<D> {
         self.segments.last_mut().expect("a log has at least one segment")
     }
 
@@ -208,7 +219,7 @@ impl<D: Directory> Log<D> {
     /// Adds an entry after the last one.
     pub(crate) fn append(&mut self, entry: Entry<'_>) -> Result<(), StorageError> {
         assert_eq!(entry.index(), self.last_index().next(), "appends leave no gap");
-        let last_term = self.term(self.last_index()).expect("the last term is known");
+        let last_term = self.last_id().term;
         assert!(entry.term() >= last_term, "terms never go back: {} after term {last_term}", entry.id());
 
         let entry_bytes = entry.bytes().len();
@@ -228,8 +239,7 @@ impl<D: Directory> Log<D> {
 
     /// Starts a segment after the last entry, large enough for an entry of `entry_bytes`.
     pub(crate) fn continue_in_new_segment(&mut self, entry_bytes: usize) -> Result<(), StorageError> {
-        let last_term = self.term(self.last_index()).expect("the last term is known");
-        self.begin_segment(EntryId::new(last_term, self.last_index()), self.active().last_crc, entry_bytes)
+        self.begin_segment(self.last_id(), self.active().last_crc, entry_bytes)
     }
 
     /// Queues one write and one sync for everything appended. The entries are durable once the helper has

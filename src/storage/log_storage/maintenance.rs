@@ -44,7 +44,7 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
     }
 
     fn hint_committed(&mut self, index: Index) {
-        self.hints.changed_at = index;
+        self.hints.next_commit = index;
     }
 
     fn previous_rights(&self) -> Option<FileRights> {

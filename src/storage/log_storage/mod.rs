@@ -86,20 +86,17 @@ pub struct LogStorage<D: Directory> {
 
 impl<D: Directory> LogStorage<D> {
     /// Records the start in the hard state, durably. This also completes the setting aside of a damaged log.
-    /// `slot` is the record in the hard state file.
+    /// `slot` is the record for this node ID, as it was before this start.
     pub(crate) fn start(
         log: Log<D>,
         snapshots: Snapshots<D>,
+        hints: Hints<D>,
         opened: Option<HardStateFile<D>>,
         slot: Slot,
         process_id: ProcessId,
     ) -> Result<LogStorage<D>, StorageError> {
-        let owner = log.maker.owner;
-        // The term and the vote of the old node ID were set aside with its files.
-        let slot = if slot.owner == owner { slot } else { Slot { seq: slot.seq, ..Slot::new(owner) } };
-
         let term = slot.state.term;
-        let last_term = log.term(log.last_index()).expect("the last term is known");
+        let last_term = log.last_id().term;
         if last_term > term {
             // The hard state is durable before any entry of its term is written. So this file is an older
             // copy, and a vote may be lost.
@@ -109,9 +106,8 @@ impl<D: Directory> LogStorage<D> {
         }
 
         let names = log.spare.directory.list()?;
-        let hints = Hints::open(&log, &slot);
         let mut started = slot.started(process_id);
-        started.state.commit_index = slot.state.commit_index.max(hints.commit.index);
+        started.state.commit_index = slot.state.commit_index.max(hints.next_commit);
         let slot = Slot { durable: log.durable_mark(), clean: false, setting_aside: 0, ..started };
         let hard_state_file = match opened {
             Some(mut file) => {
@@ -167,6 +163,12 @@ impl<D: Directory> LogStorage<D> {
     /// [`Storage::stop_in_conflict`].
     pub(crate) fn is_in_conflict(&self) -> bool {
         self.hard_state_file.slot.exclusion == Some(Exclusion::Conflict)
+    }
+
+    /// The damage, for as long as the log lacks a committed entry that it once had: see
+    /// [`lost_entry`](crate::raft::storage::lost_entry).
+    pub(crate) fn lost_tail(&self) -> Option<StorageError> {
+        self.hints.lost_tail(&self.log)
     }
 
     /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry
@@ -324,6 +326,10 @@ impl<D: Directory> Storage for LogStorage<D> {
             Ok(()) => StorageError::Refused(reason),
             Err(error) => error,
         }
+    }
+
+    fn hinted_commit(&self) -> EntryId {
+        self.hints.commit
     }
 
     fn configuration_index(&self, up_to: Index) -> Option<Index> {

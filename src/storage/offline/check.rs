@@ -313,6 +313,9 @@ fn try_start<D: Directory>(
                 "no node starts on it: it has committed writes that the leader lacked; see keva help disks"
             } else if storage.is_removed() {
                 "no node starts on it: the cluster has removed this node, or continued without this data"
+            } else if storage.lost_tail().is_some() {
+                "start all nodes, and this one gets the lost writes from another. If there is no other node, or none \
+                 has them, run keva recover; see keva help disks"
             } else if report.is_sound() {
                 "a node can be started on it"
             } else {
@@ -348,10 +351,12 @@ fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport
         report.facts.push(format!("log: entries {first} to {last}, the last one of term {term}"));
     }
 
-    if let Some(torn) = &recovery.torn {
+    if let Some(damage) = storage.lost_tail() {
+        report.add_problem(damage.to_string());
+    } else if let Some(torn) = &recovery.torn {
         report.facts.push(format!(
-            "{}: {} bytes from byte {} on are a torn tail: a crash interrupted a write before this node \
-             acknowledged it; the next start clears them",
+            "{}: {} bytes from byte {} on are a torn tail, as a crash during a write leaves one. No file records \
+             that write as stored, so the next start clears them",
             torn.file, torn.bytes, torn.offset
         ));
     }

@@ -10,7 +10,7 @@
 //! | files of the previous format version | they are read: only stamps and the meaning of one field differ |
 //! | a damaged file that other files can replace | it is skipped |
 //! | the node knew that it had lost writes | only with `--stale`: the files are read as they are |
-//! | damage that loses writes | only with `--stale`: the data ends before the damage |
+//! | damage that loses writes, even at the end of the log | only with `--stale`: the data ends before the damage |
 
 use crate::limits::COUNTER_MAX;
 use crate::raft::storage::{Storage as _, StorageError};
@@ -114,6 +114,17 @@ impl<D: Directory> Salvager<D> {
                 Err(error) => self.skip_damage(error)?,
             }
         };
+
+        // After other damage has cut the log short, the hint says nothing new.
+        if self.is_whole
+            && let Some(damage) = storage.lost_tail()
+        {
+            if !self.allow_loss {
+                return Err(damage);
+            }
+            self.damage.push(damage);
+            self.is_whole = false;
+        }
 
         if storage.last_index() == Index(0) {
             // If there was damage, that is why the log is empty.

@@ -18,7 +18,7 @@ use crate::storage::disk::directory::Directory;
 use crate::storage::disk::inspection::NeededFile;
 use crate::storage::disk::write_behind::WriteBehind;
 use crate::storage::snapshot::draft::{Draft, DraftStage};
-use crate::storage::snapshot::format::{SnapshotFile, snapshot_file_bytes, snapshot_name};
+use crate::storage::snapshot::format::{SnapshotFile, chunk_bytes, snapshot_file_bytes, snapshot_name};
 
 /// An old snapshot file is reused if it is at most a sixteenth plus this many bytes larger than needed.
 /// Otherwise it is removed.
@@ -127,6 +127,12 @@ impl<D: Directory> Snapshots<D> {
     pub(crate) fn read(&self, offset: u64, len: usize) -> Result<&[u8], StorageError> {
         let newest = self.newest.as_ref().expect("only a node with a snapshot is asked for it");
         newest.read(offset, len)
+    }
+
+    /// The first chunk of the newest snapshot, which begins with the configuration. Empty without a snapshot.
+    pub(crate) fn first_chunk(&self) -> Result<&[u8], StorageError> {
+        let Some(meta) = self.meta() else { return Ok(&[]) };
+        self.read(0, chunk_bytes(0, meta.bytes))
     }
 
     /// Begins a draft, the file of a new snapshot. Returns `false` if there is no space; the preallocated file is then

@@ -4,7 +4,7 @@ use super::{assert_recovers, page, recover, run, wait_members};
 use crate::program::change_config;
 use crate::slow_disks::prepare_slow_disk;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
-use support::disks::{empty_directory, get, put, stop, wait_said, write_some};
+use support::disks::{empty_directory, flip_bit, get, put, stop, wait_said, write_some};
 use support::synced::wait_all_synced;
 use support::workload::assert_all_there;
 
@@ -39,6 +39,36 @@ fn a_lost_majority() {
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
     assert!(revision > 1_000_000_000_000, "{revision}");
+}
+
+// The survivor was down during the last writes, so a backup may be newer than its data.
+#[test]
+fn a_survivor_says_when_its_last_write_was() {
+    let mut cluster = Cluster::start(3);
+    assert_eq!(put(&mut cluster.client(2), "k", "old").status, 200);
+    wait_all_synced(&cluster);
+    let answer = get(&mut cluster.client(2), "/v1/storage/key/k");
+    let written = answer.header("Keva-Written").expect("a time").to_owned();
+    cluster.kill_at_once(&[0, 1, 2]);
+
+    let (code, text) = recover(cluster.node(2).working_directory(), &[]);
+    assert!(code == Some(0) && text.contains(&format!("\nthe last write here is from {written};")), "{text}");
+}
+
+// The node has set its damaged log aside, and has no other data.
+#[test]
+fn a_survivor_names_the_files_that_it_has_set_aside() {
+    let mut cluster = Cluster::start(3);
+    assert_eq!(put(&mut cluster.client(2), "k", "a-needle-in-the-log").status, 200);
+    (0..3).rev().for_each(|node| stop(&mut cluster, node));
+    let directory = cluster.node(2).working_directory().to_owned();
+    let (file, _) = flip_bit(&directory, "a-needle-in-the-log");
+    cluster.node(2).start();
+    wait_said(&mut cluster, 2, 0, &["set aside"]);
+    cluster.node(2).kill();
+
+    let (code, text) = recover(&directory, &[]);
+    assert!(code == Some(2) && text.contains(&format!("may have newer writes: damaged-2-{file}")), "{text}");
 }
 
 // The survivor answers a read before its own disk has the value.

@@ -320,6 +320,12 @@ impl Cluster {
         self.raft_mut(id).handle_peer_rolled_back(now, peer);
     }
 
+    /// The node learns that the peer knows that it has lost the end of its log.
+    pub fn lost_tail(&mut self, id: NodeId, peer: NodeId) {
+        let now = self.now;
+        self.raft_mut(id).handle_peer_lost_tail(now, peer);
+    }
+
     /// The node learns that the peer's process has ended.
     pub fn lost(&mut self, id: NodeId, peer: NodeId) {
         let now = self.now;

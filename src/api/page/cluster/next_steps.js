@@ -61,6 +61,8 @@ function nextStep({ code: problem, node }) {
         helpLink("disks", "move-the-working-directory", "disks"),
         ".",
       ];
+    case "writes-lost":
+      return ["Start all nodes: see ", helpLink("disks", "lost-end-of-the-log", "disks"), "."];
     case "out-of-memory":
       return [
         "Find large folders under ",
