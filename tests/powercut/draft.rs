@@ -30,10 +30,8 @@ impl Draft {
     }
 
     /// A snapshot from the leader of the current term, which has committed entries that this node lacks. The node may
-    /// have the snapshot's last entry, conflicting entries, or none.
-    pub(crate) fn of_leader(node: &Node, log: &[u64], rng: &mut Rng) -> Draft {
-        let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
-        let floor = node.hard_state().commit_index.0.max(newest);
+    /// have the snapshot's last entry, conflicting entries, or none. Both logs have the entries up to `floor`.
+    pub(crate) fn of_leader(node: &Node, log: &[u64], floor: u64, rng: &mut Rng) -> Draft {
         let last_index = node.last_index().0;
         let index = rng.range(floor + 1, last_index + 8);
         let own_term = node.term(Index(index));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::storage::{NodeStorage, Storage, StorageError};
+use keva::raft::storage::{NodeStorage, Storage, StorageError, lost_entry};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
 use keva::storage::{DataDir, LogStorage, RecoveryReport, StorageOptions};
 use keva::util::hash::fnv1a_64;
@@ -104,6 +104,11 @@ pub(crate) fn open(
     let options =
         StorageOptions { identity: "a".into(), segment_bytes, log_margin_bytes: 0, rng: Rng::new(seed) };
     let (mut node, report) = LogStorage::open(DataDir::open(directory)?, options)?;
+    if let Some(lost) = lost_entry(&node) {
+        return Err(StorageError::Refused(format!(
+            "entry {lost} is reported as lost, although no disk was damaged"
+        )));
+    }
     // As in a real node, helper threads do the writing. No poll loop sleeps here, so there is nothing to wake.
     node.start_helper(Arc::new(|| ()))?;
     // A single voter never sets files aside, so all damage shows as a failure.

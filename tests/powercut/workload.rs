@@ -63,6 +63,8 @@ pub(crate) struct Workload {
     node: Option<Node>,
     /// Entries that are durable and were not removed: the commit index may be as high.
     durable: u64,
+    /// The last entry that the storage was told to hint as committed.
+    hinted: u64,
     /// The digests of all entries, including those that a snapshot covers.
     log: Vec<u64>,
     /// The snapshot that is being written.
@@ -86,6 +88,7 @@ impl Workload {
             rng: Rng::new(seed),
             node: None,
             durable: 0,
+            hinted: 0,
             log: Vec::new(),
             draft: None,
         };
@@ -144,10 +147,7 @@ impl Workload {
                 self.node().truncate_suffix(Index(last_kept))
             }
             Step::Snapshot => self.snapshot(),
-            Step::Maintain => {
-                self.node().prepare()?;
-                self.node().maintain(true)
-            }
+            Step::Maintain => self.maintain(),
             Step::Crash => {
                 if self.rng.range(0, 2) == 0 {
                     // A payload this large is written immediately, without a sync.
@@ -170,13 +170,25 @@ impl Workload {
         }
     }
 
+    /// Runs a round of maintenance, which may write a hint for the durable entries.
+    fn maintain(&mut self) -> Result<(), StorageError> {
+        // The leader's snapshot may be about to replace them.
+        if self.draft.is_none() {
+            self.hinted = self.hinted.max(self.rng.range(0, self.durable + 1));
+            let hinted = Index(self.hinted);
+            self.node().hint_committed(hinted);
+        }
+        self.node().maintain(true)?;
+        self.node().prepare()
+    }
+
     /// Entries up to here must stay: committed ones, and those that a snapshot has or is about to have.
     fn removable_after(&mut self) -> u64 {
         let node = self.node.as_mut().expect("the storage is open");
         let newest = node.snapshot().map_or(0, |meta| meta.last.index.0);
         let draft =
             self.draft.as_ref().filter(|draft| draft.is_of(node)).map_or(0, |draft| draft.last().index.0);
-        node.hard_state().commit_index.0.max(newest).max(draft)
+        node.hard_state().commit_index.0.max(self.hinted).max(newest).max(draft)
     }
 
     fn append(&mut self, payloads: Vec<Vec<u8>>) -> Result<(), StorageError> {
@@ -235,11 +247,12 @@ impl Workload {
         if !is_own && self.rng.range(0, 2) == 0 {
             self.change_hard_state()?;
         }
+        let committed = self.removable_after();
         let node = self.node.as_mut().expect("the storage is open");
         let draft = if is_own {
             Draft::of_log(node, &self.log[..self.durable as usize], &mut self.rng)
         } else {
-            Some(Draft::of_leader(node, &self.log, &mut self.rng))
+            Some(Draft::of_leader(node, &self.log, committed, &mut self.rng))
         };
         if let Some(draft) = draft
             && draft.begin(node)?

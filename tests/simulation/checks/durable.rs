@@ -2,6 +2,7 @@
 //! depend on what the production code believes to be durable.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use keva::raft::entry::{ENTRY_HEADER_BYTES, Entry};
 use keva::raft::types::{EntryId, Index, NodeId, Term};
@@ -21,6 +22,8 @@ struct Segment {
     valid_from: u64,
     end: usize,
     entries: Vec<(Term, u32)>,
+    /// Where the record of each entry begins.
+    offsets: Vec<usize>,
 }
 
 /// One snapshot file's durable bytes.
@@ -46,6 +49,8 @@ pub(crate) struct DurableView {
     pub(crate) vote: Option<NodeId>,
     /// The node ID that is stored in the directory.
     pub(crate) owner: Option<NodeId>,
+    /// The last entry that the hard state marks as durable.
+    marked: Index,
 }
 
 /// One of the two copies of the hard state.
@@ -54,6 +59,7 @@ struct Slot {
     term: Term,
     vote: Option<NodeId>,
     owner: NodeId,
+    marked: Index,
 }
 
 fn u64_at(bytes: &[u8], at: usize) -> u64 {
@@ -99,6 +105,7 @@ impl DurableView {
                 valid_from: u64_at(bytes, 80),
                 end: HEADER_BYTES,
                 entries: Vec::new(),
+                offsets: Vec::new(),
             });
             live.push((segment.seq, id));
             if segment.changes != changes {
@@ -110,6 +117,7 @@ impl DurableView {
         self.snapshot = newest;
         if let Some(slot) = slot {
             (self.term, self.vote, self.owner) = (slot.term, slot.vote, Some(slot.owner));
+            self.marked = slot.marked;
         }
         // A log without the snapshot's last entry is obsolete: the snapshot came from a leader.
         let has_last = self.entry(newest.index).is_some_and(|(term, _)| term == newest.term);
@@ -151,6 +159,30 @@ impl DurableView {
         self.live.first().map_or(0, |(seq, _)| *seq)
     }
 
+    /// The indexes in the newest segment that the hard state does not mark as durable.
+    pub(crate) fn unmarked_entries(&self) -> Range<u64> {
+        let Some((_, id)) = self.live.first() else { return 0..0 };
+        let segment = &self.segments[id];
+        segment.base.max(self.marked.0 + 1)..segment.base + segment.entries.len() as u64
+    }
+
+    /// Where the record of an entry of the newest segment begins.
+    pub(crate) fn offset_of(&self, index: Index) -> usize {
+        let segment = &self.segments[&self.live[0].1];
+        segment.offsets[usize::try_from(index.0 - segment.base).expect("short logs")]
+    }
+
+    /// The entry that `keva.hints` names, if that file is intact and belongs to this directory.
+    pub(crate) fn hint(&self, disk: &SimDisk) -> Option<EntryId> {
+        let mut hint = None;
+        disk.visit_durable(|name, _, _, bytes| {
+            if name == "keva.hints" && is_intact(bytes) && self.owner == Some(NodeId(u64_at(bytes, 16))) {
+                hint = Some(EntryId::new(Term(u64_at(bytes, 56)), Index(u64_at(bytes, 48))));
+            }
+        });
+        hint
+    }
+
     /// All durable entries.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Index, Term, u32)> {
         let mut all = Vec::new();
@@ -174,6 +206,7 @@ impl Segment {
                 return;
             }
             self.entries.push((entry.term(), entry.crc()));
+            self.offsets.push(self.end);
             self.end += (PREFIX_BYTES + entry.bytes().len()).next_multiple_of(ALIGN_BYTES);
         }
     }
@@ -193,12 +226,12 @@ pub(crate) fn has_prefix(bytes: &[u8], at: usize) -> bool {
 fn newest_slot(bytes: &[u8]) -> Option<Slot> {
     let slot = |at: usize| {
         let block = &bytes[at..at + 512];
-        let crc = u32::from_le_bytes(block[8..12].try_into().expect("four bytes"));
-        (crc32c::crc32c(&block[12..]) == crc).then(|| Slot {
+        is_intact(block).then(|| Slot {
             seq: u64_at(block, 48),
             term: Term(u64_at(block, 64)),
             vote: Some(NodeId(u64_at(block, 72))).filter(|node| node.0 != 0),
             owner: NodeId(u64_at(block, 16)),
+            marked: Index(u64_at(block, 96)),
         })
     };
     [slot(0), slot(HEADER_BYTES)].into_iter().flatten().max_by_key(|slot| slot.seq)
@@ -215,6 +248,10 @@ fn covered(bytes: &[u8]) -> Option<EntryId> {
 
 /// Whether a file's header has a valid checksum.
 fn is_stamped(bytes: &[u8]) -> bool {
-    let stamp = u32::from_le_bytes(bytes[8..12].try_into().expect("four bytes"));
-    crc32c::crc32c(&bytes[12..HEADER_BYTES]) == stamp
+    is_intact(&bytes[..HEADER_BYTES])
+}
+
+/// Whether a block matches the checksum in its stamp.
+fn is_intact(block: &[u8]) -> bool {
+    block.len() > 12 && block[8..12] == crc32c::crc32c(&block[12..]).to_le_bytes()
 }

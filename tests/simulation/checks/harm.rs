@@ -19,6 +19,8 @@ pub(crate) enum Harm {
     /// It was replaced by a copy made since the last start. Only a leader that remembers the node's acknowledgements
     /// notices.
     SetBack,
+    /// It has lost the end of its log, up to its hinted entry. The node keeps its ID.
+    LostTail,
     /// It was emptied. As with the next two, the node gets a new ID and receives all data from its peers.
     Wiped,
     /// The node has set aside its damaged files.
@@ -54,6 +56,8 @@ pub(crate) struct HarmTracker {
     went_back: BTreeSet<NodeId>,
     /// Those of them that a peer has told so.
     told_of_rollback: BTreeSet<NodeId>,
+    /// IDs of the nodes that have ever lost the end of their logs.
+    lost_tails: BTreeSet<NodeId>,
 }
 
 impl HarmTracker {
@@ -65,6 +69,7 @@ impl HarmTracker {
             listed: BTreeMap::new(),
             went_back: BTreeSet::new(),
             told_of_rollback: BTreeSet::new(),
+            lost_tails: BTreeSet::new(),
         }
     }
 
@@ -116,9 +121,10 @@ impl HarmTracker {
     pub(crate) fn may_harm(&self, node: usize, views: &[DurableView]) -> bool {
         let is_good =
             |other: &usize| *other != node && self.is_whole(*other) && views[*other].last_index().0 > 0;
-        // A rolled-back disk is not harmed again. While a `SetBack` is unnoticed, all other disks are needed.
+        // A disk that is rolled back or lacks its tail is not harmed again. While a `SetBack` is unnoticed, all other
+        // disks are needed.
         let is_known = self.disks.iter().all(|disk| disk.harm != Some(Harm::SetBack));
-        let is_free = self.disks[node].harm != Some(Harm::RolledBack) && is_known;
+        let is_free = !matches!(self.disks[node].harm, Some(Harm::RolledBack | Harm::LostTail)) && is_known;
         is_free && (0..self.disks.len()).filter(is_good).count() >= self.majority
     }
 
@@ -149,6 +155,9 @@ impl HarmTracker {
         disk.harm = Some(harm);
         if matches!(harm, Harm::RolledBack | Harm::SetBack) {
             self.went_back.extend(disk.process_id.map(|(number, _)| number));
+        }
+        if harm == Harm::LostTail {
+            self.lost_tails.extend(view.owner);
         }
         if harm == Harm::Rotten {
             disk.before_rot = Some(view);
@@ -202,6 +211,7 @@ impl HarmTracker {
         let is_good = match disk.harm? {
             Harm::Rotten | Harm::RolledBack => false,
             Harm::SetBack => has_again && !is_told,
+            Harm::LostTail => has_again,
             Harm::Wiped | Harm::SetAside | Harm::StartedOver => is_complete,
         };
         if !is_good {
@@ -232,6 +242,11 @@ impl HarmTracker {
     pub(crate) fn on_told_of_rollback(&mut self, peer: NodeId) -> bool {
         assert!(self.went_back(peer), "{peer} is told that its disk went back in time, and it did not");
         self.told_of_rollback.insert(peer) && self.harm(host_index(peer)) == Some(Harm::SetBack)
+    }
+
+    /// Whether the node with this ID has ever lost the end of its log.
+    pub(super) fn has_lost_tail(&self, peer: NodeId) -> bool {
+        self.lost_tails.contains(&peer)
     }
 
     /// Whether the disk of the node with this ID was rolled back.

@@ -285,21 +285,23 @@ impl Checks {
         self.check_members(node, replica.raft());
     }
 
-    /// A leader's match index for a peer never decreases, and the peer has that entry, unless its disk was rolled back.
+    /// A leader's match index for a peer never decreases, and the peer has that entry, unless its disk has lost data.
     fn check_matches(&mut self, node: usize, replica: &Replica<SimStorage>, disks: &[SimDisk]) {
         for (peer, progress) in replica.raft().peers() {
             let (matched, next) = (progress.match_index(), progress.next_index());
             assert!(matched < next, "{peer}: match {matched}, next {next}");
             let before = self.seen[node].matched.insert(peer, matched).unwrap_or_default();
             let went_back = self.harms.went_back(peer);
-            assert!(matched >= before || went_back, "{peer}: match went back from {before} to {matched}");
-            if matched == before || went_back {
+            let may_decrease = went_back || self.harms.has_lost_tail(peer);
+            assert!(matched >= before || may_decrease, "{peer}: match went back from {before} to {matched}");
+            if matched <= before || went_back {
                 continue;
             }
             let view = &mut self.durable[host_index(peer)];
             view.refresh(&disks[host_index(peer)]);
-            // Its directory is gone, or about to be.
-            if view.owner != Some(peer) || self.harms.harm(host_index(peer)) == Some(Harm::Rotten) {
+            // Its directory is gone or damaged, and the acknowledgement may be from before that.
+            let is_damaged = matches!(self.harms.harm(host_index(peer)), Some(Harm::Rotten | Harm::LostTail));
+            if view.owner != Some(peer) || is_damaged {
                 continue;
             }
             // In a later term it may have removed what it had acknowledged.
@@ -373,6 +375,21 @@ impl Checks {
         is_free && self.harms.may_harm(node, &self.durable) && self.are_enough(is_left)
     }
 
+    /// Whether the cluster must survive the loss of the end of this stopped node's log: its hint covers all entries, and
+    /// a voter with an unharmed disk has the hinted one.
+    pub(crate) fn may_lose_tail(&mut self, node: usize, disks: &[SimDisk]) -> bool {
+        for (view, disk) in self.durable.iter_mut().zip(disks) {
+            view.refresh(disk);
+        }
+        let Some(hinted) = self.durable[node].hint(&disks[node]) else { return false };
+        let is_covered = self.durable[node].last_index() <= hinted.index;
+        let keeps =
+            |other: usize| other != node && self.harms.is_whole(other) && self.durable[other].has(hinted);
+        let has_other_harm = !matches!(self.harms.harm(node), None | Some(Harm::LostTail));
+        let is_free = !has_other_harm && !self.harms.has_unnoticed_loss() && !self.is_removing();
+        is_free && is_covered && (0..disks.len()).any(keeps)
+    }
+
     /// Whether a copy made since the last start may replace a disk. A leader must know of an entry up to `matched` that
     /// the copy lacks. No promise may be lost: the vote is the same, and all peers have all that the node has
     /// acknowledged.
@@ -404,6 +421,7 @@ impl Checks {
         self.durable[node].refresh(disk);
         let view = match harm {
             Harm::Rotten => self.durable[node].clone(),
+            Harm::LostTail => std::mem::take(&mut self.durable[node]),
             _ => self.forget(node),
         };
         self.harms.set_harm(node, harm, view);

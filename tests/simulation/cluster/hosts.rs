@@ -2,7 +2,7 @@
 
 use keva::raft::members::Configuration;
 use keva::raft::raft::Raft;
-use keva::raft::storage::{Storage, StorageError};
+use keva::raft::storage::{Storage, StorageError, lost_entry};
 use keva::replica::io::MemberStatus;
 use keva::storage::RecoveryReport;
 
@@ -306,6 +306,9 @@ impl World {
         }
         // A node that loses its data while another cluster's directory is here would join that cluster, and the reverse.
         let has_visitor = self.env.network.borrow().closed_to_users.is_some();
+        if host.rot.take_if(|kind| *kind == Class::LostTail).is_some() && !has_visitor {
+            return self.maybe_lose_tail(node);
+        }
         let Some(kind) = host.rot.take_if(|_| !has_visitor) else { return };
         if !self.env.checks.may_harm(node, &self.disks) {
             return;
@@ -358,6 +361,7 @@ impl World {
         }
         let rare = [
             (report.torn.is_some(), Mark::TornTailCut),
+            (lost_entry(raft.storage()).is_some(), Mark::TailLost),
             (report.hard_state.is_some_and(|case| case.contains("only")), Mark::SlotLost),
             (report.segments > 1, Mark::SegmentBegun),
             (is_new && node >= env.plan.founders, Mark::HostCame),

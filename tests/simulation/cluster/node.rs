@@ -11,6 +11,7 @@ use keva::config::{
 };
 use keva::kv::attribution::TIME_S_MAX;
 use keva::raft::members::ADDRESS_UNKNOWN;
+use keva::raft::storage::lost_entry;
 use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};
 use keva::secrets::TokenHash;
@@ -18,6 +19,7 @@ use keva::server::{BatchSizes, NodeSetup};
 use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
 use keva::util::time::Millis;
 
+use crate::checks::Harm;
 use crate::checks::waits::Shape;
 use crate::checks::writers::{ADMINISTRATOR, OWNERS, PUBLIC_PREFIXES};
 use crate::cluster::env::Env;
@@ -257,6 +259,14 @@ impl Node {
             rng: self.storage_rng(),
         };
         let (mut storage, report) = LogStorage::open(disk.directory(), options)?;
+        if let Some(lost) = lost_entry(&storage) {
+            let is_damaged = env.checks.harms.harm(self.index) == Some(Harm::LostTail);
+            assert!(
+                is_damaged,
+                "node{} misses {lost}, although the end of its log is intact",
+                self.index + 1
+            );
+        }
         storage.start_helper(Arc::new(|| {}))?;
         let process_id = storage.process_id();
         let setup = NodeSetup {

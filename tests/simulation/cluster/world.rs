@@ -275,6 +275,7 @@ impl World {
             Some(Harm::SetAside) => self.env.mark(Mark::DamageRepaired),
             Some(Harm::StartedOver) => self.env.mark(Mark::RolledBackAdmitted),
             Some(Harm::SetBack) => self.env.mark(Mark::SetBackCaughtUpUntold),
+            Some(Harm::LostTail) => self.env.mark(Mark::TailRestored),
             Some(Harm::Rotten | Harm::RolledBack) | None => {}
         }
         self.check_space(node);
@@ -418,6 +419,7 @@ impl World {
                 }
             }
             Order::RollBack(node) => self.roll_back(node),
+            Order::LoseTails => self.cut_power_after_quiet(),
         }
     }
 }

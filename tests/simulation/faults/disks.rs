@@ -27,7 +27,7 @@ impl Faults {
     }
 
     /// Flips some bits where only corruption can explain it. That excludes the last records of the newest segment,
-    /// which a crash could also have torn.
+    /// which a crash could also have torn: [`Class::LostTail`] damages those.
     pub(crate) fn rot_disk(&mut self, disk: &SimDisk) {
         let names = names_in_use(disk);
         if names.is_empty() {

@@ -3,6 +3,7 @@
 pub(crate) mod disks;
 pub(crate) mod elections;
 pub(crate) mod foreign_directory;
+mod lost_tails;
 pub(crate) mod resends;
 
 use fastrand::Rng;
@@ -39,6 +40,8 @@ pub(crate) enum Order {
     Stop(usize),
     Wipe(usize),
     RollBack(usize),
+    /// Some hosts lose their power, and then the end of their logs.
+    LoseTails,
     /// The node gets another cluster's directory. If a node already has one, that node gets its own back.
     Visit(usize),
 }
@@ -97,6 +100,7 @@ impl Faults {
             | Class::ClockJump
             | Class::Stop
             | Class::ClockFreeze
+            | Class::LostTail
             | Class::Memory => 2,
             Class::CrashAll
             | Class::SyncError
@@ -247,6 +251,7 @@ impl Faults {
                 nodes[node].rot = Some(class);
                 orders.push(Order::Die(node, Death::PowerCut));
             }
+            Class::LostTail if !has_visitor => orders.push(Order::LoseTails),
             Class::Memory => {
                 let held =
                     nodes[node].process.as_ref().map_or(0, |process| process.node.replica.held_bytes());

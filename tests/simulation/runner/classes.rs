@@ -207,6 +207,10 @@ pub(crate) enum Class {
     Services,
     /// Load: as `Services`, but an operator moves the worker and drains its hosts. Only `--with` selects it.
     Moves,
+    /// Fault: at a power cut, disks lose the end of the log, on any number of nodes.
+    LostTail,
+    /// Scenario: all disks, or all but one, lose the last page of the log.
+    LostPages,
 }
 
 /// What operators do.
@@ -237,10 +241,10 @@ impl Class {
             | Class::ReadOnlyNode
             | Class::Memory => 20,
             Class::Leases | Class::Queues | Class::History | Class::Tiebreakers => 25,
-            Class::RealClients | Class::Resend => 20,
+            Class::RealClients | Class::Resend | Class::LostTail => 20,
             Class::LostReplies | Class::Secrets | Class::CloseRenewals | Class::LongDeletion => 20,
             Class::Clones | Class::Conflict | Class::Blackout | Class::Unlink => 8,
-            Class::Succession | Class::SlowVotes | Class::Shortage => 8,
+            Class::Succession | Class::SlowVotes | Class::Shortage | Class::LostPages => 8,
             Class::TornWrite => 70,
             Class::Transactions | Class::Ttls | Class::Retries | Class::Listings | Class::Watches => 50,
             Class::Backups | Class::Transfers | Class::Scripts | Class::EarlyElections => 50,

@@ -11,9 +11,9 @@ use support::commands::{put_with_ttl, renew};
 use support::sim_disk::SimDisk;
 
 /// By then, each node has written its hint.
-const HINT_MS: u64 = 7_000;
+pub(super) const HINT_MS: u64 = 7_000;
 /// By then, it has reached the disk.
-const WRITE_BACK_MS: u64 = 25_000;
+pub(super) const WRITE_BACK_MS: u64 = 25_000;
 
 pub(super) fn conflict(site: &mut Site) -> Mark {
     site.found(&[3]);
@@ -88,17 +88,17 @@ pub(super) fn blackout(site: &mut Site) -> Mark {
     if is_served { Mark::HintUsed } else { Mark::HintLost }
 }
 
-/// A hint needs no sync, and neither a renewal nor the passing of time writes one.
+/// A hint needs no sync, and only a new entry writes one. A renewal within the logged horizon makes no entry.
 fn check_cost_of_hints(site: &mut Site) {
     let total = |site: &Site, count: fn(&SimDisk) -> u64| site.world.disks.iter().map(count).sum::<u64>();
+    site.write(0, renew("lock", 600_000));
     site.run(100);
     let syncs = total(site, SimDisk::syncs);
     site.run(HINT_MS);
     assert_eq!(total(site, SimDisk::syncs), syncs, "a hint is synced");
 
-    site.write(0, renew("lock", 600_000));
-    site.run(100);
     let operations = total(site, SimDisk::operations);
+    site.write(0, renew("lock", 600_000));
     site.run(HINT_MS);
     assert_eq!(total(site, SimDisk::operations), operations, "an idle node writes");
 }

@@ -5,6 +5,7 @@
 
 mod clones;
 mod commits;
+mod lost_pages;
 mod pauses;
 mod shortage;
 mod site;
@@ -19,7 +20,7 @@ use crate::scenarios::incidents::site::Site;
 /// It returns what has happened.
 type Incident = fn(&mut Site) -> Mark;
 
-const INCIDENTS: [(Class, Incident); 7] = [
+const INCIDENTS: [(Class, Incident); 8] = [
     (Class::Clones, clones::run),
     (Class::Conflict, commits::conflict),
     (Class::Blackout, commits::blackout),
@@ -27,6 +28,7 @@ const INCIDENTS: [(Class, Incident); 7] = [
     (Class::Succession, pauses::succession),
     (Class::SlowVotes, pauses::slow_votes),
     (Class::Shortage, shortage::run),
+    (Class::LostPages, lost_pages::run),
 ];
 
 impl World {
