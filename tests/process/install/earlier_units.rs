@@ -46,7 +46,7 @@ fn assert_no_unit_restarts(samples: &str) {
         host.run(&format!(
             "install -m 600 -o {user} web.access /etc/keva-web.access; systemctl enable --now {unit}"
         ));
-        let is_up = if has_disk { "keva services web | grep standby" } else { "keva services --strict web" };
+        let is_up = if has_disk { "keva services web | grep ready" } else { "keva services --strict web" };
         wait_until(install, || is_job || host.outcome(is_up).0 == 0);
 
         let invocation = format!("systemctl show --property InvocationID {unit}");
