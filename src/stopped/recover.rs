@@ -10,17 +10,22 @@ use crate::http::time::time_text;
 use crate::kv::store::Store;
 use crate::raft::members::Member;
 use crate::raft::quorum::majority;
-use crate::raft::storage::{NodeStorage, Storage, lost_entry};
+use crate::raft::storage::{NodeStorage, Storage, StorageError, lost_entry};
 use crate::raft::types::NodeId;
 use crate::replica::recover::{
     Recovered, RemainingData, last_write_time, look, read_state, recover, token_names,
 };
 use crate::stopped::{random_cluster_id, random_rng};
-use crate::storage::{DataDir, DryRun, LogStorage};
+use crate::storage::{DataDir, Directory, DryRun, LogStorage};
 use crate::util::lookup::socket_addresses;
 
 /// How long each other node has to answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+const CHOICE_ADVICE: &str = "run keva recover on every remaining node, then run keva recover --yes on only one: the \
+    node with the highest term and, among those, the highest entry";
+const ONLY_NODE_ADVICE: &str = "to continue with this data, repeat this command with --yes";
+const SAVE_ADVICE: &str = "save the readable keys: see keva help 'Save damaged files'";
 
 /// Reports what the node has, or with `--yes` makes a new cluster from its data.
 ///
@@ -44,10 +49,8 @@ pub fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
 /// Returns the message for the user, and the names of the stored tokens.
 fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let directory = DataDir::open(path).map_err(Failure::usage)?;
-    let opened = LogStorage::open_without_repair(directory, random_rng());
-    let (mut storage, _) = opened.map_err(Failure::usage)?;
+    let (mut storage, RemainingData { members, .. }) = open_remains(directory)?;
     let own_id = storage.node_id();
-    let members = remaining_data(&storage)?.members;
     check_recovery_is_needed(own_id, &storage, &members)?;
 
     let cluster = random_cluster_id();
@@ -65,9 +68,7 @@ fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
 /// Like [`make_new_cluster`], but changes nothing. There are no names if the tokens cannot be read.
 fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<String>>), Failure> {
     let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
-    let opened = LogStorage::open_without_repair(dry_run, random_rng());
-    let (storage, _) = opened.map_err(Failure::usage)?;
-    let RemainingData { last, commit_index, members } = remaining_data(&storage)?;
+    let (storage, RemainingData { last, commit_index, members }) = open_remains(dry_run)?;
     check_recovery_is_needed(storage.node_id(), &storage, &members)?;
 
     let mut names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
@@ -79,55 +80,49 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
         last.term,
         names.join(", ")
     )];
-    lines.push(String::from(
-        "run keva recover on every remaining node, then run keva recover --yes on only one: the node with the \
-         highest term and, among those, the highest entry",
-    ));
+    if let Some(damage) = storage.lost_tail() {
+        lines.push(damage.to_string());
+    }
 
     // The operator needs the term and the entry even if the keys cannot be read.
     let state = read_state(&storage).ok();
     lines.push(describe_age(&storage, state.as_ref()));
-    if let Some(damage) = storage.lost_tail() {
-        lines.push(damage.to_string());
+    if storage.has_set_aside() {
+        lines.push(format!(
+            "these files were set aside, and may have newer writes: {}. The new cluster deletes them, so first {SAVE_ADVICE}",
+            storage.set_aside_files().join(", ")
+        ));
     }
-    lines.extend(describe_set_aside(&storage));
+    lines.push(String::from(if members.len() == 1 { ONLY_NODE_ADVICE } else { CHOICE_ADVICE }));
     Ok((lines.join("\n"), state.as_ref().map(token_names)))
 }
 
-/// Like [`look`]. If the node has no data because it has set its files aside, the failure names those files.
-fn remaining_data(storage: &impl NodeStorage) -> Result<RemainingData, Failure> {
-    look(storage).map_err(|error| match describe_set_aside(storage) {
-        Some(files) => Failure::usage(format!("{error}; {files}")),
-        None => Failure::usage(error),
-    })
+/// Opens the files, and reads what they have. If a recovery cannot use them, the failure says how to save their keys.
+fn open_remains<D: Directory>(directory: D) -> Result<(LogStorage<D>, RemainingData), Failure> {
+    let storage = match LogStorage::open_without_repair(directory, random_rng()) {
+        Ok((storage, _)) => storage,
+        Err(damage @ StorageError::Damaged { .. }) => {
+            return Err(Failure::usage(format!("{damage}. Use another node, or {SAVE_ADVICE}")));
+        }
+        Err(error) => return Err(Failure::usage(error)),
+    };
+    match look(&storage) {
+        Ok(remains) => Ok((storage, remains)),
+        Err(error) if storage.has_set_aside() => Err(Failure::usage(format!(
+            "{error}, except in these files that were set aside: {}. Use another node, or {SAVE_ADVICE}",
+            storage.set_aside_files().join(", ")
+        ))),
+        Err(error) => Err(Failure::usage(error)),
+    }
 }
 
 /// Says how old the data is, so that the operator can compare it with a backup.
 fn describe_age(storage: &impl Storage, state: Option<&Store>) -> String {
-    match state.and_then(|state| last_write_time(storage, state)) {
-        Some(time_s) => format!(
-            "the last write here is from {}; if your newest backup is from a later time, it may have more",
-            time_text(time_s)
-        ),
-        None => format!(
-            "no write here has a time; if the revision in the first line of your newest backup is above {}, it may \
-             have more",
-            storage.last_index()
-        ),
-    }
-}
-
-/// Names the files that were set aside, if there are any. A recovery does not use them, and the new cluster deletes them.
-fn describe_set_aside(storage: &impl NodeStorage) -> Option<String> {
-    let files = storage.set_aside_files();
-    if files.is_empty() {
-        return None;
-    }
-    Some(format!(
-        "these files were set aside as damaged or out of date, and may have newer writes: {}. A recovery deletes \
-         them, so save their keys first; see keva help recovery",
-        files.join(", ")
-    ))
+    let time = match state.and_then(|state| last_write_time(storage, state)) {
+        Some(time_s) => format!("the last write here is from {}", time_text(time_s)),
+        None => String::from("the time of the last write is unknown"),
+    };
+    format!("{time}; a backup has more if the revision in its first line is above {}", storage.last_index())
 }
 
 /// Refuses to make a new cluster while the old one can continue without a loss.

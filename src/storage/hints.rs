@@ -96,8 +96,8 @@ impl<D: Directory> Hints<D> {
             return None;
         }
         Some(log.damaged_at_end(format!(
-            "the log ends with entry {}, but this node had stored committed writes up to entry {}. The disk has lost \
-             them, unless the files were copied while the node ran",
+            "the log ends with entry {}, but this node had stored committed writes up to entry {}. A disk can lose \
+             such writes at a power cut, and a copy of a running node can lack them",
             last.index, self.commit.index
         )))
     }

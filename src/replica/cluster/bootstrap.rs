@@ -182,8 +182,8 @@ impl Bootstrap {
         } else if other.has_lost_data {
             log::warn!(
                 "first start: {name} held data before, so it founds no cluster. Its damaged-* files are what \
-                 is left of that data. To found an empty cluster, keep a backup of those files, and \
-                 empty its working directory"
+                 is left of that data. Start the nodes that still have theirs; if there is none, see keva help \
+                 'Save damaged files'"
             );
         }
     }
@@ -223,8 +223,8 @@ impl Bootstrap {
 
         if self.config.has_lost_data {
             return Some(String::from(
-                "it held data before, so it founds no cluster, and waits for the other nodes; to found an \
-                 empty cluster, keep a backup of its files, and empty its working directory",
+                "it held data before, so it founds no cluster, and waits for the other nodes; if none of them \
+                 has its data, see keva help 'Save damaged files'",
             ));
         }
         let other_version = self.other_versions.first()?;

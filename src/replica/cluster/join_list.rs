@@ -103,8 +103,8 @@ pub(super) fn founders(
 fn check_conflicts(list: &[String], own: NewNode<'_>, others: &[NewNode<'_>]) -> Result<(), String> {
     if let Some(NewNode { member, .. }) = others.iter().chain([&own]).find(|node| node.has_lost_data) {
         return Err(format!(
-            "{} held data before, and its damaged-* files are what is left of it; to create an empty \
-             cluster, keep a backup of those files, and empty its working directory",
+            "{} held data before, and its damaged-* files are what is left of it; start the nodes that still \
+             have theirs, or see keva help 'Save damaged files'",
             member.name
         ));
     }

@@ -150,4 +150,5 @@ pub(crate) fn with_advice(error: StorageError, advice: &str) -> StorageError {
 /// The advice when a node has lost data that it promised to keep, and cannot repair that itself.
 pub(crate) const RESTORE_ADVICE: &str = "This node promised to keep the lost data and must not run without \
     it: put the undamaged file back. Or, if the rest of the cluster works, run keva backup, and \
-    empty the working directory: the node gets all data from the other nodes, and then votes again.";
+    empty the working directory: the node gets all data from the other nodes, and then votes again. If \
+    there is no other node, keep the files, and see keva help 'Save damaged files'.";

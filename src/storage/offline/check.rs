@@ -328,6 +328,8 @@ fn try_start<D: Directory>(
                 matches!(&error, StorageError::Damaged { file, .. } if !file.ends_with(HARD_STATE_NAME));
             let outcome = if is_log_damaged && !may_be_only_copy {
                 "a start sets log and snapshots aside and gets the data from the other nodes"
+            } else if is_log_damaged {
+                "a node refuses to start on it; see keva help 'Save damaged files'"
             } else {
                 "a node refuses to start on it"
             };

@@ -68,7 +68,10 @@ fn a_survivor_names_the_files_that_it_has_set_aside() {
     cluster.node(2).kill();
 
     let (code, text) = recover(&directory, &[]);
-    assert!(code == Some(2) && text.contains(&format!("may have newer writes: damaged-2-{file}")), "{text}");
+    assert!(
+        code == Some(2) && text.contains(&format!("were set aside: damaged-2-{file}. Use another node")),
+        "{text}"
+    );
 }
 
 // The survivor answers a read before its own disk has the value.
