@@ -97,7 +97,8 @@ impl<D: Directory> Hints<D> {
         }
         Some(log.damaged_at_end(format!(
             "the log ends with entry {}, but this node had stored committed writes up to entry {}. A disk can lose \
-             such writes at a power cut, and a copy of a running node can lack them",
+             such writes at a power cut. Files that were copied from a running node, or over newer ones, can lack \
+             them too",
             last.index, self.commit.index
         )))
     }

@@ -97,7 +97,7 @@ fn three_damaged_nodes_need_a_recovery() {
         lose_last_page(&mut cluster, node);
         cluster.node(node).start();
     }
-    await_status(&cluster, 0, "no node has them: stop all nodes, and run keva recover on each");
+    await_status(&cluster, 0, "stop them all, and run keva recover on each");
 
     let directory = cluster.node(0).working_directory().to_owned();
     cluster.kill_at_once(&[0, 1]);
@@ -109,6 +109,8 @@ fn three_damaged_nodes_need_a_recovery() {
 
     cluster.start_node(0);
     for node in [1, 2] {
+        let (code, text) = run_on(cluster.node(node).working_directory(), &["backup", "--stale", "saved"]);
+        assert_eq!(code, 0, "{text}");
         empty_directory(cluster.node(node).working_directory());
         cluster.node(node).start();
     }

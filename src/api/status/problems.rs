@@ -275,7 +275,7 @@ fn lost_writes<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterPr
         String::from("It gets them again from the leader")
     } else if absent.is_empty() {
         String::from(
-            "If there is still no leader in a minute, no node has them: stop all nodes, and run keva recover on each; \
+            "If the nodes stay without a leader, stop them all, and run keva recover on each to find the newest data; \
              see keva help recovery",
         )
     } else {

@@ -122,7 +122,8 @@ fn write_outage(view: &NodeView<'_>) -> Option<String> {
 /// Why nothing works: there is no majority, or no leader.
 fn full_outage(view: &NodeView<'_>) -> String {
     let status = &view.status;
-    let damaged: Vec<&str> = view.with_lost_writes().map(|member| member.identity).collect();
+    let damaged = view.with_lost_writes().filter(|member| member.votes);
+    let damaged: Vec<&str> = damaged.map(|voter| voter.identity).collect();
     if !view.has_majority() {
         let up = view.voters().filter(|voter| voter.is_up()).count();
         let voters = view.voters().count();
