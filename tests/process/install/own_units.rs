@@ -34,6 +34,25 @@ fn detached_containers_are_refused() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_container_in_the_foreground_needs_a_stop() {
+    let Some(host) = BootedHost::start() else { return };
+    let text = "[Service]\nExecStart=\nExecStart=/opt/docker start -a db\n";
+    check_hazard(&host, "own.service.d/db.conf", text, "stop it in ExecStopPost=");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_container_that_runs_to_its_end_is_accepted_with_the_advice() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("mkdir /opt; ln -s /usr/bin/true /opt/docker");
+    let text = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/opt/docker run --rm app migrate\n";
+    host.add_unit("migrate.service", text);
+    let output = host.run("keva service install web --unit migrate --unit app 2>&1");
+    assert_eq!(output.matches("no restart policy").count(), 1, "{output}");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_unit_that_stands_for_an_instance_is_refused() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("own@.service", SLEEPER);

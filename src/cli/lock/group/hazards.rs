@@ -3,19 +3,19 @@
 //! A hazard is a refusal only for a unit that is new to its service. An installed group must keep running, so it gets
 //! the same text as a warning.
 
+use crate::cli::lock::group::containers::{Containers, judge_containers};
 use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name, own_instances};
-use crate::cli::mistakes::delegated::{CONTAINER_STARTS, is_container_client};
-use crate::cli::systemd::unit::Unit;
 use crate::cli::systemd::unit_file::UnitFile;
 
 /// What is wrong with a unit, and the remedy.
 #[derive(PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Hazard {
     #[error(
-        "the containers of {0} can run on a standby, as after a power cut; run them in the foreground, without \
-         RemainAfterExit= or a restart policy, and remove them in ExecStopPost=: see keva help 'Docker Compose'"
+        "the containers of {0} can outlive it, and then run on two hosts. A container that keeps running must have no \
+         restart policy, and its unit must run it in the foreground, have no RemainAfterExit=, and stop it in \
+         ExecStopPost=: see keva help 'Docker Compose'"
     )]
-    LooseContainer(String),
+    Container(String),
     #[error(
         "'{path}' gives {unit} KillMode=none, so it can still run when the next host starts it; remove that line"
     )]
@@ -38,8 +38,8 @@ pub(super) enum Hazard {
 pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool) -> Vec<Hazard> {
     let unit = member.unit.name().to_owned();
     let mut hazards = Vec::new();
-    if has_loose_container(&member.unit) {
-        hazards.push(Hazard::LooseContainer(unit.clone()));
+    if judge_containers(&member.unit) == Containers::Loose {
+        hazards.push(Hazard::Container(unit.clone()));
     }
     if let Some(instance) = own_instances(&member.unit).into_iter().find(|name| !group.lists(name)) {
         hazards.push(Hazard::UnlistedInstance { unit: unit.clone(), instance });
@@ -74,33 +74,6 @@ fn last_setting<'a>(files: &[&'a UnitFile], setting: &'a str) -> Option<(String,
     files.iter().rev().find_map(|file| Some((file.path.clone(), file.values(setting).next_back()?)))
 }
 
-/// Whether a unit starts a container that it does not watch, does not remove, or that its engine starts at boot.
-fn has_loose_container(unit: &Unit) -> bool {
-    let is_supervised = unit.text("RemainAfterExit") != "yes" && !unit.text("ExecStopPost").is_empty();
-    for command in unit.start_commands() {
-        let words = container_arguments(&command);
-        let has_policy = words.windows(2).any(|pair| pair[0] == "--restart" && pair[1] != "no");
-        if words.iter().any(|word| CONTAINER_STARTS.contains(word)) && (has_policy || !is_supervised) {
-            return true;
-        }
-    }
-    false
-}
-
-/// The words of a command from its first container client on. A shell or `env` may come before that.
-fn container_arguments<'a>(command: &[&'a str]) -> Vec<&'a str> {
-    let words: Vec<&str> = command.iter().flat_map(|word| word.split(['=', ';'])).collect();
-    let mut previous = "";
-    for (position, word) in words.iter().enumerate() {
-        // A directory or a user may have such a name too.
-        if is_container_client(word) && !matches!(previous, "cd" | "-u") {
-            return words[position..].to_vec();
-        }
-        previous = word;
-    }
-    Vec::new()
-}
-
 fn file_name(file: &UnitFile) -> String {
     file.path.rsplit('/').next().unwrap_or_default().to_owned()
 }
@@ -117,33 +90,6 @@ mod tests {
 
     fn hazards_of(facts: &GroupFacts) -> Vec<Hazard> {
         facts.members.iter().flat_map(|member| find_hazards(facts, member, false)).collect()
-    }
-
-    #[test]
-    fn a_container_must_end_with_its_unit() {
-        let oneshot = "RemainAfterExit=yes\nExecStopPost=down";
-        for (commands, properties, is_loose) in [
-            (&["/usr/bin/docker-compose up -d"][..], oneshot, true),
-            (&["/usr/bin/docker compose up -d", "/bin/echo done"], oneshot, true),
-            (&["/bin/sh -c cd /srv && docker start web"], oneshot, true),
-            (&["/usr/bin/env podman run web"], "", true),
-            (&["/usr/bin/docker run --restart=always web"], "ExecStopPost=rm", true),
-            (&["/usr/bin/docker run --restart no web"], "ExecStopPost=rm", false),
-            (&["/usr/bin/docker compose up"], "ExecStopPost=down", false),
-            (&["/usr/bin/docker network create web"], oneshot, false),
-            (&["/bin/sh -c cd /opt/docker && ./app start"], "", false),
-            (&["/usr/bin/wg-quick up docker"], oneshot, false),
-        ] {
-            let mut text = format!("Id=a.service\nActiveState=active\n{properties}");
-            for command in commands {
-                let program = command.split(' ').next().unwrap_or_default();
-                text += &format!(
-                    "\nExecStart={{ path={program} ; argv[]={command} ; ignore_errors=no ; pid=0 }}"
-                );
-            }
-            let unit = Unit::parse(&text).expect("it has a state");
-            assert_eq!(has_loose_container(&unit), is_loose, "{commands:?}");
-        }
     }
 
     #[test]

@@ -8,10 +8,11 @@
 //! | the runner | It is the lock's command. It creates `held`, and starts, watches and stops the units |
 //! | the stop command | It repeats the stop after the runner has exited, and so proves that the lock may be released |
 //!
-//! Before that, `inspection` reads the units. `rules` and `hazards` decide whether they can form a group, and
+//! Before that, `inspection` reads the units. `rules`, `hazards` and `containers` decide whether they can form a group, and
 //! `warnings` and `disks` advise the user.
 
 pub(crate) mod command;
+mod containers;
 mod directory;
 mod disks;
 mod hazards;

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use crate::cli::lock::group::directory::DIRECTORY_PREFIX;
 use crate::cli::lock::group::disks::mount_reserved_by;
-use crate::cli::mistakes::delegated::is_container_client;
 use crate::cli::systemd::unit::{Unit, kind_of};
 use crate::cli::systemd::unit_file::{UnitFile, last_value};
 
@@ -62,11 +61,6 @@ pub(super) enum GroupRefusal {
          see keva help 'nightly job'"
     )]
     TimerJob(String),
-    #[error(
-        "the container of {0} would keep running after a kill, because systemd then skips ExecStop=; remove the \
-         container in ExecStopPost=, as with docker rm -f"
-    )]
-    Container(String),
     #[error(
         "keva cannot find the disk of {0} by a tag; in its unit, write a path such as /dev/disk/by-label/NAME"
     )]
@@ -274,20 +268,11 @@ fn check_unit(unit: &Unit) -> Result<(), GroupRefusal> {
     if unit.text("Type") == "oneshot" && unit.text("RemainAfterExit") != "yes" {
         return Err(if has_timer(unit) { GroupRefusal::TimerJob(name) } else { GroupRefusal::Oneshot(name) });
     }
-    if may_leave_container(unit) {
-        return Err(GroupRefusal::Container(name));
-    }
     match unit.text("LoadState") {
         "loaded" => Ok(()),
         "not-found" => Err(GroupRefusal::Missing(name)),
         _ => Err(GroupRefusal::NotLoaded(name)),
     }
-}
-
-/// Whether a service only runs the client of a container engine, so that killing it would not stop the container.
-fn may_leave_container(unit: &Unit) -> bool {
-    let runs_client = unit.start_commands().iter().any(|words| is_container_client(words[0]));
-    runs_client && unit.text("Type") != "oneshot" && unit.text("ExecStopPost").is_empty()
 }
 
 fn check_order(unit: &Unit, later_members: &[Member]) -> Result<(), GroupRefusal> {
@@ -359,6 +344,17 @@ pub(super) mod tests {
         Unit::parse(&text.replace(' ', "\n")).expect("it has a state")
     }
 
+    /// The service `a.service`, with these commands in `ExecStart=`.
+    pub(in crate::cli::lock::group) fn service(commands: &[&str], properties: &str) -> Unit {
+        let mut text = format!("Id=a.service ActiveState=active {properties}").replace(' ', "\n");
+        for command in commands {
+            let program = command.split(' ').next().unwrap_or_default();
+            text +=
+                &format!("\nExecStart={{ path={program} ; argv[]={command} ; ignore_errors=no ; pid=0 }}");
+        }
+        Unit::parse(&text).expect("it has a state")
+    }
+
     pub(in crate::cli::lock::group) fn group(units: &[&str]) -> GroupFacts {
         let member = |properties: &&str| {
             let unit = unit(properties);
@@ -386,7 +382,6 @@ pub(super) mod tests {
             ("app.service", "LoadState=masked", GroupRefusal::NotLoaded),
             ("app.service", "Type=oneshot", GroupRefusal::Oneshot),
             ("app.service", "Type=oneshot TriggeredBy=app.timer", GroupRefusal::TimerJob),
-            ("app.service", "ExecStart=/usr/bin/docker", GroupRefusal::Container),
             ("data.mount", "FragmentPath=", GroupRefusal::MissingMount),
         ] {
             let facts = group(&[&format!("Id={name} {properties}")]);

@@ -1,6 +1,10 @@
 //! Describes what a group may have, but is often a mistake. It does no I/O.
 
+use std::path::Path;
+
+use crate::cli::lock::group::containers::{Containers, judge_containers};
 use crate::cli::lock::group::disks::{mount_reserved_by, unprotected_warning};
+use crate::cli::lock::group::hazards::Hazard;
 use crate::cli::lock::group::rules::{GroupFacts, Member, has_timer, is_helper, own_instances};
 use crate::cli::systemd::unit::{Unit, kind_of};
 
@@ -79,15 +83,38 @@ impl GroupFacts {
                     .push(format!("{other} needs {name}, but has no guard and does not move; list it too"));
             }
         }
-        if unit.text("KillMode") == "process" {
-            warnings.push(format!("processes of {name} can outlive its stop; give it KillMode=mixed"));
-        }
+        warnings.extend(describe_survivors(unit));
     }
+}
+
+/// Describes what can outlive the stop of a unit, with the remedy that fits. A container or a login session is outside
+/// the unit's control group, so no `KillMode=` reaches it.
+fn describe_survivors(unit: &Unit) -> Vec<String> {
+    let name = unit.name();
+    let commands = unit.start_commands();
+    if commands.iter().any(|words| Path::new(words[0]).ends_with("dockerd")) {
+        return vec![format!(
+            "the containers of {name} can outlive it, and then run on two hosts; let Docker run on all hosts, and list \
+             a unit for the containers instead: see keva help 'Docker Compose'"
+        )];
+    }
+
+    let mut warnings = Vec::new();
+    if judge_containers(unit) == Containers::Supervised {
+        warnings.push(Hazard::Container(name.to_owned()).to_string());
+    }
+    if commands.iter().flatten().any(|word| Path::new(word).ends_with("su")) {
+        warnings
+            .push(format!("what {name} starts with su can outlive it; remove su, and give the unit User="));
+    } else if unit.text("KillMode") == "process" {
+        warnings.push(format!("processes of {name} can outlive its stop; give it KillMode=mixed"));
+    }
+    warnings
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::lock::group::rules::tests::{APP, MOUNT, RESERVER, group};
+    use crate::cli::lock::group::rules::tests::{APP, MOUNT, RESERVER, group, service};
 
     #[test]
     fn only_an_earlier_reservation_of_its_device_protects_a_mount() {
@@ -103,6 +130,19 @@ mod tests {
             (&[subvolume, RESERVER, data], 1),
         ] {
             assert_eq!(group(units).unprotected_disks().len(), unprotected, "{units:?}");
+        }
+    }
+
+    #[test]
+    fn what_outlives_a_unit_gets_the_remedy_that_reaches_it() {
+        for (command, properties, advice) in [
+            ("/usr/sbin/dockerd -H fd://", "KillMode=process", "list a unit for the containers"),
+            ("/bin/su - app -c server", "KillMode=process", "give the unit User="),
+            ("/bin/sh -c exec su app", "", "give the unit User="),
+            ("/usr/bin/docker compose up", "ExecStopPost=stop", "no restart policy"),
+        ] {
+            let warnings = super::describe_survivors(&service(&[command], properties));
+            assert!(matches!(&warnings[..], [warning] if warning.contains(advice)), "{warnings:?}");
         }
     }
 
