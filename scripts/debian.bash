@@ -5,16 +5,16 @@ has_namespaces() {
     unshare --net --pid --fork ip link set lo up 2>/dev/null
 }
 
-# make_debian DIRECTORY [PACKAGE,...]: of the release that this machine runs, whose libraries the program was linked with.
-# An existing one stays if it has all the packages.
+# make_debian DIRECTORY [PACKAGE,...] [RELEASE]: by default of the release that this machine runs, whose libraries the program
+# was linked with. An existing one stays if it has all the packages.
 make_debian() {
-    local release packages=iproute2,sudo,systemd-sysv${2:+,$2}
+    local release=${3:-} packages=iproute2,sudo,systemd-sysv${2:+,$2}
     # shellcheck disable=SC2086 # names without spaces
     if dpkg-query --admindir="$1/var/lib/dpkg" --status ${packages//,/ } &>/dev/null; then return 0; fi
     get debootstrap || return 1
     rm -rf -- "$1" "$1.new"
     # shellcheck source=/dev/null
-    release=$(. /etc/os-release && printf '%s' "$VERSION_CODENAME")
+    [[ -n $release ]] || release=$(. /etc/os-release && printf '%s' "$VERSION_CODENAME")
     debootstrap --variant=minbase --include="$packages" "$release" "$1.new" >/dev/null &&
         mv -- "$1.new" "$1"
 }

@@ -19,24 +19,29 @@ and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the 
 
 Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
+DEBIAN_RELEASE names the Debian of the hosts, such as trixie [default: that of this machine].
 
 Options:
   --minutes N     how long the random faults go on [default: 5]
   --rounds N      how often each takeover is timed before them; 0 also skips the scenarios [default: 5]
   --seed N        decides the faults, their hosts and their lengths [default: random]
   --faults LIST   only these kinds, with commas between them; tests/drill/README.md has the names
-                  [default: all but busy and flapping-expires]
+                  [default: all but busy, compose-moves and flapping-expires]
   --plant NAME    make a mistake in the units, so that the drill must fail; may be repeated
   -h, --help      print this
 TEXT
 }
 
-readonly PACKAGES=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
-readonly directory=$CARGO_TARGET_DIR/drill
+packages=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
+# shellcheck source=/dev/null
+release=${DEBIAN_RELEASE:-$(. /etc/os-release && printf '%s' "${VERSION_CODENAME:-}")}
+# After Debian 12, docker.io has only the daemon.
+if [[ $release != bookworm ]]; then packages+=,docker-cli; fi
+readonly directory=$CARGO_TARGET_DIR/drill${DEBIAN_RELEASE:+-$DEBIAN_RELEASE}
 
 check_options "$@"
 if ! { get ip && get python3 && get curl && has_namespaces && group=$(new_control_group) &&
-    make_debian "$directory/debian" "$PACKAGES"; }; then
+    make_debian "$directory/debian" "$packages" "$release"; }; then
     echo "drill.sh: this needs root, debootstrap, iproute2, Debian's packages, namespaces and control groups of version 2" >&2
     exit 3
 fi

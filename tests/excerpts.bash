@@ -73,9 +73,8 @@ address-install      src/help/floating-address.md sh    service install address 
 worker-install       src/help/services.md      sh       service install worker
 container-install    src/help/services.md      sh       service install container
 compose-token        src/help/services.md      inline   keva access add stack
-compose-install      src/help/services.md      sh       service install stack --ready
-compose-unit         src/help/services.md      ini      ExecStopPost=/usr/bin/docker-compose
-compose-group        src/help/services.md      sh       service install stack --address
+compose-install      src/help/services.md      sh       service install stack --unit
+compose-unit         src/help/services.md      ini      com.docker.compose.project
 packaged-install     src/help/services.md      sh       service install packaged
 group-token          src/help/groups.md        inline   keva access add mqtt
 group-install        src/help/groups.md        sh       service install mqtt

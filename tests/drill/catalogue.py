@@ -89,6 +89,7 @@ LONG: Faults = {
     "drain": monitored.drain,
     "compose": compose.run_alone,
     "compose-group": compose.run_in_group,
+    "compose-moves": compose.move_often,
     "standbys-dead": monitored.stop_standbys,
     "standbys-sick": monitored.sicken_standbys,
     "no-address": monitored.sicken_all,
@@ -124,5 +125,5 @@ RANDOM: Faults = {
 FAULTS: Faults = {**RANDOM, **LONG, "election": addresses.election, "busy": addresses.busy}
 # How often each round has a fault.
 REPEATS = {"election": 2, "busy": 1, **dict.fromkeys(TIMED, 1)}
-# Busy processes would disturb everything else on the machine. Flapping expires only after five minutes.
-DEFAULT = [name for name in FAULTS if name not in ("busy", "flapping-expires")]
+# Busy processes would disturb everything else on the machine. The other two take over five minutes each.
+DEFAULT = [name for name in FAULTS if name not in ("busy", "compose-moves", "flapping-expires")]

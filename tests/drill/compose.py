@@ -1,5 +1,6 @@
-"""Scenarios for the help's two ways to run Docker Compose."""
+"""Scenarios for the help's unit for Docker Compose."""
 
+import json
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -9,47 +10,33 @@ from pathlib import Path
 from faults import Fault
 from harness.commands import wait_for
 from hosts import Host
-from services import SLOW_POLL_SECONDS
+from services import SLOW_POLL_SECONDS, Services
 from subjects import STACK, STACK_ADDRESS, STACK_MOUNT
 from verdict import judge_holders
+
+MOVES = 20
 
 
 def has_mount(host: Host) -> bool:
     return " /data " in Path(f"/proc/{host.init}/mountinfo").read_text()
 
 
-@contextmanager
-def leaving(fault: Fault, cause: str) -> Iterator[Host]:
-    """Yields the active host when both standbys are ready, and then waits for the takeover."""
-    services = fault.services
+def await_calm(services: Services) -> Host:
+    """Returns the active host when its container runs, and both standbys are ready."""
     services.keva("services", STACK, "--strict", "--wait", "100s")
     services.await_holder(STACK)
-    host = services.active(STACK)
-    since = time.time()
-    yield host
-    fault.times[f"after {cause}"] = services.await_takeover(STACK, host, since)
+    return services.active(STACK)
 
 
-def pass_through_faults(fault: Fault, step: str, parts: tuple[str, ...]) -> None:
+@contextmanager
+def installed(fault: Fault, step: str, parts: tuple[str, ...]) -> Iterator[None]:
+    """Installs the service. Afterwards, checks that each of its parts was on one host at a time."""
     services = fault.services
     for host in services.hosts:
         host.set_up(step)
+    yield
 
-    with leaving(fault, "a move") as host:
-        services.keva("service", "move", STACK, fault.dice.choice(services.others(host)).name)
-    with leaving(fault, "a kill") as host:
-        host.run(f"systemctl kill --kill-who=main --signal=KILL keva-{STACK}")
-    with leaving(fault, "a partition") as host:
-        host.isolate()
-    host.connect()
-    wait_for("the cluster is healthy", services.is_healthy, SLOW_POLL_SECONDS)
-    with leaving(fault, "a power cut") as host:
-        host.power_off()
-    host.power_on()
-    host.await_boot()
-
-    services.keva("services", STACK, "--strict", "--wait", "100s")
-    active = services.active(STACK)
+    active = await_calm(services)
     print()
     for part in parts:
         fault.problems.extend(judge_holders(list(services.observer.events), part))
@@ -59,11 +46,85 @@ def pass_through_faults(fault: Fault, step: str, parts: tuple[str, ...]) -> None
         host.run(f"keva service uninstall {STACK}")
 
 
+@contextmanager
+def leaving(fault: Fault, cause: str) -> Iterator[Host]:
+    """Yields the active host, and then waits for the takeover."""
+    host = await_calm(fault.services)
+    since = time.time()
+    yield host
+    fault.times[f"after {cause}"] = fault.services.await_takeover(STACK, host, since)
+
+
+def move(fault: Fault) -> None:
+    """The container must get the time that it needs to stop."""
+    services = fault.services
+    stops = services.directory / "shared/stack-stops"
+    with leaving(fault, "a move") as host:
+        stops.write_text("")
+        services.keva("service", "move", STACK, fault.dice.choice(services.others(host)).name)
+    if stops.read_text().split() != [host.name]:
+        fault.problems.append(f"a move has killed the container on {host.name}")
+
+
+def crash_docker(fault: Fault) -> None:
+    """The service may stay on its host, but needs a new container."""
+    services = fault.services
+    host = await_calm(services)
+    since = time.time()
+    host.run("systemctl kill --kill-who=main --signal=KILL docker")
+    fault.times["after a crash of dockerd"] = services.await_event("takes", STACK, since).at - since
+
+
+def pass_through_faults(fault: Fault) -> None:
+    move(fault)
+    with leaving(fault, "a kill") as host:
+        host.run(f"systemctl kill --kill-who=main --signal=KILL keva-{STACK}")
+    with leaving(fault, "a partition") as host:
+        host.isolate()
+    host.connect()
+    wait_for("the cluster is healthy", fault.services.is_healthy, SLOW_POLL_SECONDS)
+    with leaving(fault, "a power cut") as host:
+        host.power_off()
+    host.power_on()
+    host.await_boot()
+    crash_docker(fault)
+
+
+def await_state(services: Services, host: Host, state: str) -> None:
+    def has_state() -> bool:
+        (service,) = json.loads(services.keva("services", STACK, "--json"))["services"]
+        return any(each["name"] == host.name and each["state"] == state for each in service["hosts"])
+
+    wait_for(f"{host.name} is {state} for {STACK}", has_state, SLOW_POLL_SECONDS)
+
+
+def spoil_file(fault: Fault) -> None:
+    """The help's --ready notices a restart policy, and a missing file."""
+    services = fault.services
+    standby = services.others(await_calm(services))[0]
+    standby.set_up("compose_policy unless-stopped")
+    await_state(services, standby, "sick")
+    standby.set_up("compose_policy no")
+    await_state(services, standby, "ready")
+    standby.run("rm /opt/stack/compose.yml")
+    await_state(services, standby, "sick")
+    standby.set_up("compose_policy no")
+
+
 def run_alone(fault: Fault) -> None:
-    pass_through_faults(fault, "compose", (STACK,))
+    with installed(fault, "compose", (STACK,)):
+        spoil_file(fault)
+        pass_through_faults(fault)
 
 
 def run_in_group(fault: Fault) -> None:
     for host in fault.services.hosts:
         fault.services.observer.sensors[host.name, STACK_MOUNT] = partial(has_mount, host)
-    pass_through_faults(fault, "compose_group", (STACK, STACK_ADDRESS, STACK_MOUNT))
+    with installed(fault, "compose_group", (STACK, STACK_ADDRESS, STACK_MOUNT)):
+        pass_through_faults(fault)
+
+
+def move_often(fault: Fault) -> None:
+    with installed(fault, "compose", (STACK,)):
+        for _ in range(MOVES):
+            move(fault)

@@ -14,6 +14,8 @@ NAME = os.path.basename(sys.argv[0])
 CLEANUP_SECONDS = 0.3
 # The same where the next holder needs longer to start, as a container does.
 SLOW_CLEANUP_SECONDS = 1.0
+# More than the ten seconds that Docker allows by default.
+STACK_CLEANUP_SECONDS = 14
 # Two blogs that restart at the same time are both down for this long.
 BLOG_START_SECONDS = 0.3
 START_TIME_FIELD = 21
@@ -62,6 +64,16 @@ def idle(subject: str) -> None:
         time.sleep(SLOW_CLEANUP_SECONDS)
 
 
+def stack() -> None:
+    """A database that needs long to stop. It notes each stop that it has finished."""
+    announce("stack")
+    signal.signal(signal.SIGTERM, lambda *_: None)
+    signal.pause()
+    time.sleep(STACK_CLEANUP_SECONDS)
+    with open("/srv/stack-stops", "a") as stops:
+        print(HOST, file=stops)
+
+
 def blog() -> None:
     title = os.environ["TITLE"]
     time.sleep(BLOG_START_SECONDS)
@@ -96,7 +108,7 @@ PROGRAMS = {
     "worker": worker,
     "container": lambda: idle("keva-container"),
     "packaged": lambda: idle("packaged"),
-    "stack": lambda: idle("stack"),
+    "stack": stack,
     "blog": blog,
     "report": report,
     "responder": responder,

@@ -232,6 +232,12 @@ step_stop_by_hand() { run_excerpt group-stop-by-hand; }
 step_turn_on() { run_excerpt group-on; }
 step_dns() { run_excerpt packaged-install 's/packaged/dns/; s/\bapp\b/dnsmasq/'; }
 
+# Prints the sed script that adapts the help to this host's version of Compose.
+compose_edits() {
+    if ! docker compose version &>/dev/null; then echo 's/docker compose/docker-compose/g'; fi
+}
+
+# write_compose_file RESTART_POLICY
 write_compose_file() {
     mkdir -p /opt/stack /data
     cat >/opt/stack/compose.yml <<TEXT
@@ -241,21 +247,29 @@ services:
     command: /usr/local/bin/stack
     hostname: $HOSTNAME
     network_mode: none
+    restart: "$1"
+    stop_grace_period: 30s
     volumes: [/usr:/usr:ro, /srv:/srv, /data:/data]
 TEXT
 }
 
+# step_compose [OPTIONS]: the host has a container from the time when its file had a restart policy.
 step_compose() {
-    write_compose_file
-    run_excerpt compose-install
+    write_compose_file always
+    run_excerpt compose-install "$(compose_edits)
+        / create\$/!d"
+    write_compose_file no
+    excerpt compose-unit | sed "$(compose_edits)" >"$UNITS/stack.service"
+    run_excerpt compose-install "$(compose_edits)
+        s|--unit stack|${1:-} &|"
 }
 
 step_compose_group() {
-    write_compose_file
-    excerpt compose-unit >"$UNITS/stack.service"
     grep -q ' /data ' /etc/fstab || echo 'tmpfs /data tmpfs noauto 0 0' >>/etc/fstab
-    run_excerpt compose-group 's/192.0.2.100/192.0.2.104/; s/ --unit keva-scsi@data//; s|keva-scsi ready /data && ||'
+    step_compose '--address 192.0.2.104 --unit /data'
 }
+
+step_compose_policy() { write_compose_file "$1"; }
 
 step_database() {
     # As after the installation of its package.
