@@ -1,18 +1,24 @@
 //! Tests of the checks: correct behaviour that they must allow, and that seeds reach too rarely. Each test also shows
 //! that the check objects without the reason for its allowance.
 
+use keva::kv::command::{Acquisition, Command, Condition, Renewal, RenewalTarget};
 use keva::kv::outcome::Applied;
+use keva::kv::payload::Payload;
+use keva::kv::session::WriteId;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::members::{Configuration, Member};
-use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
+use keva::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 use keva::replica::io::Outcome;
+use keva::util::time::LogicalTime;
 
 use super::durable::DurableView;
 use super::late_writes::LateWrites;
-use super::{Checks, Harm};
+use super::renewals::{Acknowledged, Renewed, Sent};
+use super::{Checks, Harm, Record};
 use crate::cluster::turn::may_answer;
 use crate::faults::disks::may_refuse;
 use crate::runner::failure::catch;
+use crate::runner::marks::{Mark, Marks};
 use crate::runner::plan::{Class, Overrides, Plan};
 use crate::runner::suite::{NamedTest, named};
 use support::members::member;
@@ -24,6 +30,7 @@ pub(crate) const TESTS: &[NamedTest] = named![
     a_node_may_hear_of_its_rollback_after_catching_up,
     a_node_may_hear_of_its_replacement_after_rejoining,
     a_queued_write_may_be_late,
+    a_renewed_slot_may_be_taken_again_in_the_same_entry,
     a_write_may_be_answered_after_a_removal,
 ];
 
@@ -92,6 +99,54 @@ fn a_queued_write_may_be_late() {
         let result = catch(|| late.on_executed(older, 0, 0, &mut Vec::new()));
         assert_eq!(result.is_ok(), is_queued, "{result:?}");
     }
+}
+
+/// Adds an entry with this command to the record.
+fn commit(record: &mut Record, command: Command) {
+    let index = record.len() + 1;
+    let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index };
+    let payload = Payload { id, time: LogicalTime(index), write: command.into() };
+    let mut bytes = Vec::new();
+    encode_entry(EntryId::new(Term(1), Index(index)), EntryKind::Command, &payload.encode(), &mut bytes);
+    record.push(Entry::decode(&bytes).expect("it was just encoded"), Term(1), index);
+}
+
+fn wait_for_only_slot(key: &str, ttl_ms: u64) -> Command {
+    Command::Acquire(Box::new(Acquisition {
+        key: key.to_owned(),
+        value: Vec::new(),
+        content_type: None,
+        ttl_ms: Some(ttl_ms),
+        if_absent: false,
+        slots: Some(1),
+        wait_ms: Some(ttl_ms),
+    }))
+}
+
+/// Two requests wait for the same key. An entry grants a key only once, so the second gets it one entry later.
+fn a_renewed_slot_may_be_taken_again_in_the_same_entry() {
+    let ttl_ms = 10_000;
+    let mut record = Record::new(&plan());
+    for key in ["slots/holder", "slots/waiter", "slots/waiter"] {
+        commit(&mut record, wait_for_only_slot(key, ttl_ms));
+    }
+    commit(&mut record, Command::Delete { key: "slots/holder".to_owned(), condition: Condition::default() });
+    let first_grant = record.len();
+
+    let sent = Sent::now(&record);
+    let target = RenewalTarget::Key { key: "slots/waiter".to_owned(), condition: Condition::default() };
+    let renewal = Renewal { target: target.clone(), ttl_ms: Some(ttl_ms) };
+    commit(&mut record, Command::Renew(Box::new(renewal)));
+    let second_grant = record.len();
+
+    let mut marks = Marks::default();
+    for (revision, is_allowed) in [(first_grant, true), (second_grant, false)] {
+        let renewed = Renewed::Key { target: target.clone(), revision };
+        let result = record.on_renewed(&mut marks, Acknowledged { sent, renewed, ttl_ms });
+        assert_eq!(result.is_ok(), is_allowed, "revision {revision}: {result:?}");
+    }
+    record.check_promises(&mut marks);
+    assert_eq!(marks.count(Mark::RenewalOverwrittenByGrant), 1);
 }
 
 fn a_write_may_be_answered_after_a_removal() {
