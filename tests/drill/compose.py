@@ -79,6 +79,8 @@ def pass_through_faults(fault: Fault) -> None:
     move(fault)
     with leaving(fault, "a kill") as host:
         host.run(f"systemctl kill --kill-who=main --signal=KILL keva-{STACK}")
+    with leaving(fault, "a crash of the container") as host:
+        host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
     with leaving(fault, "a partition") as host:
         host.isolate()
     host.connect()

@@ -9,6 +9,8 @@ use crate::cli::systemd::unit::Unit;
 
 /// The subcommands that use a running container. The words after them are no subcommands, even if one is `start`.
 const CONTAINER_VISITS: [&str; 2] = ["exec", "logs"];
+/// The short options of `run` that take no value, in Docker and in Compose.
+const RUN_SWITCHES: &str = "diqtPT";
 
 /// What the `ExecStart=` of a unit shows about its containers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,7 +27,9 @@ pub(super) fn judge_containers(unit: &Unit) -> Containers {
     let mut verdict = Containers::Unused;
     for command in unit.start_commands() {
         let is_direct = is_container_client(command[0]);
-        for arguments in client_calls(&command) {
+        // A shell may call the client several times.
+        let script = command.join(" ").replace("&&", ";").replace("||", ";");
+        for arguments in script.split(';').filter_map(client_arguments) {
             if is_loose(unit, &arguments, is_direct) {
                 return Containers::Loose;
             }
@@ -43,36 +47,47 @@ fn is_loose(unit: &Unit, arguments: &[&str], is_direct: bool) -> bool {
     let has_policy = arguments.windows(2).any(|pair| pair[0] == "--restart" && pair[1] != "no");
     let runs_to_its_end = arguments.contains(&"--rm") && !arguments.iter().any(|word| is_detach_option(word));
 
-    let is_subcommand = |word: &&&str| CONTAINER_STARTS.contains(word) || CONTAINER_VISITS.contains(word);
-    match arguments.iter().find(is_subcommand).copied() {
-        None | Some("logs") => false,
+    match subcommand(arguments) {
+        Some("logs") => false,
         // In a shell, it may be only a step before the server.
-        Some("exec") => is_direct && !is_oneshot && !is_stopped,
+        None | Some("exec") => is_direct && !is_oneshot && !is_stopped,
         Some("run") if is_oneshot && runs_to_its_end => false,
         Some(_) => has_policy || stays_active || !is_stopped,
     }
 }
 
-/// Whether a word is `--detach`, or short options that include `-d`.
-fn is_detach_option(word: &str) -> bool {
-    let is_short = word.starts_with('-') && !word.starts_with("--");
-    word == "--detach" || (is_short && word.contains('d'))
+/// The first argument that starts or visits a container.
+fn subcommand<'a>(arguments: &[&'a str]) -> Option<&'a str> {
+    let mut follows_option = false;
+    for word in arguments {
+        // A project or a profile may be named `logs`.
+        if CONTAINER_STARTS.contains(word) || (CONTAINER_VISITS.contains(word) && !follows_option) {
+            return Some(word);
+        }
+        follows_option = word.starts_with('-');
+    }
+    None
 }
 
-/// The arguments of each container client in a command. They reach to the next client, because a shell may call several.
-fn client_calls<'a>(command: &[&'a str]) -> Vec<Vec<&'a str>> {
-    let mut calls: Vec<Vec<&str>> = Vec::new();
+/// Whether a word is `--detach`, or `-d` alone or together with other switches, as in `-itd`.
+fn is_detach_option(word: &str) -> bool {
+    let Some(letters) = word.strip_prefix('-') else { return false };
+    let are_switches = letters.chars().all(|letter| RUN_SWITCHES.contains(letter));
+    word == "--detach" || (are_switches && letters.contains('d'))
+}
+
+/// The words after the container client, if this step of a script has one. `sudo` or `env` may come before it.
+fn client_arguments(step: &str) -> Option<Vec<&str>> {
+    let mut words = step.split([' ', '=']);
     let mut previous = "";
-    for word in command.iter().flat_map(|word| word.split(['=', ';'])) {
+    while let Some(word) = words.next() {
         // A directory or a user may have such a name too.
         if is_container_client(word) && !matches!(previous, "cd" | "-u") {
-            calls.push(Vec::new());
-        } else if let Some(arguments) = calls.last_mut() {
-            arguments.push(word);
+            return Some(words.collect());
         }
         previous = word;
     }
-    calls
+    None
 }
 
 #[cfg(test)]
@@ -104,6 +119,7 @@ mod tests {
             ("/usr/bin/env podman run web", "", Loose),
             ("/usr/bin/docker start -a db", "", Loose),
             ("/usr/bin/docker exec app worker", "", Loose),
+            ("/usr/bin/docker attach db", "", Loose),
         ]);
         let two_steps = service(&["/bin/echo starting", "/usr/bin/docker compose up -d"], ONESHOT);
         assert_eq!(judge_containers(&two_steps), Loose);
@@ -123,6 +139,7 @@ mod tests {
     fn a_step_that_leaves_no_container_needs_no_stop() {
         assert_verdicts(&[
             ("/usr/bin/docker run --rm app migrate", ONESHOT, Supervised),
+            ("/usr/bin/docker run --rm -v/data:/data migrate -database db up", ONESHOT, Supervised),
             ("/usr/bin/docker exec db pg_ctl start", ONESHOT, Supervised),
             ("/usr/bin/docker network create web", ONESHOT, Supervised),
             ("/usr/bin/docker logs -f up", "", Supervised),
@@ -132,6 +149,17 @@ mod tests {
             ("/usr/bin/docker run app migrate", ONESHOT, Loose),
             ("/usr/bin/docker run --rm app", "", Loose),
             ("/bin/sh -c docker run --rm app migrate; docker compose up -d", ONESHOT, Loose),
+            ("/bin/sh -c docker exec db ready && sudo docker compose up -d", ONESHOT, Loose),
+        ]);
+    }
+
+    #[test]
+    fn the_value_of_an_option_hides_nothing() {
+        assert_verdicts(&[
+            ("/usr/bin/docker run -v /usr/bin/docker:/usr/bin/docker --restart always ci", STOPPED, Loose),
+            ("/usr/bin/docker run --rm -v /srv/app:/docker -d app", ONESHOT, Loose),
+            ("/usr/bin/docker compose -p logs up -d", ONESHOT, Loose),
+            ("/usr/bin/docker compose --profile=logs up", "", Loose),
         ]);
     }
 

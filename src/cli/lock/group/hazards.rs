@@ -13,7 +13,7 @@ pub(super) enum Hazard {
     #[error(
         "the containers of {0} can outlive it, and then run on two hosts. A container that keeps running must have no \
          restart policy, and its unit must run it in the foreground, have no RemainAfterExit=, and stop it in \
-         ExecStopPost=: see keva help 'Docker Compose'"
+         ExecStopPost=: see keva help 'Docker Compose'. A oneshot may use exec, or run with --rm and without -d"
     )]
     Container(String),
     #[error(
