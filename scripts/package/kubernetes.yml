@@ -17,6 +17,16 @@ spec:
     - {name: nodes, port: 8370}
     - {name: clients, port: 8380}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: keva-ready
+spec:
+  # One address that leads only to ready nodes, for clients that take a single name, such as curl.
+  selector: {app.kubernetes.io/name: keva}
+  ports:
+    - {name: clients, port: 8380}
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -67,8 +77,8 @@ spec:
             - --join=keva-0.keva.$(NAMESPACE).svc,keva-1.keva.$(NAMESPACE).svc,keva-2.keva.$(NAMESPACE).svc
             - --secret-file=/run/secrets/keva/keva.secret
             # The other names that clients may use. The node's certificate has them, too.
-            # If the namespace is a number, remove the two names that end with it: they are not host names.
-            - --host-names=$(POD).keva,$(POD).keva.$(NAMESPACE),$(POD).keva.$(NAMESPACE).svc.cluster.local,keva,keva.$(NAMESPACE),keva.$(NAMESPACE).svc,keva.$(NAMESPACE).svc.cluster.local
+            # If the namespace is a number, remove the three names that end with it: they are not host names.
+            - --host-names=$(POD).keva,$(POD).keva.$(NAMESPACE),$(POD).keva.$(NAMESPACE).svc.cluster.local,keva,keva.$(NAMESPACE),keva.$(NAMESPACE).svc,keva.$(NAMESPACE).svc.cluster.local,keva-ready,keva-ready.$(NAMESPACE),keva-ready.$(NAMESPACE).svc,keva-ready.$(NAMESPACE).svc.cluster.local
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -90,8 +100,17 @@ spec:
           # The node has its vote and is up to date, so a rolling update may stop the next one.
           readinessProbe:
             httpGet: {path: /readyz, port: clients}
+            # A new pod has a new address, and CoreDNS caches the old one for 30 seconds. The next pod must not stop earlier,
+            # or all three names can lead to old addresses. Not minReadySeconds: evictions ignore that, and so do updates
+            # of parallel pods before Kubernetes 1.34.
+            initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 6
+          # The node keeps serving until keva-ready no longer leads to it. Otherwise a client could wait for an address that
+          # is gone. Before Kubernetes 1.30, delete the next three lines.
+          lifecycle:
+            preStop:
+              sleep: {seconds: 5}
           # Keva reads this limit, and refuses writes that would exceed it.
           resources:
             requests: {cpu: 50m, memory: 256Mi}
