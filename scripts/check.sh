@@ -99,7 +99,8 @@ Stages. Where a script is named, it has --help and options for longer runs.
            libraries      the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)
            hosts          bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
                           groups of units on a loop device; needs root
-           manifests      the files for Kubernetes and Compose, without a container engine; needs root (tests/hosts)
+           manifests      the Compose files under Docker, and kubernetes.yml under a kubelet, with the commands of
+                          "keva help containers"; needs root (tests/engines)
            patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
            powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)
            fuzz           millions of broken inputs for every decoder (fuzz.sh)

@@ -82,6 +82,7 @@ packages_of() {
     *:ansible-playbook) echo ansible-core ;;
     *:age-keygen) echo age ;;
     *:promtool) echo prometheus ;;
+    apt-get:musl-gcc) echo musl-tools ;;
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
     *:systemd-analyze) echo systemd ;;

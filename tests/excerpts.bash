@@ -52,8 +52,23 @@ secret-to-nodes      src/help/rotation.md      sh       sudo systemctl restart k
 update-access-files  src/help/rotation.md      line     $ for name in root web backup; do keva access add \$name --secret-file keva.secret; done
 files-to-services    src/help/rotation.md      sh       /etc/keva-*.access
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
+three-containers     src/help/containers.md    inline   -f scripts/package/compose.yml
+secret-containers    src/help/containers.md    sh       compose.secret.yml up
+copy-program         src/help/containers.md    dockerfile /usr/local/bin/keva
+copy-libraries       src/help/containers.md    dockerfile /lib64
 kubernetes-install   src/help/containers.md    sh       kubectl create secret generic keva --from-file
-kubernetes-upgrade   src/help/containers.md    sh       kubectl apply -f scripts/package/kubernetes.yml &&
+kubernetes-forward   src/help/containers.md    inline   kubectl port-forward
+kubernetes-tokens    src/help/containers.md    sh       kubectl create secret generic web-access
+kubernetes-endpoint  src/help/containers.md    inline   KEVA_ENDPOINT=
+kubernetes-curl      src/help/containers.md    inline   curl -K web.access
+kubernetes-volume    src/help/containers.md    inline   kubectl delete pvc/
+kubernetes-grow      src/help/containers.md    inline   replicas: 5
+kubernetes-shrink    src/help/containers.md    sh       keva remove keva-4
+kubernetes-upgrade   src/help/containers.md    sh       keva status --strict
+backup-cronjob       src/help/containers.md    yaml     kind: CronJob
+kubernetes-backup    src/help/containers.md    sh       kubectl apply -f backup.yml
+restore-job          src/help/containers.md    yaml     name: keva-restore
+kubernetes-restore   src/help/containers.md    sh       kubectl create -f restore.yml
 cluster-settings     src/help/members.md       toml     address='192.0.2.11'
 cluster-secret       src/help/members.md       console  keva token --config-file keva.toml root root.access
 start-service        src/help/members.md       sh       keva.toml keva.secret /etc/keva

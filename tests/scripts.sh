@@ -271,7 +271,7 @@ change_is_noticed() {
 # shellcheck disable=SC2016 # for sed
 case_a_block_of_the_help_must_exist_exactly_once() {
     commit_tier_is references
-    env -C "$ROOT" cp -r --parents README.md src/help tests/{doors,drill,hosts,packages,shared_disk,fresh.sh,installed.sh} "$PWD"
+    env -C "$ROOT" cp -r --parents README.md src/help tests/{doors,drill,engines,hosts,packages,shared_disk,fresh.sh,installed.sh} "$PWD"
     ends_with 0 .ci/run
 
     change_is_noticed src/help/disks.md 's/keva check/keva verify/' 'check-files: src/help/disks.md has 0 matches'

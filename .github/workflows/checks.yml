@@ -110,12 +110,16 @@ jobs:
           - job: compatibility
             stages: upgrade-between semver posix
           - job: clusters
-            stages: chaos package-faults web-servers libraries hosts manifests patroni
+            stages: chaos package-faults web-servers libraries hosts patroni
+          - job: container engines
+            stages: manifests
+            # The engines need control groups with controllers, which the container's own group cannot pass on.
+            options: --cgroupns host
     name: night, ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm
       # The stage "powercut" creates loop devices, which appear only in the host's /dev.
-      options: --privileged --init --volume /dev:/dev
+      options: --privileged --init --volume /dev:/dev ${{ matrix.options }}
     steps:
       - uses: actions/checkout@v6
         with:

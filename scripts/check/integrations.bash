@@ -69,11 +69,24 @@ check_doors() {
 }
 
 check_manifests() {
-    require 'the files for Kubernetes and Compose' network-namespace dnsmasq openssl
-    use_test_program
-    tests/hosts/pods.sh
-    require 'the syntax of these files' kube-apiserver etcd docker-compose
-    tests/hosts/manifests.sh
+    local subject='the files for Kubernetes and Compose' reason
+    require "$subject" network-namespace
+    if ! reason=$(tests/engines/can_run.sh); then skip_stage "$subject were NOT tried: $reason" container-host; fi
+    require "$subject" container-engines iptables musl-gcc openssl objdump docker-compose kubelet etcd coredns
+    PATH=$FETCHED/engines/usr/bin:$FETCHED/engines/usr/sbin:$PATH
+    default_to_test_program
+    with_releases try_engines "${RELEASES[-1]}"
+}
+
+# try_engines COMMIT PROGRAM: the first rolling update starts from that release.
+try_engines() {
+    local images=$TARGET/package/engines
+    rm -rf -- "$images"
+    # The caller tests the result, so bash would go on after a failure.
+    scripts/package.sh --program "$KEVA_BIN" --out "$images" &&
+        scripts/package.sh --program "$2" --out "$images/older" &&
+        git show "$1:scripts/package/kubernetes.yml" >"$images/older/kubernetes.yml" &&
+        IMAGES=$images tests/engines/run.sh
 }
 
 # Its packages are not installed here, because that would start a database server.

@@ -7,7 +7,8 @@ readonly FETCHED=$TARGET/programs
 readonly SEMVER_CHECKS_VERSION=0.51.0
 # The programs that Debian does not have, and their packages at conda-forge.
 declare -rA CONDA_PACKAGES=(
-    [actionlint]=actionlint [docker-compose]=docker-compose [etcd]=etcd [kube-apiserver]=kubernetes [terraform]=terraform [tofu]=opentofu
+    [actionlint]=actionlint [coredns]=coredns [docker-compose]=docker-compose [etcd]=etcd [kubelet]=kubernetes
+    [terraform]=terraform [tofu]=opentofu
 )
 
 # can_check SUBJECT NEED...: fetches what is missing. If that fails, it reports the check as skipped, and fails.
@@ -51,6 +52,7 @@ fetch() {
         ;;
     cargo-semver-checks) may_install && build_semver_checks ;;
     age | age-keygen | caddy | nginx | pebble | prometheus | promtool | restic) unpack "$1" ;;
+    container-engines) unpack_engines ;;
     haproxy) unpack haproxy && install_libraries_of haproxy ;;
     # That package has only the command, and a timer that renews this machine's certificates. The code is in another.
     certbot) install_packages python3-certbot && unpack certbot ;;
@@ -65,6 +67,7 @@ advice_for() {
     python-tools:) echo 'that needs python3-venv and PyPI' ;;
     javascript-tools:) echo 'that needs npm and its registry' ;;
     web-frameworks: | socket-libraries:) echo 'that needs PyPI and the registry of npm' ;;
+    container-engines:) echo "that needs Debian's packages" ;;
     cargo-semver-checks:) echo 'install it: cargo install --locked cargo-semver-checks' ;;
     *) echo "install it: $(install_command "$(packages_of "$1")")" ;;
     esac
@@ -77,6 +80,21 @@ unpack() (
     rm -f -- ./*.deb
     { apt-get download "$package" || { apt-get update && apt-get download "$package"; }; } >/dev/null 2>&1 &&
         dpkg-deb --fsys-tarfile "$package"_*.deb | tar -x --wildcards "./usr/*bin/$1"
+)
+
+# Takes Docker, containerd and their helpers out of Debian's packages, into $FETCHED/engines. Installing them would start
+# daemons, and change the firewall.
+unpack_engines() (
+    packages=(docker.io containerd runc containernetworking-plugins)
+    if [[ -d $FETCHED/engines ]]; then return 0; fi
+    may_install && has apt-get && cd -- "$FETCHED" || return 1
+    rm -rf -- ./*.deb engines.new
+    apt-get update >/dev/null 2>&1
+    # Since Debian 13, the client is in a package of its own.
+    if apt-cache show docker-cli 2>/dev/null | grep -q '^Filename:'; then packages+=(docker-cli); fi
+    apt-get download "${packages[@]}" >/dev/null 2>&1 || return 1
+    for package in "${packages[@]}"; do dpkg-deb --extract "$package"_*.deb engines.new || return 1; done
+    install_libraries_of docker.io && install_libraries_of runc && mv engines.new engines
 )
 
 # For a package that was just unpacked.
