@@ -46,6 +46,8 @@ spec:
   # The first pod cannot become ready without the others. With this policy, an update stops a pod even while another one is
   # down: apply changes as "Upgrade in Kubernetes" in keva help containers says.
   podManagementPolicy: Parallel
+  # kube-proxy applies at most one change a second. It must be done with the new pod when the next one stops.
+  minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: keva}
   template:
@@ -101,8 +103,8 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: clients}
             # A new pod has a new address, and CoreDNS caches the old one for 30 seconds. The next pod must not stop earlier,
-            # or all three names can lead to old addresses. Not minReadySeconds: evictions ignore that, and so do updates
-            # of parallel pods before Kubernetes 1.34.
+            # or all three names can lead to old addresses. minReadySeconds cannot ensure that: evictions ignore it, and so do
+            # updates of parallel pods before Kubernetes 1.34.
             initialDelaySeconds: 35
             periodSeconds: 5
             timeoutSeconds: 6
