@@ -257,7 +257,7 @@ TEXT
 step_compose() {
     write_compose_file always
     run_excerpt compose-install "$(compose_edits)
-        / create)\$/!d"
+        / -p stack create/!d"
     write_compose_file no
     excerpt compose-unit | sed "$(compose_edits)" >"$UNITS/stack.service"
     run_excerpt compose-install "$(compose_edits)
