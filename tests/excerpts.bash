@@ -67,6 +67,7 @@ kubernetes-shrink    src/help/containers.md    sh       keva remove keva-4
 kubernetes-upgrade   src/help/containers.md    sh       keva status --strict
 backup-cronjob       src/help/containers.md    yaml     kind: CronJob
 kubernetes-backup    src/help/containers.md    sh       kubectl apply -f backup.yml
+kubernetes-backup-now src/help/containers.md   sh       kubectl create job backup-now
 restore-job          src/help/containers.md    yaml     name: keva-restore
 kubernetes-restore   src/help/containers.md    sh       kubectl create -f restore.yml
 cluster-settings     src/help/members.md       toml     address='192.0.2.11'

@@ -228,6 +228,10 @@ case_restore() {
     excerpt backup-cronjob >backup.yml
     excerpt restore-job >restore.yml
     run_excerpt kubernetes-backup
+    # Without a backup, the volumes must stay.
+    fails run_excerpt kubernetes-restore 's/--timeout=5m/--timeout=20s/'
+    all_serve 3
+    run_excerpt kubernetes-backup-now
     ask put after-the-backup lost
 
     run_excerpt kubernetes-restore
@@ -236,6 +240,5 @@ case_restore() {
     # The tokens are restored too, and the backups continue.
     wait_until prints green run_excerpt kubernetes-curl
     prints false kubectl get cronjob/keva-backup --output 'jsonpath={.spec.suspend}'
-    kubectl create job next-backup --from=cronjob/keva-backup
-    kubectl wait --for=condition=complete --timeout=2m job/next-backup
+    run_excerpt kubernetes-backup-now
 }
