@@ -82,6 +82,7 @@ def pass_through_faults(fault: Fault) -> None:
     with leaving(fault, "a crash of the container") as host:
         host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
     # A host whose start has failed stays sick until its unit is restarted.
+    await_state(fault.services, host, "sick")
     host.run(f"systemctl restart keva-{STACK}")
     with leaving(fault, "a partition") as host:
         host.isolate()
