@@ -111,6 +111,7 @@ mod role;
 mod snapshot;
 pub(crate) mod snapshot_sender;
 pub mod storage;
+mod storage_error;
 mod suspicion;
 mod transfer;
 pub mod types;

@@ -7,7 +7,7 @@ use crate::raft::members::Configuration;
 use crate::raft::progress::Progress;
 use crate::raft::raft::Raft;
 use crate::raft::role::Role;
-use crate::raft::storage::Storage;
+use crate::raft::storage::{Storage, lost_entry};
 use crate::raft::types::{Index, NodeId, RoleName, Term};
 
 impl<S: Storage> Raft<S> {
@@ -26,6 +26,11 @@ impl<S: Storage> Raft<S> {
     #[must_use]
     pub fn into_storage(self) -> S {
         self.storage
+    }
+
+    /// The index of the committed entry that the log lacks, if its disk has lost the end: see [`lost_entry`].
+    pub(crate) fn lost_index(&self) -> Option<Index> {
+        lost_entry(&self.storage).map(|entry| entry.index)
     }
 
     /// This node's ID.

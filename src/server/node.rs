@@ -13,7 +13,6 @@ use crate::net::source::Source;
 use crate::peer::greeting::FileFaults;
 use crate::peer::{PeerEvent, Peers};
 use crate::raft::message::Envelope;
-use crate::raft::storage::lost_entry;
 use crate::replica::io::{NodeStorage, ReplicaStatus, Reply, StorageError};
 use crate::replica::replica::Replica;
 use crate::server::client::ClientContext;
@@ -351,7 +350,7 @@ impl<S: NodeStorage> Node<S> {
             has_lost_files: raft.storage().has_lost_files(),
             is_directory_replaced: raft.storage().is_directory_replaced(),
             has_unusable_certificate: self.has_unusable_certificate,
-            lost_index: lost_entry(raft.storage()).map(|entry| entry.index),
+            lost_index: raft.lost_index(),
         };
         self.peers.set_file_faults(self.now, faults);
         self.peers.send_reports(self.now, raft.role(), raft.is_disk_full());

@@ -20,6 +20,7 @@ pub(crate) mod renewals;
 mod safety;
 mod snapshots;
 pub(crate) mod stream;
+mod survivable;
 mod ttl;
 pub(crate) mod versions;
 pub(crate) mod waits;
