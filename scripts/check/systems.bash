@@ -90,7 +90,7 @@ check_demo() {
 check_drill() {
     skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
     DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \
-        scripts/drill.sh --faults compose,compose-group,compose-moves --minutes 0
+        scripts/drill.sh --faults compose,compose-group,compose-crash,compose-moves --minutes 0
 }
 
 check_shared-disk() { skip_on_code_3 'a shared disk was NOT tried under faults; see above' scripts/shared-disk.sh; }

@@ -89,6 +89,7 @@ LONG: Faults = {
     "drain": monitored.drain,
     "compose": compose.run_alone,
     "compose-group": compose.run_in_group,
+    "compose-crash": compose.crash_container,
     "compose-moves": compose.move_often,
     "standbys-dead": monitored.stop_standbys,
     "standbys-sick": monitored.sicken_standbys,

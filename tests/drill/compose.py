@@ -79,11 +79,6 @@ def pass_through_faults(fault: Fault) -> None:
     move(fault)
     with leaving(fault, "a kill") as host:
         host.run(f"systemctl kill --kill-who=main --signal=KILL keva-{STACK}")
-    with leaving(fault, "a crash of the container") as host:
-        host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
-    # A host whose start has failed stays sick until its unit is restarted.
-    await_state(fault.services, host, "sick")
-    host.run(f"systemctl restart keva-{STACK}")
     with leaving(fault, "a partition") as host:
         host.isolate()
     host.connect()
@@ -127,6 +122,15 @@ def run_in_group(fault: Fault) -> None:
         fault.services.observer.sensors[host.name, STACK_MOUNT] = partial(has_mount, host)
     with installed(fault, "compose_group", (STACK, STACK_ADDRESS, STACK_MOUNT)):
         pass_through_faults(fault)
+
+
+def crash_container(fault: Fault) -> None:
+    with installed(fault, "compose", (STACK,)):
+        with leaving(fault, "a crash of the container") as host:
+            host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
+        # A host whose start has failed stays sick until its unit is restarted.
+        await_state(fault.services, host, "sick")
+        host.run(f"systemctl restart keva-{STACK}")
 
 
 def move_often(fault: Fault) -> None:
