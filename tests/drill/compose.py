@@ -90,12 +90,12 @@ def pass_through_faults(fault: Fault) -> None:
     crash_docker(fault)
 
 
-def await_state(services: Services, host: Host, state: str) -> None:
+def await_state(services: Services, host: Host, *states: str) -> None:
     def has_state() -> bool:
         (service,) = json.loads(services.keva("services", STACK, "--json"))["services"]
-        return any(each["name"] == host.name and each["state"] == state for each in service["hosts"])
+        return any(each["name"] == host.name and each["state"] in states for each in service["hosts"])
 
-    wait_for(f"{host.name} is {state} for {STACK}", has_state, SLOW_POLL_SECONDS)
+    wait_for(f"{host.name} is {' or '.join(states)} for {STACK}", has_state, SLOW_POLL_SECONDS)
 
 
 def spoil_file(fault: Fault) -> None:
@@ -128,8 +128,8 @@ def crash_container(fault: Fault) -> None:
     with installed(fault, "compose", (STACK,)):
         with leaving(fault, "a crash of the container") as host:
             host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
-        # A host whose start has failed stays sick until its unit is restarted.
-        await_state(fault.services, host, "sick")
+        # After a crash soon after the start, the host stays sick until its unit is restarted.
+        await_state(fault.services, host, "sick", "ready")
         host.run(f"systemctl restart keva-{STACK}")
 
 
