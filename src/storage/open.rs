@@ -138,7 +138,7 @@ impl<D: Directory> LogStorage<D> {
         let mut log = Log::new(maker, segments, term_index, spare);
         let hints = Hints::open(&log, snapshots.last().index, &slot);
         if will_run {
-            refuse_lone_loss(&log, &snapshots, &hints)?;
+            refuse_lone_loss(&log, &snapshots, &hints, slot.owner)?;
         }
 
         let report = start.settle(&mut log, &mut snapshots, repair)?;
@@ -153,6 +153,7 @@ fn refuse_lone_loss<D: Directory>(
     log: &Log<D>,
     snapshots: &Snapshots<D>,
     hints: &Hints<D>,
+    own_id: NodeId,
 ) -> Result<(), StorageError> {
     let Some(damage) = hints.lost_tail(log) else { return Ok(()) };
     let entry = match log.configuration_index(log.last_index()) {
@@ -160,7 +161,9 @@ fn refuse_lone_loss<D: Directory>(
         None => first_entry(snapshots.first_chunk()?),
     };
     let configuration = entry.and_then(|entry| Configuration::decode(entry.payload()).ok());
-    if configuration.is_none_or(|configuration| configuration.members().len() > 1) {
+    let Some(configuration) = configuration else { return Ok(()) };
+    // A new node that has only the start of the log may know of one member, which is the founder.
+    if configuration.members().iter().any(|member| member.id != own_id) {
         return Ok(());
     }
     Err(StorageError::Refused(format!(

@@ -149,9 +149,14 @@ fn an_entry_of_a_later_term_replaces_a_hint_with_a_higher_index() {
 
 /// The damaged disk of a node whose snapshot lists it and `others` further members.
 fn damaged_member(others: u64) -> SimDisk {
+    damaged_node(|own_id| (1..=others).map(NodeId).chain([own_id]).collect())
+}
+
+/// The damaged disk of a node whose snapshot lists the members that `ids` returns for the node's own ID.
+fn damaged_node(ids: impl Fn(NodeId) -> Vec<NodeId>) -> SimDisk {
     let (disk, mut storage) = hinted_node(1, 1);
-    let ids = (1..=others).map(NodeId).chain([storage.node_id()]);
-    let configuration = Configuration::new(ClusterId(7), None, ids.map(|id| member(id, 1_000)).collect());
+    let members = ids(storage.node_id()).into_iter().map(|id| member(id, 1_000)).collect();
+    let configuration = Configuration::new(ClusterId(7), None, members);
     let mut content = Vec::new();
     encode_entry(id(1, 1), EntryKind::Configuration, &configuration.encode(), &mut content);
     take_snapshot(&mut storage, id(1, 1), &content, false).unwrap();
@@ -167,6 +172,12 @@ fn only_a_node_without_other_members_refuses_and_keeps_the_torn_bytes() {
     let log = disk.bytes(FIRST);
     assert!(refusal(&disk).contains("keva recover --working-directory"));
     assert!(disk.bytes(FIRST) == log, "the start has changed the log");
+}
+
+#[test]
+fn a_new_node_that_knows_only_the_founder_starts() {
+    let disk = damaged_node(|_| vec![NodeId(1)]);
+    assert_eq!(lost_entry(&must_open(&disk, 2)), Some(id(1, 2)));
 }
 
 #[test]
