@@ -78,11 +78,11 @@ fn is_detach_option(word: &str) -> bool {
 
 /// The words after the container client, if this step of a script has one. `sudo` or `env` may come before it.
 fn client_arguments(step: &str) -> Option<Vec<&str>> {
-    let mut words = step.split([' ', '=']);
+    let mut words = step.split([' ', '=']).filter(|word| !word.is_empty()).peekable();
     let mut previous = "";
     while let Some(word) = words.next() {
-        // A directory or a user may have such a name too.
-        if is_container_client(word) && !matches!(previous, "cd" | "-u") {
+        // A directory, a user or the last argument of another program may have such a name too.
+        if is_container_client(word) && !matches!(previous, "cd" | "-u") && words.peek().is_some() {
             return Some(words.collect());
         }
         previous = word;
@@ -121,8 +121,10 @@ mod tests {
             ("/usr/bin/docker exec app worker", "", Loose),
             ("/usr/bin/docker attach db", "", Loose),
         ]);
-        let two_steps = service(&["/bin/echo starting", "/usr/bin/docker compose up -d"], ONESHOT);
-        assert_eq!(judge_containers(&two_steps), Loose);
+        let start = "/usr/bin/docker compose up -d";
+        for steps in [["/bin/echo starting", start], [start, "/bin/echo done"]] {
+            assert_eq!(judge_containers(&service(&steps, ONESHOT)), Loose, "{steps:?}");
+        }
     }
 
     #[test]
@@ -164,10 +166,11 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_or_a_user_is_no_client() {
+    fn a_directory_a_user_or_an_argument_is_no_client() {
         assert_verdicts(&[
             ("/bin/sh -c cd /opt/docker && ./app start", "", Unused),
             ("/usr/bin/sudo -u docker app run", "", Unused),
+            ("/usr/bin/wg-quick up docker", ONESHOT, Unused),
         ]);
     }
 }
