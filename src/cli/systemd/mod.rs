@@ -1,6 +1,7 @@
 //! Requests to systemd, the service manager of the host.
 
 pub(super) mod start_links;
+pub(super) mod start_order;
 pub(super) mod systemctl;
 pub(super) mod unit;
 pub(super) mod unit_file;

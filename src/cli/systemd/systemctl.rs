@@ -1,6 +1,5 @@
 //! Runs the program `systemctl`. For root, it reaches systemd even without D-Bus, as late in a shutdown.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
@@ -30,24 +29,6 @@ impl<'a> Systemctl<'a> {
                 "systemctl has shown no state of {name}; check that systemd runs on this host"
             ))
         })
-    }
-
-    /// Whether one of the `units` starts after `target`, directly or through other units.
-    pub(in crate::cli) fn is_any_after(self, units: &[String], target: &str) -> Result<bool, Failure> {
-        let mut known = BTreeSet::from_iter(units.iter().cloned());
-        let mut unread = units.to_vec();
-        while !unread.is_empty() {
-            let mut arguments = vec!["show", "--property=ActiveState,After", "--"];
-            arguments.extend(unread.iter().map(String::as_str));
-            let output = self.run(&arguments)?;
-            unread =
-                output.split("\n\n").filter_map(Unit::parse).flat_map(|unit| unit.list("After")).collect();
-            if unread.iter().any(|name| name == target) {
-                return Ok(true);
-            }
-            unread.retain(|name| known.insert(name.clone()));
-        }
-        Ok(false)
     }
 
     /// Runs a request that waits for no unit, and returns its standard output.

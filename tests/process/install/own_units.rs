@@ -3,6 +3,7 @@
 use super::host::BootedHost;
 
 const SLEEPER: &str = "[Service]\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n";
+const DATA_MOUNT: &str = "[Mount]\nWhat=tmpfs\nWhere=/data\nType=tmpfs\n";
 
 /// `--unit own` is refused while `file` exists, even for an installed group. If the file comes later, the group keeps running, with a warning.
 fn check_hazard(host: &BootedHost, file: &str, text: &str, message: &str) {
@@ -154,9 +155,12 @@ fn an_alias_stays_valid() {
 fn at_a_shutdown_a_member_stops_before_the_service_that_it_needs() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("shutdown.target", "[Unit]\nDefaultDependencies=no\n");
+    // As on a real host, the engine starts after the group's mount only through a target.
+    host.add_unit("local-fs.target", "[Unit]\n");
+    host.add_unit("data.mount", DATA_MOUNT);
     host.add_unit(
         "engine.service",
-        "[Service]\nRemainAfterExit=yes\nExecStop=sh -c 'echo engine >>/stops'\n",
+        "[Unit]\nAfter=local-fs.target\n[Service]\nRemainAfterExit=yes\nExecStop=sh -c 'echo engine >>/stops'\n",
     );
     host.add_unit(
         "own.service",
@@ -169,6 +173,51 @@ fn at_a_shutdown_a_member_stops_before_the_service_that_it_needs() {
         "[Unit]\nAfter=engine.service\n\
          [Service]\nRemainAfterExit=yes\nExecStop=sh -c 'until test -e /stopping; do sleep 0.1; done'\n",
     );
-    host.run("systemctl start user; keva service install web --unit own");
+    host.run("systemctl start user; keva service install web --unit /data --unit own");
+    host.run("systemctl show --property After local-fs.target | grep data.mount");
+    host.run("keva service install web --unit /data --unit own");
     assert_eq!(host.run("systemctl start shutdown.target; cat /stops"), "own\nengine\n");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_unlisted_unit_that_needs_the_disk_does_not_wait_for_the_wrapper() {
+    let Some(host) = BootedHost::start() else { return };
+    host.add_unit("data.mount", DATA_MOUNT);
+    host.add_unit("db.service", &format!("[Unit]\nRequiresMountsFor=/data\n{SLEEPER}"));
+    host.add_unit("pool.service", &format!("[Unit]\nRequires=db.service\nAfter=db.service\n{SLEEPER}"));
+    host.add_unit("engine.service", SLEEPER);
+    let needs = "db.service pool.service engine.service";
+    host.add_unit("own.service", &format!("[Unit]\nRequires={needs}\nAfter={needs}\n{SLEEPER}"));
+    host.run("keva service install web --unit /data --unit own");
+
+    let order = host.run("systemctl show --property After keva-web");
+    let is_earlier = ["db.service", "pool.service", "engine.service"].map(|unit| order.contains(unit));
+    assert_eq!(is_earlier, [false, false, true], "{order}");
+    host.run("systemctl stop keva-web");
+    assert_eq!(host.outcome("keva get web/lock").0, 1);
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_enabled_unit_after_a_late_group_gets_the_line_that_ends_the_cycle() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web --unit app 2>&1";
+    host.add_unit("other.service", &format!("[Unit]\nAfter=keva-web.service\n{SLEEPER}"));
+    host.add_unit("own.service", SLEEPER);
+    host.run("systemctl enable other own");
+    assert!(!host.run(install).contains("other.service"));
+
+    let line = "[Unit]\nAfter=multi-user.target\n";
+    host.add_unit("app.service.d/late.conf", line);
+    for _ in ["changed", "unchanged"] {
+        let output = host.run(install);
+        assert!(output.contains("edit other.service, and add After=multi-user.target"), "{output}");
+        assert!(!output.contains("own.service"), "{output}");
+    }
+
+    host.add_unit("other.service.d/override.conf", line);
+    assert!(!host.run(install).contains("other.service"));
+    host.run("systemctl stop keva-web; systemctl start multi-user.target keva-web other");
+    assert_eq!(host.run("systemctl is-active keva-web other"), "active\nactive\n");
 }

@@ -1,6 +1,5 @@
 //! Collects what the rules for groups need to know, and describes the guards.
 
-use std::collections::BTreeSet;
 use std::env;
 use std::path::PathBuf;
 
@@ -8,12 +7,13 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::disks::device_of;
 use crate::cli::lock::group::hazards::find_hazards;
+use crate::cli::lock::group::order::{WrapperOrder, describe_boot_cycles};
 use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name};
 use crate::cli::systemd::start_links::start_links;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::kind_of;
 use crate::cli::systemd::unit_file::last_value;
-use crate::cli::systemd::{BOOT_TARGET, unit_path};
+use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
 
 /// What the installation of a group must do, and tell the user.
@@ -25,7 +25,7 @@ pub(in crate::cli) struct Inspection {
     pub(in crate::cli) guards: Vec<(PathBuf, String)>,
     /// Likely mistakes, which are shown when the service changes.
     pub(in crate::cli) warnings: Vec<String>,
-    /// What can lose data, or run the service on two hosts. It is shown at every installation.
+    /// What can lose data, run the service on two hosts, or break the boot. It is shown at every installation.
     pub(in crate::cli) dangers: Vec<String>,
     /// The directories whose users are killed if they block a stop.
     pub(in crate::cli) mount_points: Vec<String>,
@@ -33,10 +33,7 @@ pub(in crate::cli) struct Inspection {
     pub(in crate::cli) running: Vec<String>,
     /// The links with which the units start at boot.
     pub(in crate::cli) start_links: Vec<PathBuf>,
-    /// The other services and mounts after which the group's services start.
-    pub(in crate::cli) dependencies: BTreeSet<String>,
-    /// Whether a unit starts only after [`BOOT_TARGET`].
-    pub(in crate::cli) is_late: bool,
+    pub(in crate::cli) order: WrapperOrder,
 }
 
 /// The file of the guard that a service gives to a unit.
@@ -73,6 +70,7 @@ pub(super) fn inspect(
     let mut inspection = Inspection {
         warnings: facts.warnings(has_check),
         dangers: facts.unprotected_disks(),
+        order: WrapperOrder::read(&facts, systemctl)?,
         ..Inspection::default()
     };
     for member in &facts.members {
@@ -88,18 +86,14 @@ pub(super) fn inspect(
         inspection.units.push(name.to_owned());
         inspection.guards.push((guard_path(service, name), guard_text(service, member)));
         inspection.mount_points.extend(unit.mount_point().map(String::from));
-        if unit.is_service() {
-            let earlier = unit.list("After").into_iter().filter(|name| !facts.lists(name));
-            inspection
-                .dependencies
-                .extend(earlier.filter(|name| matches!(kind_of(name), "service" | "mount")));
-        }
         if !unit.is_down() {
             inspection.running.push(name.to_owned());
         }
         inspection.start_links.extend(start_links(unit, systemctl)?);
     }
-    inspection.is_late = systemctl.is_any_after(&inspection.units, BOOT_TARGET)?;
+    if inspection.order.is_late {
+        inspection.dangers.extend(describe_boot_cycles(&facts, systemctl)?);
+    }
     Ok(inspection)
 }
 

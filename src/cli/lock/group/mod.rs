@@ -8,8 +8,8 @@
 //! | the runner | It is the lock's command. It creates `held`, and starts, watches and stops the units |
 //! | the stop command | It repeats the stop after the runner has exited, and so proves that the lock may be released |
 //!
-//! Before that, `inspection` reads the units. `rules`, `hazards` and `containers` decide whether they can form a group, and
-//! `warnings` and `disks` advise the user.
+//! Before that, `inspection` reads the units. `rules`, `hazards` and `containers` decide whether they can form a group.
+//! `order` places the wrapper's unit among the others, and `warnings` and `disks` advise the user.
 
 pub(crate) mod command;
 mod containers;
@@ -17,6 +17,7 @@ mod directory;
 mod disks;
 mod hazards;
 pub(in crate::cli) mod inspection;
+mod order;
 mod rules;
 mod runner;
 mod stop;

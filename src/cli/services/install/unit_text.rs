@@ -94,12 +94,12 @@ fn ordering(request: &InstallRequest, group: &Inspection) -> String {
         // Clients of network storage, such as open-iscsi, stop after this target.
         earlier.push("remote-fs-pre.target");
     }
-    if group.is_late {
+    if group.order.is_late {
         // Otherwise that target would wait for this unit. At such a cycle, systemd drops one of the jobs by chance.
         earlier.push(BOOT_TARGET);
     }
     // Keva's stop of a member lifts that member's own order. At a shutdown, Docker would otherwise stop beside it.
-    for dependency in &group.dependencies {
+    for dependency in &group.order.dependencies {
         if !earlier.contains(&dependency.as_str()) {
             earlier.push(dependency);
         }
