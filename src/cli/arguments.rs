@@ -16,7 +16,7 @@ use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::names::warn_of_empty_prefix;
-use crate::cli::terminal::parser_error::one_line;
+use crate::cli::terminal::parser_error::{describe_unexpected_value, one_line};
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 
@@ -445,6 +445,9 @@ fn usage_line(error: &clap::Error, word: &str) -> String {
         Some(name) => format!("keva {name} --help"),
         None => String::from("keva --help"),
     };
+    if let Some(text) = command.and_then(|name| describe_unexpected_value(error, name)) {
+        return format!("{text}; see {help}");
+    }
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(surplus)) = error.get(ContextKind::InvalidArg)
         && let Some(advice) = position_advice(surplus, command)

@@ -1,4 +1,5 @@
-//! No message quotes a token or a secret, in whichever option, variable or setting the user has put it.
+//! No message quotes a token or a secret, in whichever option, variable or setting the user has put it. Nor does one
+//! quote a value that was to be stored.
 
 use std::path::Path;
 
@@ -87,5 +88,41 @@ fn the_content_of_a_file_is_called_that() {
             let errors = check(directory.path(), &words, &[(variable, &text)], &hidden);
             assert!(errors.contains(variable) && errors.contains("instead of its path"), "{errors}");
         }
+    }
+}
+
+/// The beginning of each command line whose next word is a value to store.
+fn lines_before_a_value() -> Vec<Vec<String>> {
+    let mut lines = Vec::new();
+    for command in command_line().get_subcommands() {
+        if command.get_positionals().any(|argument| argument.get_id() == "value") {
+            lines.push(vec![command.get_name().to_owned(), String::from("key")]);
+        }
+    }
+    assert_eq!(lines.len(), 2, "put and hold");
+    lines.push(["service", "install", "web", "hold", "key"].map(String::from).to_vec());
+    lines
+}
+
+#[test]
+fn as_a_value_to_store() {
+    let directory = tempfile::tempdir().expect("a scratch directory");
+    let key = "-----BEGIN SAMPLE KEY-----\nc2FtcGxl\n-----END SAMPLE KEY-----";
+    for line in lines_before_a_value() {
+        let line: Vec<&str> = line.iter().map(String::as_str).collect();
+        for (value, hidden) in [
+            (&[key][..], "SAMPLE"),
+            (&["-Xmx512m"], "-X"),
+            (&["--password=sesame"], "sesame"),
+            (&["--c2FtcGxl"], "c2FtcGxl"),
+            (&["--opensesameopensesameopensesame"], "sesame"),
+            (&["open", "sesame"], "sesame"),
+        ] {
+            let errors = check(directory.path(), &[&line, value].concat(), &[], hidden);
+            assert!(errors.contains("put -- before"), "{line:?} {value:?}: {errors}");
+        }
+
+        let errors = check(directory.path(), &[&line[..], &["sesame", "--tll=1m"]].concat(), &[], "sesame");
+        assert!(errors.contains("'--tll'") && errors.contains("'--ttl'"), "{errors}");
     }
 }

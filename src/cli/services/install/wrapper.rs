@@ -20,7 +20,7 @@ use crate::cli::lock::once::Once;
 use crate::cli::lock::{Lock, UNIT_ARGUMENT};
 use crate::cli::options::TIMEOUT_DEFAULT;
 use crate::cli::services::install::options::InstallOptions;
-use crate::cli::terminal::parser_error::one_line;
+use crate::cli::terminal::parser_error::{describe_unexpected_value, one_line};
 use crate::client::Client;
 use crate::services::Kind;
 
@@ -55,10 +55,8 @@ impl Wrapper {
         let definition = wrappers.find_subcommand(&line[0]).expect("the line names a wrapper").clone();
         let refuse = |error| {
             let name = definition.get_name();
-            Failure::usage(format!(
-                "{}; see keva service install --help, and keva {name} --help",
-                one_line(&error)
-            ))
+            let text = describe_unexpected_value(&error, name).unwrap_or_else(|| one_line(&error));
+            Failure::usage(format!("{text}; see keva service install --help, and keva {name} --help"))
         };
 
         let parser = wrappers.mut_subcommands(InstallOptions::augment_args);
