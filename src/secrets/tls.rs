@@ -47,8 +47,11 @@ const NOT_A_CA: &str = "its certificate claims to be a CA; if it has signed itse
 const OTHER_AUTHORITY: &str = "another CA with the same name has signed it; get the current CA, as with keva ca after \
      a rotation, or give --access-file";
 /// Advice for a certificate that no setting of the client can make acceptable.
-const REISSUE: &str = "give the node another certificate: one for servers, of X.509 version 3, that its CA has signed \
-     with SHA-256 or later";
+const REISSUE: &str = "give the node a certificate without that fault: one for servers, of X.509 version 3. Each CA of \
+     its chain must sign with SHA-256 or SHA-384, and have a P-256, P-384, Ed25519 or RSA key of 2048 to 8192 bits";
+/// Advice for a certificate that lacks the name which the client has dialled.
+const OTHER_NAME: &str = "name the node in --endpoint as the subjectAltName of its certificate does, or issue that \
+     again with this name in subjectAltName; the common name does not count";
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
      update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
@@ -187,7 +190,7 @@ fn advice_without_pins(reason: &CertificateError) -> &'static str {
     match reason {
         CertificateError::UnknownIssuer => NAME_AUTHORITY,
         CertificateError::BadSignature => OTHER_AUTHORITY,
-        NotValidForNameContext { .. } => "name the node in --endpoint with a host name from its certificate",
+        NotValidForNameContext { .. } => OTHER_NAME,
         ExpiredContext { .. } => "give the node a new certificate, or correct this host's clock",
         NotValidYetContext { .. } => "correct this host's clock, or wait until the certificate is valid",
         _ if claims_to_be_authority(reason) => NOT_A_CA,
@@ -427,6 +430,7 @@ mod tests {
             advice(&trusted, |own| own.extended_key_usages.push(rcgen::ExtendedKeyUsagePurpose::ClientAuth)),
             REISSUE
         );
+        assert!(advice(&trusted, |own| own.subject_alt_names.clear()).contains("in subjectAltName"));
         assert!(advice(&trusted, |own| own.not_before = rcgen::date_time_ymd(4000, 1, 1)).contains("clock"));
     }
 
