@@ -398,7 +398,9 @@ fn status(cluster: &mut Cluster, shell: &Shell) {
     assert!(columns[1] == "follower" && columns[6] == "up" && columns[7] != "-", "the leader knows: {text}");
     assert_eq!(row(&text, dead)[6], "down", "{text}");
     cluster.node(leader).kill();
-    let text = shell.fail(&["status"], 1, "1 of 3 nodes are connected, and");
+    let advice = "1 of 3 nodes are connected, and the cluster needs 2 to work: start the others, or check why they \
+                  cannot reach each other. Until then, keva get --stale can read. If they are lost, see keva help recovery";
+    let text = shell.fail(&["status"], 1, advice);
     assert_eq!((&*row(&text, leader)[6], &*row(&text, follower)[6]), ("down", "up"), "{text}");
     cluster.node(follower).kill();
     assert_eq!(shell.fail(&["status", "--timeout", "100ms"], 1, "refused"), "");

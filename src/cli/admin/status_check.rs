@@ -169,7 +169,8 @@ fn explain(failure: Failure, cluster: &ClusterView) -> Failure {
 
     Failure::not_served(format!(
         "{connected} of {} nodes are connected, and the cluster needs {needed} to work: start the others, or \
-         check why they cannot reach each other",
+         check why they cannot reach each other. Until then, keva get --stale can read. If they are lost, see \
+         keva help recovery",
         cluster.members.len()
     ))
 }

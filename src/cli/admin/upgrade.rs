@@ -42,7 +42,7 @@ impl Upgrade {
         print_line(format!(
             "the cluster has format level {level}: its nodes cannot go back to a release without that level\n\
              clients can renew keys without writing to the disk, wait in line for locks, and share slots\n\
-             from now on, replaced and deleted values are kept: see keva history and keva undo"
+             replaced and deleted values are kept, unless the history is off: see keva history and keva undo"
         ))
     }
 }

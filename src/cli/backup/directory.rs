@@ -78,6 +78,7 @@ impl Amount {
 enum Difference {
     OtherCluster,
     NoKeys,
+    OnlyExpiringKeys,
     LowerRevision,
     MuchSmaller,
 }
@@ -113,8 +114,10 @@ impl Summary {
         };
         if before.keys == 0 {
             None
-        } else if now.keys == 0 {
+        } else if self.data.keys == 0 {
             Some(Difference::NoKeys)
+        } else if now.keys == 0 {
+            Some(Difference::OnlyExpiringKeys)
         } else if !self.has_same_cluster(older) {
             Some(Difference::OtherCluster)
         } else if self.revision < older.revision {
@@ -145,6 +148,7 @@ impl Difference {
         match self {
             Difference::OtherCluster => "is from another cluster than",
             Difference::NoKeys => "has no keys, unlike",
+            Difference::OnlyExpiringKeys => "has only keys with a time to live, unlike",
             Difference::LowerRevision => "has a lower revision than",
             Difference::MuchSmaller => "is much smaller than",
         }
@@ -155,7 +159,10 @@ impl Difference {
         match self {
             Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
             Difference::NoKeys => {
-                "Was the cluster emptied or replaced? Locks and reports of services do not count as keys."
+                "Was the cluster emptied or replaced? Reports of services do not count as keys."
+            }
+            Difference::OnlyExpiringKeys => {
+                "Was the cluster replaced, or were its other keys deleted by mistake?"
             }
             Difference::LowerRevision => "Was the cluster emptied or replaced?",
             Difference::MuchSmaller => "Were keys deleted by mistake?",

@@ -14,7 +14,7 @@ use crate::cli::backup::snapshot_file::SnapshotFile;
 use crate::cli::backup::stopped_node::{Founded, SavedKey, StoppedNodes};
 use crate::cli::bulk::in_use::{InUse, probe, skipped_tool_keys};
 use crate::cli::bulk::origin::Origin;
-use crate::cli::bulk::report::{Task, warn_if_ping};
+use crate::cli::bulk::report::{RestoredPings, Task};
 use crate::cli::bulk::writer::write_keys;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
@@ -178,10 +178,11 @@ impl Restore {
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
+        let mut pings = RestoredPings::default();
         let lines = self.key_lines();
         let mut keys = lines.map(|line| {
             let line = line?;
-            warn_if_ping(&line);
+            pings.add(&line);
             saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
@@ -190,6 +191,7 @@ impl Restore {
         let Founded { identity, revision } =
             stopped.found(directory, identity, last_revision, &saved.tokens, &mut keys)?;
 
+        pings.finish();
         saved.report_restored();
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as \

@@ -11,7 +11,7 @@ use crate::cli::terminal::output::{has_colours, print, warn};
 use crate::client::Client;
 use crate::client::transaction::Operation;
 
-/// The maximum number of warnings that name skipped keys.
+/// The maximum number of warnings that name skipped keys. The same limit applies separately to restored pings.
 const WARNINGS_MAX: u64 = 100;
 /// The maximum number of warnings about keys that are created with a time to live. The same limit applies separately to
 /// overwritten keys that had one.
@@ -67,13 +67,35 @@ pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision
     }
 }
 
-/// Warns if the restore of this key may make an overdue job look healthy.
-pub(crate) fn warn_if_ping(line: &Operation) {
-    if Origin::of_line(line) == Origin::Ping {
-        warn(&format!(
-            "if {} is the ping of a job, its time counts from now; check whether that job is overdue",
-            line.key
-        ));
+/// The pings that a restore has written. Each may make an overdue job look healthy.
+#[derive(Default)]
+pub(crate) struct RestoredPings {
+    count: u64,
+}
+
+impl RestoredPings {
+    /// Counts the key if it is a ping, and warns of it.
+    pub(crate) fn add(&mut self, line: &Operation) {
+        if Origin::of_line(line) != Origin::Ping {
+            return;
+        }
+        self.count += 1;
+        if self.count <= WARNINGS_MAX {
+            warn(&format!(
+                "if {} is the ping of a job, its time counts from now; check whether that job is overdue",
+                line.key
+            ));
+        }
+    }
+
+    /// Prints the total for the warnings that were left out.
+    pub(crate) fn finish(&self) {
+        if self.count > WARNINGS_MAX {
+            let unnamed = self.count - WARNINGS_MAX;
+            warn(&format!(
+                "{unnamed} more keys may each be the ping of a job; keva services shows those jobs"
+            ));
+        }
     }
 }
 
@@ -92,6 +114,7 @@ pub(super) struct WriteTally {
     revived: u64,
     /// The number of keys that had a time to live when they were overwritten.
     overwritten_expiring: u64,
+    pings: RestoredPings,
     /// The skipped directories of running tools that a warning has named already. Each gets only one warning.
     named_directories: BTreeSet<String>,
 }
@@ -132,6 +155,7 @@ impl WriteTally {
         if unnamed > 0 {
             warn(&format!("{unnamed} more keys with a time to live are affected in the same way"));
         }
+        self.pings.finish();
         self.written
     }
 
@@ -139,7 +163,7 @@ impl WriteTally {
     fn count_created(&mut self, line: &Operation) {
         self.written += 1;
         if self.task.may_have_old_pings {
-            warn_if_ping(line);
+            self.pings.add(line);
         }
         if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
             return;

@@ -212,7 +212,8 @@ fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data(age: Age) {
     assert_eq!(host.run("delete k").0, 0);
     for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore --merge backups"] {
         let (code, _, stderr) = host.run(line);
-        assert!(code == 0 && stderr.contains("has no keys, unlike backups/keva-000001"), "{line}: {stderr}");
+        let warning = "has only keys with a time to live, unlike backups/keva-000001";
+        assert!(code == 0 && stderr.contains(warning), "{line}: {stderr}");
     }
     assert_eq!(host.listing(), "1 3");
 }

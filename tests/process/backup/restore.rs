@@ -327,3 +327,16 @@ test_on_both_ages!(
     a_dry_run_tells_what_a_restore_with_a_prefix_does,
     a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live,
 );
+
+#[test]
+fn many_pings_are_counted_and_not_all_named() {
+    let cluster = Cluster::start(1);
+    let ping = |number| format!(r#"{{"put":"_services/job{number:03}/host","value":"26h"}}"#);
+    let lines: Vec<String> = (0..150).map(ping).collect();
+    write_backup(&cluster, 150, &lines.iter().map(String::as_str).collect::<Vec<_>>());
+    for line in ["restore saved", "restore --working-directory new saved"] {
+        let (_, errors) = run(&cluster, line);
+        assert_eq!(errors.matches("_services/job").count(), 100, "{errors}");
+        assert!(errors.contains("50 more keys"), "{errors}");
+    }
+}
