@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.
-pub(super) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
+pub(crate) const FLAPPING_GAP_MAX_S: u64 = 15 * 60;
 /// The shortest time for which a host counts as flapping (failing repeatedly) after its last failure. A monitor waits
 /// longer than this before it alerts, so a short burst of failures causes no alert.
 const FLAPPING_TIME_MIN_S: u64 = 3 * 60;

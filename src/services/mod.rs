@@ -40,7 +40,7 @@ pub use self::facts::{
     CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OpenRun, Ping, Reason,
     Record, Report, ReportedState,
 };
-pub(crate) use self::facts::{LONG_RUN_S, address_checksum};
+pub(crate) use self::facts::{FLAPPING_GAP_MAX_S, LONG_RUN_S, address_checksum};
 pub(crate) use self::failed_start::{HostRuns, counts_failed_start};
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
 pub(crate) use self::keys::host_of;

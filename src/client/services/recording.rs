@@ -4,7 +4,7 @@ use std::mem;
 
 use crate::client::host::BootTime;
 use crate::client::services::own_status::{OwnCall, OwnEnd, OwnStatus};
-use crate::services::{End, JobCall, JobRecord, OpenRun, Reason, Record, Report};
+use crate::services::{End, FLAPPING_GAP_MAX_S, JobCall, JobRecord, OpenRun, Reason, Record, Report};
 
 /// The pause between two writes of a host's record and report while its service is in a crash loop.
 const CRASH_LOOP_PAUSE_S: u64 = 60;
@@ -74,6 +74,9 @@ impl Recording<'_> {
         if let Some(run) = record.open_run.take_if(|run| !others.contains(&run.process))
             && run.process != self.process
         {
+            if self.is_killed_repeatedly(record) {
+                record.on_failure(self.clock.second);
+            }
             record.on_vanished(run);
         }
         // Another process of this host has taken this one for dead.
@@ -97,6 +100,21 @@ impl Recording<'_> {
             }
             record.active_at = Some(self.clock.second);
         }
+    }
+
+    /// Whether a run that has vanished counts as a failure. It does if the run before it has vanished too, and began
+    /// recently and since this host's boot. So a power cut never counts, but a memory limit that kills the wrapper
+    /// at each start does. Other hosts would otherwise pass the lock back to this one for ever.
+    fn is_killed_repeatedly(&self, record: &Record) -> bool {
+        // Of other wrappers, a host may run several at once, and each takes the others for dead at its start.
+        if !self.status.candidacy.yields {
+            return false;
+        }
+        let Some(End { reason: Reason::Vanished, began_at: Some(began_at), .. }) = record.last_end else {
+            return false;
+        };
+        let booted_at = self.clock.second_at(BootTime::default());
+        began_at >= booted_at && self.clock.second.saturating_sub(began_at) <= FLAPPING_GAP_MAX_S
     }
 
     fn revision(&self) -> Option<u64> {
@@ -256,13 +274,38 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_kill_nor_a_slow_first_check_is_a_failure() {
+    fn neither_a_single_kill_nor_a_slow_first_check_is_a_failure() {
         let mut record = Record { has_failed_start: true, ..Record::new(Kind::Lock) };
         record.open_run = Some(OpenRun { process: String::from("killed"), began_at: None, revision: None });
         let mut status = started(0, ReportedState::Starting);
         status.fall_sick(at(1), Reason::CheckFailed);
         assert!(write(&mut record, &status, 1));
         assert!(!record.has_failed_start && record.failures.is_empty(), "{record:?}");
+    }
+
+    /// The number of failures after runs that began at these times have vanished, each within ten seconds.
+    fn failures_after_kills(starts: &[u64], booted_at: u64, yields: bool) -> usize {
+        let mut record = Record::new(Kind::Lock);
+        for &began_at in starts {
+            let process = String::from("killed");
+            record.open_run = Some(OpenRun { process, began_at: Some(began_at), revision: None });
+            let second = began_at + 10;
+            let clock = NodeClock { second, read_at: at(second.saturating_sub(booted_at)) };
+            let mut status = OwnStatus::new(clock.read_at, Kind::Lock, true);
+            status.candidacy.yields = yields;
+            Recording { status: &status, process: "own", clock, recorded_ends: 0 }.add_to(&mut record, &[]);
+        }
+        record.failures.len()
+    }
+
+    #[test]
+    fn a_kill_is_a_failure_only_soon_after_another_one_in_the_same_boot() {
+        assert_eq!(failures_after_kills(&[100], 0, true), 0);
+        assert_eq!(failures_after_kills(&[100, 200, 300], 0, true), 2);
+        assert_eq!(failures_after_kills(&[100, 990], 0, true), 1);
+        assert_eq!(failures_after_kills(&[100, 991], 0, true), 0, "over 15 minutes");
+        assert_eq!(failures_after_kills(&[100, 200], 101, true), 0, "a power cut between the runs");
+        assert_eq!(failures_after_kills(&[100, 200, 300], 0, false), 0, "slots, or another wrapper");
     }
 
     #[test]

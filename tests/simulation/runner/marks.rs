@@ -379,6 +379,7 @@ marks! {
     DrainedHostServed: "drained host served as the last resort",
     PreferredHostServed: "worker settled on the preferred host",
     WorkerMoved: "worker stayed on the chosen host",
+    KilledHostPassedOver: "worker left a host after three runs whose wrapper was killed",
     HostDrained: "worker stayed away from a drained host that had restarted",
 
     // Situations of the corpus. Some need particular faults, so `--marks` does not expect them.

@@ -78,10 +78,12 @@ impl Service {
         }
     }
 
-    fn program_faults(self) -> [Condition; 3] {
+    fn program_faults(self, has_ranks: bool) -> &'static [Condition] {
+        use Condition::{Fails, Hangs, KillsUnit, LacksProgram};
         match self {
-            Service::Worker => [Condition::Fails, Condition::Hangs, Condition::LacksProgram],
-            Service::Job | Service::Operator => [Condition::Fails, Condition::Hangs, Condition::KillsUnit],
+            Service::Worker if has_ranks => &[Fails, Hangs, LacksProgram, KillsUnit],
+            Service::Worker => &[Fails, Hangs, LacksProgram],
+            Service::Job | Service::Operator => &[Fails, Hangs, KillsUnit],
         }
     }
 }
@@ -226,7 +228,8 @@ impl Services {
         }
 
         let may_fail = service == Service::Job || self.may_worker_fail;
-        let program_fault = rng.choice(service.program_faults()).expect("there are some");
+        let program_fault =
+            *rng.choice(service.program_faults(self.setup.has_ranks)).expect("there are some");
         let host_fault = rng.choice(HOST_FAULTS).expect("there are some");
         let choice = rng.u32(..9);
         for unit in units {

@@ -9,7 +9,7 @@ use keva::services::{Marks, Record, folder_of};
 use super::leftovers::Occupation;
 use super::operator::Order;
 use super::unit::{Condition, Unit};
-use super::wrapper::Outcome;
+use super::wrapper::{Outcome, ProcessFacts};
 use super::{SECOND_US, Service};
 use crate::cluster::world::World;
 use crate::runner::marks::Mark;
@@ -21,6 +21,8 @@ const SETTLED_US: u64 = 20 * SECOND_US;
 const SETTLING_US_MAX: u64 = 150 * SECOND_US;
 /// The time for the last commands. It is less than the minute for which a host in a crash loop holds a report back.
 const WAIT: Duration = Duration::from_secs(45);
+/// By the manual, a host that is killed at each start loses the worker after this many runs.
+const KILLED_RUNS_MAX: usize = 3;
 
 impl World {
     /// See the module documentation. The nodes of `core` are healthy and up to date.
@@ -41,6 +43,9 @@ impl World {
         // A drain may rightly pass over a host that has failed.
         if self.workers().into_iter().all(is_flawless) {
             self.try_last_order(holder);
+            if !self.services().setup.is_bare {
+                self.kill_each_start_of_holder();
+            }
         } else {
             self.move_to_each_repaired_host();
         }
@@ -128,6 +133,28 @@ impl World {
         }
     }
 
+    /// Each start on the active host kills its wrapper, and all other hosts are drained. They pass the lock back to that
+    /// host until it counts as flapping.
+    fn kill_each_start_of_holder(&mut self) {
+        let holder = self.settle();
+        for host in (0..self.workers().len()).filter(|host| *host != holder) {
+            self.expect_success(Goal::Drain, host);
+        }
+        let killed_before = killed_runs(self.workers()[holder]);
+        self.for_each_unit(|unit, env| {
+            if unit.host == holder && unit.service == Service::Worker {
+                unit.set_condition(env, Condition::KillsUnit);
+            }
+        });
+        self.settle();
+
+        let killed = killed_runs(self.workers()[holder]) - killed_before;
+        assert!(killed <= KILLED_RUNS_MAX, "a host gets the worker for {killed} killed runs");
+        if killed == KILLED_RUNS_MAX {
+            self.env.mark(Mark::KilledHostPassedOver);
+        }
+    }
+
     fn move_to_each_repaired_host(&mut self) {
         for host in 0..self.workers().len() {
             let unit = self.workers()[host];
@@ -175,7 +202,18 @@ impl World {
     }
 }
 
-/// Whether the worker has never failed on this host.
+fn killed_runs(unit: &Unit) -> usize {
+    unit.past().filter(|facts| facts.outcome() == Some(Outcome::Killed)).count()
+}
+
+/// Whether the worker has never failed on this host. A second tenure that ends without a report can count as a failure.
 fn is_flawless(unit: &Unit) -> bool {
-    !unit.past().any(|facts| matches!(facts.outcome(), Some(Outcome::Failed | Outcome::FailedToStart)))
+    let mut past: Vec<ProcessFacts> = unit.past().collect();
+    if past.iter().any(|facts| matches!(facts.outcome(), Some(Outcome::Failed | Outcome::FailedToStart))) {
+        return false;
+    }
+    // The newest process still runs.
+    past.pop();
+    let has_vanished = |facts: &&ProcessFacts| facts.has_reporter && facts.kill_at > 0 && !facts.is_end_sent;
+    past.iter().filter(has_vanished).count() < 2
 }

@@ -42,7 +42,7 @@ pub(super) enum Condition {
     /// A worker fails its check, and a job does not end.
     Hangs,
     LacksProgram,
-    /// The unit dies during its next run, as for lack of memory.
+    /// The unit dies during each run, as for lack of memory. A worker is started again, and a job is not.
     KillsUnit,
 }
 
@@ -236,7 +236,11 @@ impl Unit {
             self.advance(env, process);
         }
         if self.processes.iter().any(|process| process.wrapper.lock().condition == Condition::Dead) {
-            self.set_condition(env, Condition::Dead);
+            if self.service == Service::Worker {
+                self.kill(env);
+            } else {
+                self.set_condition(env, Condition::Dead);
+            }
         }
         self.advance_links(env);
 

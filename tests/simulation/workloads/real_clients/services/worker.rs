@@ -28,6 +28,8 @@ const TTL: Duration = Duration::from_secs(6);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A bad command looks well for this long.
 const CRASH_AFTER: Duration = Duration::from_secs(1);
+/// A command that gets its wrapper killed needs this long for that.
+const KILL_AFTER: Duration = Duration::from_secs(3);
 /// By the manual, a failure within this time is a failed start.
 const START_TIME: Duration = Duration::from_secs(10);
 /// How often a tenure advances after the loss of its lock.
@@ -302,6 +304,8 @@ impl<'a> Holding<'a> {
             self.end_command(now, Reason::Signal, Outcome::Stopped);
         } else if must_crash || condition == Condition::Fails && self.granted_at + CRASH_AFTER <= now {
             self.end_command(now, Reason::Exited { code: 3 }, self.failure(now));
+        } else if condition == Condition::KillsUnit && self.granted_at + KILL_AFTER <= now {
+            self.wrapper.lock().condition = Condition::Dead;
         } else if self.health.due_at() <= now && condition == Condition::Hangs {
             self.health.on_failure(now);
             self.facts.is_sick = self.health.is_sick();
