@@ -41,6 +41,13 @@ pub(crate) fn unguarded() -> Client {
 
 /// A client of a node that knows the callers of this module.
 pub(crate) fn guarded(anonymous: Option<Rights>) -> Client {
+    let client = Client::with(guarded_context(anonymous));
+    client.context.set_date(EIGHT_S);
+    client
+}
+
+/// The settings of such a node.
+pub(crate) fn guarded_context(anonymous: Option<Rights>) -> Rc<ClientContext> {
     let tokens = [
         (ADMIN, Rights::all()),
         (WEB, rights(&[], &["app/", "terraform/"])),
@@ -52,9 +59,7 @@ pub(crate) fn guarded(anonymous: Option<Rights>) -> Client {
     let tokens = tokens.map(|(caller, rights)| (caller.hash(), caller.0.to_owned(), rights));
     let access = Access::guarded(tokens, anonymous, None);
     let hosts = HostNames::new(&["h"], &[]);
-    let client = Client::with(Rc::new(ClientContext { access, hosts, ..ClientContext::default() }));
-    client.context.set_date(EIGHT_S);
-    client
+    Rc::new(ClientContext { access, hosts, ..ClientContext::default() })
 }
 
 /// The name of a token. A target that does not start with a slash is below `/v1/storage/`.

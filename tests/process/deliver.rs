@@ -3,6 +3,7 @@
 mod env;
 mod files;
 mod interruptions;
+mod model;
 mod outages;
 mod reloads;
 mod rollouts;

@@ -82,6 +82,7 @@ mod stored_services;
 mod strangers;
 #[cfg(target_os = "linux")]
 mod system;
+mod time_limits;
 #[cfg(feature = "tls")]
 mod tls;
 mod upgrade;

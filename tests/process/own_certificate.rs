@@ -1,11 +1,12 @@
 //! Nodes with the operator's certificates. tests/hosts/own_certificate.sh has the cases that need host names.
 
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
 
 use crate::access::{GUARDED, bearer};
 use crate::lost_disks::await_status;
@@ -13,11 +14,16 @@ use crate::program::{change_config, keva, outcome, read, write};
 use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::stop;
+use support::loopback::LoopbackAddress;
+use support::preload::build_library;
+use support::relay::Relays;
 
 /// A validity period, in hours from now.
 type Hours = Range<i64>;
 
 const LONG: Hours = -2_000..2_000;
+/// A name that the certificates of all nodes have.
+const SHARED_NAME: &str = "keva.invalid";
 
 fn pem(label: &str, der: &[u8]) -> String {
     format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64.encode(der))
@@ -70,7 +76,8 @@ impl Site {
         let (issuer, issuer_key) = authority("intermediate", intermediate_hours);
         let intermediate = issuer.signed_by(&issuer_key, &self.root).expect("the key can sign");
         let key = KeyPair::generate().expect("a key");
-        let own = parameters(&self.cluster.ip().to_string(), own_hours);
+        let mut own = parameters(&self.cluster.ip().to_string(), own_hours);
+        own.subject_alt_names.push(SanType::DnsName(SHARED_NAME.try_into().expect("a valid name")));
         let own = own.signed_by(&key, &Issuer::new(issuer, issuer_key)).expect("the key can sign");
 
         let chain = pem("CERTIFICATE", own.der()) + &pem("CERTIFICATE", intermediate.der());
@@ -122,6 +129,43 @@ fn the_strict_status_fails_while_clients_refuse_a_follower() {
 
     site.cluster.node(2).pause();
     assert!(!site.succeed("status --wait 4m").contains("certificate"), "a node that hangs shows none");
+}
+
+/// C code that resolves each name to the addresses `FIRST` and `SECOND`.
+const TWO_ADDRESSES: &str = r#"
+#define _GNU_SOURCE
+#include <dlfcn.h>
+#include <netdb.h>
+#include <stdlib.h>
+
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **list) {
+    __typeof__(getaddrinfo) *resolve = dlsym(RTLD_NEXT, "getaddrinfo");
+    int error = resolve(getenv("FIRST"), service, hints, list);
+    return error ? error : resolve(getenv("SECOND"), service, hints, &(*list)->ai_next);
+}
+"#;
+
+#[test]
+fn the_status_inspects_each_address_of_a_name() {
+    let mut site = Site::start(3);
+    site.renew_last(-100..-1, LONG);
+    let first = site.cluster.client_address(0);
+    let second = LoopbackAddress::take();
+    let mut relays = Relays::default();
+    relays.add(0, 2, SocketAddr::from((second.ip(), first.port())), site.cluster.client_address(2));
+
+    let mut command = keva(site.cluster.directory());
+    command.args([
+        "status",
+        "--strict",
+        "--timeout=4m",
+        &format!("--endpoint={SHARED_NAME}:{}", first.port()),
+    ]);
+    command.env("SSL_CERT_FILE", "ca.pem").env("KEVA_ACCESS_FILE", "root.access");
+    command.env("LD_PRELOAD", build_library(site.cluster.directory(), TWO_ADDRESSES));
+    command.env("FIRST", first.ip().to_string()).env("SECOND", second.ip().to_string());
+    let (code, _, errors) = outcome(&mut command);
+    assert!(code == 1 && errors.contains(&format!("({}) has expired", second.ip())), "{errors}");
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! When forgotten values leave the files of a node, and what that costs. The node is alone, on a simulated disk.
+//! When forgotten values leave the files of a node, and what that costs. The node is the only voter, on a simulated disk.
 
 use keva::kv::command::{Command, Write};
-use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS};
+use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::members::{LEVEL, Member};
+use keva::raft::message::{Envelope, Message};
 use keva::raft::storage::{NodeStorage, Storage};
 use keva::replica::io::{Outcome, Request, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
@@ -11,6 +12,7 @@ use keva::util::time::Millis;
 use crate::cluster::{ELECTION_TIMEOUT_MS, attributed, config_among, node};
 use support::commands::{forget, op_get, put, when};
 use support::members::voters;
+use support::memory_storage::MemoryStorage;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{SMALL_SEGMENT_BYTES, SimStorage, must_open};
 
@@ -23,19 +25,25 @@ struct Host {
     now: Millis,
     level: u16,
     snapshot_log_bytes: u64,
+    /// The messages that the node has sent, until a test takes them.
+    sent: Vec<Envelope>,
 }
 
 impl Host {
     fn start(disk: SimDisk, level: u16, snapshot_log_bytes: u64) -> Host {
+        Host::start_beside(Vec::new(), disk, level, snapshot_log_bytes)
+    }
+
+    fn start_beside(others: Vec<Member>, disk: SimDisk, level: u16, snapshot_log_bytes: u64) -> Host {
         let mut storage = must_open(&disk, disk.operations());
         storage.start_helper(std::sync::Arc::new(|| {})).expect("the disk is sound");
         let mut founders = voters(1, ELECTION_TIMEOUT_MS);
         founders.level = level;
         let own = Member { process_id: storage.process_id(), ..founders.members()[0].clone() };
-        let founders = founders.with_members(vec![own]);
+        let founders = founders.with_members([vec![own], others].concat());
         let config = ReplicaConfig { snapshot_log_bytes, ..config_among(node(1), founders) };
         let replica = Replica::new(config, storage, Millis(0)).expect("the disk is sound");
-        let mut host = Host { disk, replica, now: Millis(0), level, snapshot_log_bytes };
+        let mut host = Host { disk, replica, now: Millis(0), level, snapshot_log_bytes, sent: Vec::new() };
         host.run_seconds(2);
         host
     }
@@ -57,8 +65,9 @@ impl Host {
     /// Returns the outcome of the request that ended in this turn.
     fn turn(&mut self) -> Option<Outcome> {
         self.replica.handle_deadline(self.now).expect("the disk is sound");
-        self.replica.drain_immediate(self.now, &mut Vec::new()).expect("the disk is sound");
+        self.replica.drain_immediate(self.now, &mut self.sent).expect("the disk is sound");
         let mut output = self.replica.sync(self.now).expect("the disk is sound");
+        self.sent.append(&mut output.messages);
         self.replica.prepare(1 << 20).expect("the disk is sound");
         while let Some((number, _)) = self.disk.waiting_work().pop() {
             self.disk.work(number);
@@ -110,6 +119,43 @@ fn a_forgotten_value_leaves_within_a_minute_and_no_turn_waits() {
     host.run_seconds(600);
     assert_eq!(host.disk.bytes_written(), written, "an idle node writes nothing");
     assert!(!host.replica.raft().storage().is_erasure_due());
+}
+
+#[test]
+fn a_peer_that_has_died_amid_a_snapshot_delays_no_erasure() {
+    let reader =
+        Member { votes: false, may_vote: false, ..voters(2, ELECTION_TIMEOUT_MS).members()[1].clone() };
+    let mut host = Host::start_beside(vec![reader.clone()], SimDisk::default(), LEVEL, u64::MAX);
+    host.write(attributed(put("app/db", SECRET)));
+    for number in 0..2 * SNAPSHOT_CHUNK_BYTES / 1_000 {
+        host.write(attributed(put(&format!("key{number}"), &"v".repeat(1_000))));
+    }
+    // This erasure replaces the log with a snapshot.
+    host.write(attributed(forget("key0")));
+    host.run_seconds(60);
+
+    let config = config_among(reader.id, host.replica.raft().configuration().clone());
+    let mut peer = Replica::new(config, MemoryStorage::default(), host.now).expect("memory works");
+    host.replica.handle_peer_connected(host.now, reader.id, reader.process_id);
+    for _ in 0..ELECTION_TIMEOUT_MS {
+        host.now = host.now.after(1);
+        host.turn();
+        for envelope in host.sent.drain(..) {
+            if !matches!(envelope.message, Message::InstallSnapshot { offset: 1.., .. }) {
+                peer.handle_envelope(host.now, envelope).expect("memory works");
+            }
+        }
+        let mut answers = peer.sync(host.now).expect("memory works").messages;
+        peer.drain_immediate(host.now, &mut answers).expect("memory works");
+        for envelope in answers {
+            host.replica.handle_envelope(host.now, envelope).expect("the disk is sound");
+        }
+    }
+    assert!(host.replica.raft().is_sending_snapshot(), "the peer has its first chunk");
+
+    host.write(attributed(forget("app/db")));
+    host.run_seconds(60);
+    assert!(!host.has_secret());
 }
 
 /// The next process does not apply the entry again, because a snapshot covers it.

@@ -9,6 +9,7 @@ use keva::config::{Config, LimitSettings};
 use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::metrics::StorageUse;
 use keva::raft::members::{self, Configuration, LEVEL};
+use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
 use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
@@ -82,13 +83,17 @@ fn start_node(
     context: &Rc<ClientContext>,
     level: u16,
     history_bytes: usize,
+    storage: MemoryStorage,
+    snapshot_log_bytes: u64,
 ) -> Node<MemoryStorage> {
     let own = node(1, "host1");
     let other = members::Member { votes: false, may_vote: false, ..node(2, "host2") };
     let mut founders = Configuration::new(ClusterId(7), None, vec![own.clone(), other]);
     founders.level = level;
+    let mut bootstrap = bootstrap(own.id, &founders);
+    bootstrap.own.process_id.incarnation = storage.incarnation();
     let config = ReplicaConfig {
-        bootstrap: bootstrap(own.id, &founders),
+        bootstrap,
         raft: RaftConfig {
             id: own.id,
             election_timeout_ms: own.wait_time_ms,
@@ -98,13 +103,13 @@ fn start_node(
             is_founding_unanimous: false,
         },
         digest: 0,
-        snapshot_log_bytes: u64::MAX,
+        snapshot_log_bytes,
         history_bytes,
         keys_per_turn: BatchSizes::default().keys,
     };
 
     let settings = Config::one_node(&own.name).unwrap();
-    let mut node = memory_node::start(now, &settings, config, MemoryStorage::default());
+    let mut node = memory_node::start(now, &settings, config, storage);
     node.context = Rc::clone(context);
     node.clients = Clients::new(Rc::clone(context), memory_node::CONNECTIONS_MAX);
     node
@@ -147,7 +152,7 @@ impl Client {
     fn start(level: u16, context: Rc<ClientContext>, history_bytes: usize) -> Client {
         let now = Millis(1_000);
         let mut client = Client {
-            node: start_node(now, &context, level, history_bytes),
+            node: start_node(now, &context, level, history_bytes, MemoryStorage::default(), u64::MAX),
             context,
             pipe: Pipe::default(),
             now,
@@ -159,6 +164,30 @@ impl Client {
         assert_eq!(client.revision(), 1, "the node leads, and the first write gets revision 2");
         client.reconnect();
         client
+    }
+
+    /// Starts the node again, with a new context. Its state comes from the log, or from a snapshot of all entries.
+    pub fn restart(&mut self, context: &Rc<ClientContext>, from_snapshot: bool) {
+        if from_snapshot {
+            let revision = self.revision();
+            self.replace_node(context, 1);
+            let replica = &mut self.node.replica;
+            replica.maintain().expect("memory works");
+            while replica.has_snapshot_to_write() {
+                replica.prepare(usize::MAX).expect("memory works");
+            }
+            let snapshot = replica.raft().storage().snapshot().expect("a snapshot was due");
+            assert!(snapshot.last.index.0 >= revision);
+        }
+        self.replace_node(context, u64::MAX);
+    }
+
+    fn replace_node(&mut self, context: &Rc<ClientContext>, snapshot_log_bytes: u64) {
+        let storage = self.node.replica.raft().storage().clone().crash();
+        self.node = start_node(self.now, context, LEVEL, HISTORY_BYTES_DEFAULT, storage, snapshot_log_bytes);
+        self.context = Rc::clone(context);
+        self.pass(2 * ELECTION_TIMEOUT_MS);
+        self.reconnect();
     }
 
     /// Continues on a new connection.

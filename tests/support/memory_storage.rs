@@ -109,7 +109,7 @@ impl MemoryStorage {
     /// Power off and on: only what was synced is left, and the start is counted.
     #[must_use]
     pub fn crash(mut self) -> MemoryStorage {
-        self.durable.incarnation = Incarnation(self.durable.incarnation.0 + 1);
+        self.durable.incarnation = Incarnation(self.incarnation().0 + 1);
         MemoryStorage { written: self.durable.clone(), draft: None, dirty: false, ..self }
     }
 

@@ -32,6 +32,10 @@ const LINES_PER_NODE_MAX: u64 = 5;
 /// Lines for each snapshot with which the full node catches up: it is full, has space and installs it, and the leader
 /// limits and frees the history. A loop earns none, because each snapshot must be newer than the last.
 const LINES_PER_INSTALL_MAX: u64 = 5;
+/// Lines of each node about a transfer of leadership, such as its new role and its new leader.
+const LINES_PER_TRANSFER_MAX: u64 = 3;
+/// The transfers that a full disk can rightly cause: to a node with `leads = false`, and from there on. A loop has more.
+const TRANSFERS_MAX: u64 = 2;
 /// Lines about another node that cannot be reached: its link broke, and dialling it fails.
 const LINES_PER_UNREACHABLE_MAX: u64 = 2;
 /// Most rounds of writes that may pass before the full node needs a snapshot.
@@ -129,6 +133,7 @@ impl World {
             LINES_PER_NODE_MAX * self.nodes.len() as u64 + LINES_PER_UNREACHABLE_MAX * unreachable;
         let installs = |world: &World| world.env.marks.count(Mark::SnapshotInstalled);
         let earlier_installs = installs(self);
+        let earlier_transfers = self.env.marks.count(Mark::Transferred);
         let last_index =
             |world: &World| world.is_running(full).then(|| world.replica(full).raft().last_index());
         let earlier_last_index = last_index(self);
@@ -145,7 +150,9 @@ impl World {
             {
                 own_snapshots.insert(draft.last);
             }
+            let transfers = (self.env.marks.count(Mark::Transferred) - earlier_transfers).min(TRANSFERS_MAX);
             let lines_max = lines_max
+                + LINES_PER_TRANSFER_MAX * transfers * core.len() as u64
                 + LINES_PER_INSTALL_MAX * (installs(self) - earlier_installs + own_snapshots.len() as u64);
             let bytes_max =
                 bytes_max + if last_index(self) > earlier_last_index { CATCH_UP_BYTES } else { 0 };

@@ -1,0 +1,138 @@
+//! A model of `/v1/terraform/NAME`, from the manual. Two users lock, save and unlock at random, while a third writes
+//! and deletes the state's keys.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use serde_json::json;
+
+use support::http::Client;
+
+const USERS: [&str; 2] = ["ann", "bob"];
+const LOCKS: [&str; 6] = ["LOCK ", "POST ", "PUT ", "LOCK /lock", "POST /lock", "PUT /lock"];
+const UNLOCKS: [&str; 5] = ["UNLOCK ", "DELETE ", "UNLOCK /lock", "DELETE /lock", "POST /unlock"];
+
+/// A user's name is also the ID of its lock.
+type User = &'static str;
+
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The first text is one of [`LOCKS`].
+    Lock(&'static str, User),
+    Unlock(&'static str, User),
+    /// `terraform force-unlock`, which may send an ID, but sends no `Who`.
+    ForceUnlock(Option<User>),
+    Save(Option<User>),
+    Destroy(Option<User>),
+    PutState,
+    /// A lock is written directly into the key `lock`.
+    PutLock(User),
+    DeleteKey(&'static str),
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let user = || prop::sample::select(&USERS[..]);
+    let id = || prop::option::weighted(0.8, user());
+    prop_oneof![
+        4 => (prop::sample::select(&LOCKS[..]), user()).prop_map(|(line, user)| Step::Lock(line, user)),
+        2 => (prop::sample::select(&UNLOCKS[..]), user()).prop_map(|(line, user)| Step::Unlock(line, user)),
+        1 => prop::option::of(user()).prop_map(Step::ForceUnlock),
+        4 => id().prop_map(Step::Save),
+        1 => id().prop_map(Step::Destroy),
+        1 => Just(Step::PutState),
+        1 => user().prop_map(Step::PutLock),
+        2 => prop::sample::select(&["state", "lock", "lock-id"][..]).prop_map(Step::DeleteKey),
+    ]
+}
+
+fn lock_of(user: User) -> String {
+    json!({"ID": user, "Who": format!("{user}@pc")}).to_string()
+}
+
+/// The three keys of a state. It is locked while `lock` exists, and `lock-id` says who may change it then.
+#[derive(Default, Debug)]
+struct Model {
+    state: Option<String>,
+    lock: Option<User>,
+    lock_id: Option<User>,
+}
+
+impl Model {
+    fn is_held_by(&self, id: Option<User>) -> bool {
+        if id.is_some() { self.lock.is_some() && self.lock_id == id } else { self.lock.is_none() }
+    }
+
+    fn set_holder(&mut self, user: Option<User>) {
+        self.lock = user;
+        self.lock_id = user;
+    }
+
+    /// Applies a step, and returns its status.
+    fn apply(&mut self, step: Step, value: &str) -> u16 {
+        match step {
+            Step::Lock(_, user) if self.lock.is_none() => self.set_holder(Some(user)),
+            Step::Lock(_, user) if self.lock != Some(user) => return 423,
+            Step::Unlock(_, user) | Step::ForceUnlock(Some(user)) if self.is_held_by(Some(user)) => {
+                self.set_holder(None);
+            }
+            Step::ForceUnlock(None) => self.set_holder(None),
+            Step::ForceUnlock(Some(_)) if self.lock.is_some() => return 409,
+            Step::Lock(..) | Step::Unlock(..) | Step::ForceUnlock(_) => {}
+            Step::Save(id) | Step::Destroy(id) if !self.is_held_by(id) => return 409,
+            Step::Save(_) | Step::PutState => self.state = Some(value.to_owned()),
+            Step::Destroy(_) | Step::DeleteKey("state") => self.state = None,
+            Step::PutLock(user) => self.lock = Some(user),
+            Step::DeleteKey("lock") => self.lock = None,
+            Step::DeleteKey(_) => self.lock_id = None,
+        }
+        200
+    }
+}
+
+fn send(client: &mut Client, step: Step, value: &str) -> u16 {
+    let with_id =
+        |method, id: Option<User>| format!("{method} {}", id.map_or(String::new(), |id| format!("?ID={id}")));
+    let (line, body) = match step {
+        Step::Lock(line, user) | Step::Unlock(line, user) => (line.to_owned(), lock_of(user)),
+        Step::ForceUnlock(Some(user)) => {
+            (String::from("UNLOCK "), json!({"ID": user, "Who": ""}).to_string())
+        }
+        Step::ForceUnlock(None) => (String::from("UNLOCK "), String::new()),
+        Step::Save(id) => (with_id("POST", id), value.to_owned()),
+        Step::Destroy(id) => (with_id("DELETE", id), String::new()),
+        Step::PutState => return client.tell("PUT", &key("state"), "", value).status,
+        Step::PutLock(user) => return client.tell("PUT", &key("lock"), "", &lock_of(user)).status,
+        Step::DeleteKey(name) => return client.tell("DELETE", &key(name), "", "").status,
+    };
+    let (method, rest) = line.split_once(' ').unwrap();
+    client.tell(method, &format!("/v1/terraform/home{rest}"), "", &body).status
+}
+
+fn key(name: &str) -> String {
+    format!("/v1/storage/key/terraform/home/{name}")
+}
+
+fn read(client: &mut Client, target: &str) -> Option<String> {
+    let answer = client.tell("GET", target, "", "");
+    if answer.status == 204 { None } else { Some(answer.text().to_owned()) }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 100,
+        rng_seed: RngSeed::Fixed(1),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn only_the_holder_of_the_lock_changes_a_state(steps in prop::collection::vec(step(), 1..30)) {
+        let mut client = Client::new();
+        let mut model = Model::default();
+        for (number, step) in steps.into_iter().enumerate() {
+            let value = format!("[{number}]");
+            prop_assert_eq!(send(&mut client, step, &value), model.apply(step, &value), "{:?}", step);
+            prop_assert_eq!(&read(&mut client, "/v1/terraform/home"), &model.state);
+            prop_assert_eq!(read(&mut client, &key("lock")), model.lock.map(lock_of));
+        }
+    }
+}
