@@ -14,7 +14,7 @@ use support::cluster::{Cluster, wait_until};
 const WAIT: Duration = Duration::from_secs(16);
 
 /// A command that asks its `keva` to stop, and then needs a second to exit.
-const SLOW_STOP: &str = "trap 'sleep 1; echo done; exit' TERM; kill $PPID; while :; do sleep 0.1; done";
+const SLOW_STOP: &str = "trap 'sleep 1; echo done; exit 0' TERM; kill $PPID; while :; do sleep 0.1; done";
 /// A command that ends when its check has passed.
 const AWAIT_CHECK: &str = "until test -e $KEVA_LOCK_KEY; do sleep 0.1; done; echo done";
 
