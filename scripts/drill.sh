@@ -32,7 +32,7 @@ Options:
 TEXT
 }
 
-packages=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3
+packages=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3,zsh
 # shellcheck source=/dev/null
 release=${DEBIAN_RELEASE:-$(. /etc/os-release && printf '%s' "${VERSION_CODENAME:-}")}
 # After Debian 12, docker.io has only the daemon.

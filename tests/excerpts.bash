@@ -15,7 +15,7 @@ store-nodes          README.md                 sh       ./workdir1
 store-session        README.md                 console  -X DELETE
 rollout-pull         README.md                 inline   keva pull nginx/
 first-secret         README.md                 line     keva secret keva.secret
-first-nodes          README.md                 sh       sudo apt install ./keva_VERSION_*.deb
+first-nodes          README.md                 sh       sudo apt install ./keva_VERSION_
 first-tokens         README.md                 sh       keva access add root
 first-address        README.md                 sh       keva service install address
 first-failover       README.md                 inline   sudo reboot
@@ -38,7 +38,7 @@ production-service   src/help/cluster.md       sh       sudo systemctl enable --
 production-tokens    src/help/cluster.md       sh       keva access add root
 reboot-check         src/help/cluster.md       sh       keva services --strict
 rolling-reboot       src/help/cluster.md       sh       /run/rebooting
-rolling-upgrade      src/help/cluster.md       sh       sudo apt install ./keva_VERSION_*.deb
+rolling-upgrade      src/help/cluster.md       sh       sudo apt install ./keva_VERSION_
 heartbeat-crontab    src/help/monitoring.md    text     curl -fsS URL
 monitor-token        src/help/monitoring.md    inline   keva access add monitor
 monitor-crontab      src/help/monitoring.md    text     sh monitor.sh services
@@ -50,7 +50,7 @@ add-secret           src/help/rotation.md      line     $ keva secret --rotate k
 drop-secret          src/help/rotation.md      line     $ sed -i '\$d' keva.secret
 secret-to-nodes      src/help/rotation.md      sh       sudo systemctl restart keva
 update-access-files  src/help/rotation.md      line     $ for name in root web backup; do keva access add \$name --secret-file keva.secret; done
-files-to-services    src/help/rotation.md      sh       /etc/keva-*.access
+files-to-services    src/help/rotation.md      sh       keva-*.access
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 three-containers     src/help/containers.md    inline   -f scripts/package/compose.yml
 secret-containers    src/help/containers.md    sh       compose.secret.yml up

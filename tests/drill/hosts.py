@@ -123,6 +123,10 @@ class Host:
     def set_up(self, step: str) -> None:
         self.run(f"{SETUP} {step}")
 
+    def invocation(self, unit: str) -> str:
+        """The ID that systemd gives each start of a unit."""
+        return self.run(f"systemctl show --value --property InvocationID {unit}")
+
     def own_network(self) -> set[str]:
         """The addresses and routes, without the floating addresses."""
         found = set()

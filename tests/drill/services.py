@@ -122,16 +122,45 @@ class Services:
         # The addresses and routes of each host, before it had Keva.
         self.networks: dict[Host, set[str]] = {}
 
-    def follow_readme(self) -> None:
-        """From bare hosts to a first failover. With a wrong password, the loop must stop at host1."""
-        administrator = self.administrator
-        first = self.hosts[0]
-        administrator.run("first_secret")
-        refused = administrator.attempt("first_nodes", "wrong")
+    def expect_starts(self, step: str, expected: list[Host]) -> None:
+        """Runs a step of the administrator, which must start or restart exactly these nodes."""
+        before = {host: host.invocation("keva") for host in self.hosts}
+        output = self.administrator.run(step)
+        started = [host.name for host in self.hosts if host.invocation("keva") != before[host]]
+        names = [host.name for host in expected]
+        if started != names:
+            raise Failure(f"the step {step} has started the nodes {started}, instead of {names}:\n{output}")
+
+    def start_nodes(self) -> None:
+        """README's loop runs with a wrong password, with names that no host resolves, and then correctly."""
+        self.administrator.run("first_secret")
+        refused = self.administrator.attempt("first_nodes", "wrong")
         if refused.code == 0 or "host2" in refused.output:
             raise Failure(f"the loop goes on after a wrong password:\n{refused.output}")
-        for step in ("first_nodes", "first_tokens", "first_address"):
-            administrator.run(step)
+        self.administrator.run("first_nodes_with_aliases")
+        self.expect_starts("first_nodes", self.hosts)
+        self.administrator.run("first_tokens")
+
+    def repeat_first_loop(self) -> None:
+        """An unchanged loop restarts no node. With one node down, a restart would end the majority."""
+        self.expect_starts("first_nodes", [])
+        last = self.hosts[-1]
+        last.run("systemctl stop keva")
+        self.expect_starts("first_nodes", [last])
+
+    def run_loops_without_services(self) -> None:
+        """These loops look for the files of services, and zsh stops at a pattern without a match."""
+        self.expect_starts("upgrade_without_services", self.hosts)
+        self.administrator.run("files_without_services")
+
+    def follow_readme(self) -> None:
+        """From bare hosts to a first failover."""
+        administrator = self.administrator
+        first = self.hosts[0]
+        self.start_nodes()
+        self.repeat_first_loop()
+        self.run_loops_without_services()
+        administrator.run("first_address")
         self.await_holder(ADDRESS)
 
         since = time.time()

@@ -5,6 +5,8 @@ set -euo pipefail
 source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 
 readonly EXAMPLES=/usr/share/doc/keva/examples UNITS=/etc/systemd/system
+# The drill has only one version.
+readonly REINSTALL='s/apt install/apt reinstall -y/'
 
 # scp -p FILE... HOST:
 scp() {
@@ -120,19 +122,31 @@ vrrp_instance drill {
 TEXT
 }
 
-# The administrator works at the fourth host, as in a clone in which the package is built.
+# add_foreign_package DIRECTORY: the package for a host of another architecture, without a program.
+add_foreign_package() {
+    local version architecture=arm64
+    if [[ $(dpkg --print-architecture) == arm64 ]]; then architecture=amd64; fi
+    version=$(dpkg-deb --field /srv/keva_*.deb Version)
+    mkdir -p /tmp/foreign/DEBIAN
+    dpkg-deb --field /srv/keva_*.deb | sed "s/^Architecture: .*/Architecture: $architecture/" >/tmp/foreign/DEBIAN/control
+    dpkg-deb --build /tmp/foreign "$1/keva_${version%%+*}_$architecture.deb"
+}
+
+# The administrator works at the fourth host, as in a clone in which the packages are built.
 step_workplace() {
     write_names
     echo "127.0.0.1 $HOSTNAME" >>/etc/hosts
     dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
     install -D -t /srv/host1/target/package /srv/keva_*.deb
+    add_foreign_package /srv/host1/target/package
     printf '%s\n' 'Host host?' 'User admin' 'StrictHostKeyChecking accept-new' | install -D -m 600 /dev/stdin /root/.ssh/config
     ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
     cp /root/.ssh/id_ed25519.pub /srv
 }
 
 step_account() {
-    useradd --create-home --shell /bin/bash --groups sudo admin
+    local -A shells=([host1]=zsh [host2]=dash [host3]=bash)
+    useradd --create-home --shell "/bin/${shells[$HOSTNAME]}" --groups sudo admin
     echo 'admin:correct horse' | chpasswd
     install -D -m 644 /srv/id_ed25519.pub ~admin/.ssh/authorized_keys
 }
@@ -311,11 +325,28 @@ paste_excerpt() {
 # The steps of the administrator.
 step_first_secret() { run_excerpt first-secret; }
 step_first_nodes() { paste_excerpt first-nodes; }
+step_first_nodes_with_aliases() { paste_excerpt first-nodes 's/--join \S+/--join alias1,alias2,alias3/'; }
 step_first_tokens() { run_excerpt first-tokens; }
 step_first_address() { paste_excerpt first-address; }
 step_first_services() { run_excerpt first-services; }
 step_rolling_reboot() { paste_excerpt rolling-reboot; }
-step_rolling_upgrade() { paste_excerpt rolling-upgrade 's/apt install/apt reinstall -y/'; }
+step_rolling_upgrade() { paste_excerpt rolling-upgrade "$REINSTALL"; }
+
+# The folder has only the package of the other architecture.
+step_upgrade_without_package() {
+    mkdir -p foreign/target/package
+    find target/package -type f ! -name "*_$(dpkg --print-architecture).deb" -exec cp -t foreign/target/package {} +
+    cp -p check.sh root.access foreign
+    cd foreign
+    step_rolling_upgrade
+}
+
+step_upgrade_without_services() {
+    excerpt reboot-check | sed 's/keva services .* && //' >check.sh
+    paste_excerpt rolling-upgrade "$REINSTALL; /keva (un)?drain/d"
+}
+
+step_files_without_services() { paste_excerpt files-to-services 's/address.access worker.access/root.access/'; }
 
 # ssh exits with 255 if the host ends the connection first.
 step_first_failover() { run_excerpt first-failover || (($? == 255)); }

@@ -2,7 +2,9 @@
 
 import time
 
+from administrator import PASSWORD
 from faults import Fault
+from harness.commands import Failure
 from hosts import Host
 from monitored import await_ok, forget_earlier_faults, run_draining_loop
 from services import CONFIGURATIONS, Services
@@ -15,12 +17,8 @@ COPIED_TOKENS = ("address", "packaged", "report")
 
 
 def invocations(hosts: list[Host], units: list[str]) -> set[tuple[str, str, str]]:
-    """The host, the unit, and the ID that systemd gives each start of a unit."""
-    return {
-        (host.name, unit, host.run(f"systemctl show --value --property InvocationID {unit}"))
-        for host in hosts
-        for unit in units
-    }
+    """The host, the unit, and the ID of its start."""
+    return {(host.name, unit, host.invocation(unit)) for host in hosts for unit in units}
 
 
 def update_clients(services: Services) -> None:
@@ -63,6 +61,10 @@ def upgrade_hosts(fault: Fault) -> None:
     """Each node and each installed service must get the new program."""
     services = fault.services
     forget_earlier_faults(services)
+    refused = services.administrator.attempt("upgrade_without_package", PASSWORD)
+    if refused.code == 0 or "drained" in services.keva("services"):
+        raise Failure(f"without a host's package, the loop must stop before the drain:\n{refused.output}")
+
     units = ["keva", *INSTALLED_UNITS]
     before = invocations(services.hosts, units)
     run_draining_loop(fault, "rolling_upgrade")
