@@ -106,8 +106,8 @@ iscsi-show           src/help/iscsi.md         inline   keva-scsi show
 iscsi-clear          src/help/iscsi.md         inline   keva-scsi clear
 iscsi-by-hand        src/help/install.md       sh       install keva-scsi /usr/bin
 report-install       src/help/services.md      sh       service install report
-files-publish        src/help/services.md      sh       keva push conf.d
-files-install        src/help/services.md      sh       service install nginx
+files-publish        src/help/rollout.md       inline   keva push conf.d
+files-install        src/help/rollout.md       sh       service install nginx
 firewall-publish     src/help/services.md      sh       keva push nftables.d
 firewall-monitor     src/help/services.md      sh       ~probe/.ssh/authorized_keys
 firewall-install     src/help/services.md      sh       service install firewall

@@ -196,7 +196,7 @@ step_units() {
         s|IMAGE|--network none --uts host -v /usr:/usr:ro -v /srv:/srv drill /usr/local/bin/container|' container
     edit_command 's/192.0.2.100/192.0.2.103 --ttl 12s/; s/ --unit keva-scsi@\S+//; s/ \\$//; /--ready|--check/d' mqtt
     edit_command "s/packaged/database/; s/\\bapp\\b/postgresql@$(ls /etc/postgresql)-main/" database
-    edit_command 's/fsS localhost/&:8080/' nginx
+    edit_command 's/ localhost/&:8080/' nginx
     edit_command 's/--check /--check-start 10s --check-for 1s &/' nginx firewall blog
     # A day is too long. A timer runs the job every 10 seconds, and cron runs a copy every minute.
     edit_command 's|report --at 03:00|report-10s --access-file report.access --at "*:*:0/10"|
