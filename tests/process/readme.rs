@@ -4,9 +4,8 @@
 //! A block marked `console` is a list of commands, each behind `$ `, with its further lines behind `> `, followed by
 //! its real output, in which `samples.rs` masks times, IDs and revisions. The nodes of the examples listen on ports
 //! 8380 to 8382; the test puts its own nodes' addresses in their place, and `keva` is the program that was built with
-//! it. Blocks marked `console secured` are for a cluster with a secret, `console hosts` for several hosts, each named in
-//! front of `$ `, and `console busybox` for a system that has only BusyBox. A block marked `sh` that calls a script of the
-//! repository is executed as it is.
+//! it. Blocks marked `console secured` are for a cluster with a secret, and `console busybox` for a system that has only
+//! BusyBox. A block marked `sh` that calls a script of the repository is executed as it is.
 
 #[cfg(feature = "tls")]
 mod secured;
@@ -182,9 +181,22 @@ fn strangers_get_nothing_as_the_readme_says() {
     secured::read_all_pages();
 }
 
-/// What is typed on several hosts, each of which has an address of its own. The first one has run alone before.
+/// The steps of the pages `cluster` and `recovery`: each command after the name of its host, and then its output.
+const COMING_AND_GOING: &str = "\
+host1$ keva --join host1,host2,host3                   # host1 ran alone until now, and has data
+host2$ keva --join host1,host2,host3                   # the same command at every start
+host3$ keva --join host1,host2,host3
+newbox$ keva --join host1,host2 --node-identity host3  # host3 is broken: newbox replaces it
+host1$ keva remove host2                               # host2 leaves permanently
+removed host2; 2 nodes vote, and both have to run: start another one
+host1$ keva recover --yes                              # host3 is lost, too: no majority is left
+done: revisions continue after 1000000000000. Start this node as usual. Before you start another node, \
+save its keys with keva backup --working-directory, and empty its directory. Do not run keva recover --yes on \
+another node: that would make a second cluster";
+
+/// Each host has an address of its own. The first one has run alone before.
 #[test]
-fn hosts_come_and_go_as_the_readme_says() {
+fn hosts_join_and_are_replaced_removed_and_recovered() {
     if !network::avoid_default_node() {
         return;
     }
@@ -206,10 +218,7 @@ fn hosts_come_and_go_as_the_readme_says() {
     nodes.get_mut("host1").expect("just made").start();
     let put = || client("host1").request("POST", "/v1/storage/key/k", &[], b"v").ok();
     wait_for("the first write", || put().filter(|answer| answer.status == 200));
-    let blocks = blocks("console hosts");
-    let lines = blocks.first().expect("the README shows how hosts come and go");
-    assert!(lines.len() >= 8, "the README has lost its examples, or this test no longer finds them");
-    let (mut lines, mut printed) = (lines.iter().peekable(), 0);
+    let (mut lines, mut printed) = (COMING_AND_GOING.lines().peekable(), 0);
     while let Some((host, command)) = lines.next().and_then(|line| line.split_once("$ ")) {
         let command = command.split('#').next().expect("there is a first part").trim_end();
         if let Some(options) = command.strip_prefix("keva --join ") {
@@ -240,7 +249,7 @@ fn hosts_come_and_go_as_the_readme_says() {
         let environment = format!("export KEVA_ENDPOINT={}:8380 KEVA_WORKING_DIRECTORY={host}", ip(host));
         let mut expected = Vec::new();
         while let Some(line) = lines.next_if(|line| !line.contains("$ keva")) {
-            expected.push((*line).to_owned());
+            expected.push(line.to_owned());
         }
         printed += expected.len();
         execute(
