@@ -133,6 +133,28 @@ const habits = {
     const values = [...snapshot, ...loop, ...mapping].map(([, value]) => String(value));
     assert.deepEqual(values, ["1", "1", "3"]);
   },
+  /** A slice of Node's pool of buffers would keep a whole block in memory. */
+  async own_memory(key) {
+    const mapping = await keva.mapping(key);
+    const names = ["get", "list", "transaction", "watch", "mapping"];
+    for (const value of [Buffer.from("off"), Buffer.from("00ff80", "hex")]) {
+      const revision = await keva.put(key, value);
+      await reach(mapping, revision);
+      const watch = keva.watch({ key, since: revision - 1 });
+      const found = [
+        (await keva.get(key))?.value,
+        (await keva.list(key).next()).value?.value,
+        (await keva.transaction([], [{ get: key }])).results[0].value,
+        (await watch.next()).value?.value,
+        mapping.get(""),
+      ];
+      await watch.return();
+      assert.deepEqual(
+        found.map((bytes, index) => [names[index], bytes, bytes.buffer.byteLength]),
+        names.map((name) => [name, value, value.length]),
+      );
+    }
+  },
   async values(key) {
     const bytes = new Uint8Array([0, 97, 98]);
     /** @type {any[]} */

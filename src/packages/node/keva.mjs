@@ -186,7 +186,7 @@ export class Keva {
     this.headers = token ? authorization(token) : {};
     Object.defineProperty(this, "headers", { enumerable: false }); // console.log must not show the token.
     /** @type {Buffer | undefined} */
-    this.ca = caFile ? readFileSync(caFile) : undefined;
+    this.ca = caFile ? unpooled(readFileSync(caFile)) : undefined;
     this.timeoutMs = timeout * 1000;
     Object.defineProperty(this, SHARED_PROPERTY, { value: new Shared(), configurable: true });
   }
@@ -1035,7 +1035,7 @@ class Call {
     this.method = method;
     this.path = path;
     this.query = query;
-    this.body = toBytes(body);
+    this.body = unpooled(toBytes(body));
   }
 }
 
@@ -1884,7 +1884,7 @@ class Transfer {
         this.progressAt = now();
       }
     }
-    return body.take();
+    return unpooled(body.take());
   }
 
   /** Closes the idle connections to this node. An agent opens a new one only if it has no idle one. */
@@ -2019,7 +2019,7 @@ class AccessFile {
     session.keva.nodes = nodes.map((node) => nodeUrl(node, !pins && isLoopback(node) ? "http" : "https"));
     Object.assign(session.keva.headers, headers);
     session.shared.tlsAgent = agent;
-    this.content = content;
+    this.content = unpooled(content);
   }
 
   /** @param {string} text */
@@ -2250,9 +2250,24 @@ function encodeSteps(steps) {
 
 /** @param {Record<string, any>} fields */
 function decodeValue(fields) {
-  return "value_base64" in fields
-    ? Buffer.from(fields.value_base64, "base64")
-    : Buffer.from(fields.value ?? "");
+  if ("value_base64" in fields) {
+    return unpooled(Buffer.from(fields.value_base64, "base64"));
+  }
+  return unpooled(Buffer.from(fields.value ?? ""));
+}
+
+/**
+ * Returns the bytes in memory of their own. A small Buffer is a slice of Node's pool, and would keep a whole
+ * block of 8 KiB alive.
+ * @param {Buffer} bytes @returns {Buffer}
+ */
+function unpooled(bytes) {
+  if (bytes.length === bytes.buffer.byteLength) {
+    return bytes;
+  }
+  const copy = Buffer.alloc(bytes.length);
+  copy.set(bytes);
+  return copy;
 }
 
 /** @param {Buffer} body @returns {Record<string, any>} */
