@@ -139,7 +139,9 @@ step_workplace() {
     dpkg-deb --fsys-tarfile /srv/keva_*.deb | tar -x -C / ./usr/bin/keva
     install -D -t /srv/host1/target/package /srv/keva_*.deb
     add_foreign_package /srv/host1/target/package
-    printf '%s\n' 'Host host?' 'User admin' 'StrictHostKeyChecking accept-new' | install -D -m 600 /dev/stdin /root/.ssh/config
+    # With a terminal, each line of a remote command's output ends with a carriage return.
+    printf '%s\n' 'Host host?' 'User admin' 'StrictHostKeyChecking accept-new' 'Host host3' 'RequestTTY yes' |
+        install -D -m 600 /dev/stdin /root/.ssh/config
     ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519
     cp /root/.ssh/id_ed25519.pub /srv
 }
