@@ -30,37 +30,20 @@ const ANN: &str = r#"{"ID":"a","Who":"ann@pc"}"#;
 const GO: &str = "User-Agent: Go-http-client/1.1\r\n";
 const BOB: &str = r#"{"ID":"b","Who":"bob@pc"}"#;
 
+/// `terraform_model.rs` has the rules of the lock.
 #[test]
-fn terraform_writes_only_under_its_lock() {
+fn each_refusal_of_terraform_says_why() {
     let rows = [
-        ("GET home", "", 204, ""),
-        ("POST home", "[0]", 200, ""),
-        ("LOCK home", ANN, 200, ""),
         ("LOCK home", ANN, 200, ""),
         ("LOCK home", BOB, 423, ANN),
-        ("POST home?ID=a", "[1]", 200, ""),
         ("POST home?ID=b", "[2]", 409, "ann@pc"),
         ("POST home", "[2]", 409, "ann@pc"),
         ("DELETE home", "", 409, "ann@pc"),
         // Names that resemble the keys of another name.
         ("LOCK home/lock-id", BOB, 200, ""),
         ("POST home/state", "[9]", 200, ""),
-        ("GET home", "", 200, "[1]"),
-        ("UNLOCK home", ANN, 200, ""),
         ("UNLOCK home", ANN, 200, ""),
         ("POST home?ID=a", "[3]", 409, "released"),
-        ("LOCK home", BOB, 200, ""),
-        // Late requests of the previous holder.
-        ("UNLOCK home", ANN, 200, ""),
-        ("POST home?ID=a", "[3]", 409, "bob@pc"),
-        // `force-unlock` of OpenTofu, and then of Terraform.
-        ("UNLOCK home", r#"{"ID":"a","Who":""}"#, 409, BOB),
-        ("UNLOCK home", r#"{"ID":"b","Who":""}"#, 200, ""),
-        ("UNLOCK home", r#"{"ID":"b","Who":""}"#, 200, ""),
-        ("LOCK home", ANN, 200, ""),
-        ("UNLOCK home", "", 200, ""),
-        ("GET home", "", 200, "[1]"),
-        ("DELETE home", "", 200, ""),
         ("GET home", "", 204, ""),
         ("LOCK home", "", 400, "bad-lock"),
         ("UNLOCK home", r#"{"ID":""}"#, 400, "bad-lock"),

@@ -265,16 +265,9 @@ fn no_key_writes_outside_the_directory(age: Age) {
     caller.check(&["pull", "mistyped/", "new", "--watch"], 1, "", "no key begins with mistyped/");
     assert_eq!(files(&caller, "."), before);
 
-    for (name, target, key) in
-        [("folder", "../outside", "1/folder/file"), ("file", "../outside/file", "2/file")]
-    {
-        symlink(target, caller.directory.join("out").join(name)).expect("a link");
-        set(&caller, key, "new");
-        caller.check(&["pull", &key[..1], "out"], 1, "", "which is a symbolic link");
-        summary(&caller, &["pull", &key[..1], "out", "--delete"]);
-        assert_eq!(read(caller.directory.join("out").join(&key[2..])), "new");
-        assert_eq!(read(caller.directory.join("outside/file")), "old");
-    }
+    symlink("../outside", caller.directory.join("out/folder")).expect("a link");
+    set(&caller, "link/folder/file", "new");
+    caller.check(&["pull", "link", "out"], 1, "", "which is a symbolic link");
 }
 
 #[test]

@@ -69,7 +69,8 @@ changed a file. If a later pull fails, keva warns, and tries again. KEVA_REVISIO
 With --validate, --check or --rollout, each change is a trial: if the validation, the command or the check fails, \
 the old files come back. See keva help rollout.
 
-  keva pull --watch nginx/ /etc/nginx/conf.d --rollout --validate 'nginx -tq' --check 'curl -fsS localhost' \
+  keva pull --watch nginx/ /etc/nginx/conf.d --rollout --validate 'nginx -tq' \
+--check 'curl -fsS -H \"Host: example.com\" localhost' \
 -- reload-nginx")]
 pub struct Pull {
     #[command(flatten)]
