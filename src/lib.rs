@@ -24,6 +24,7 @@ pub mod secrets;
 pub mod server;
 #[doc(hidden)]
 pub mod services;
+mod start;
 pub mod stopped;
 pub mod storage;
 pub mod util;

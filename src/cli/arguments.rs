@@ -5,9 +5,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, ValueEnum};
+use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 #[cfg(feature = "tls")]
 use crate::cli::admin::token::ClusterFiles;
@@ -15,8 +14,10 @@ use crate::cli::admin::token::TokenArguments;
 use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
+use crate::cli::lock::group;
 use crate::cli::mistakes::names::warn_of_empty_prefix;
-use crate::cli::terminal::parser_error::{describe_unexpected_value, one_line};
+use crate::cli::options::ACCESS_OPTIONS;
+use crate::cli::usage_errors::{asks_for_help, parser_exit};
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
 use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 
@@ -178,32 +179,6 @@ pub struct StoppedNode {
     pub working_directory: PathBuf,
 }
 
-/// Options that every client command accepts, but a node does not.
-const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
-
-/// The wrappers that exit with the code of the user's command, which they run.
-const WRAPPERS: [&str; 4] = ["lock", "once", "hold", "env"];
-
-/// Command names that users know from other tools, for "did you mean" hints.
-const OTHER_NAMES: [(&str, &[&str]); 16] = [
-    ("keva put", &["write", "create", "store", "add", "incr"]),
-    ("keva get", &["read", "cat", "fetch", "show"]),
-    ("keva delete", &["del", "unset"]),
-    ("keva renew", &["lease", "keepalive", "touch", "expire"]),
-    ("keva keys", &["list", "scan", "count"]),
-    ("keva watch", &["subscribe", "follow", "tail"]),
-    ("keva txn", &["transaction", "multi", "cas"]),
-    ("keva history", &["log", "blame", "diff", "versions", "audit"]),
-    ("keva undo", &["revert", "rollback", "undelete"]),
-    ("keva status", &["health", "info", "cluster", "members", "nodes"]),
-    ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
-    ("keva backup", &["snapshot", "save", "dump", "export"]),
-    ("keva restore", &["load"]),
-    ("keva lock", &["exec", "flock", "with", "semaphore"]),
-    ("keva without a command, for a node", &["start", "run", "serve", "server", "node", "agent"]),
-    ("keva --version", &["version"]),
-];
-
 /// The parser with all commands.
 #[doc(hidden)]
 #[must_use]
@@ -215,10 +190,18 @@ pub fn command_line() -> clap::Command {
 
 /// What the user has asked the program to do.
 pub(crate) enum Invocation {
-    /// A node, or a command of the public enum `Command`.
-    Released(Box<Arguments>),
+    Node(Box<NodeArguments>),
+    Command(AnyCommand),
+}
+
+/// A command. There are three kinds, because a released enum can get no new variant.
+pub(crate) enum AnyCommand {
+    /// A command of the public enum `Command`.
+    Released(Box<Command>),
     /// A command that was added after the public enums were frozen.
     Later(LaterCommand),
+    /// The hidden command that runs a group of units, with its arguments.
+    Group(Vec<OsString>),
 }
 
 impl Arguments {
@@ -228,23 +211,53 @@ impl Arguments {
     /// # Errors
     /// The program should exit now. After help or the version, the exit code is 0.
     pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
-        match Invocation::read(words)? {
-            Invocation::Released(arguments) => Ok(*arguments),
-            Invocation::Later(_) => Err(Failure::usage("only the program keva has this command")),
+        let line = ParsedLine::parse(words.into_iter().collect())?;
+        if line.has_later_command() {
+            return Err(Failure::usage("only the program keva has this command"));
         }
+        line.convert()
     }
 }
 
 impl Invocation {
-    /// Parses the command line and the environment. Unlike [`Arguments::read`], it also accepts a `LaterCommand`.
+    /// Parses the command line and the environment. Unlike [`Arguments::read`], it accepts all commands.
     pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Failure> {
-        let words = with_one_help_topic(with_command_first(words.into_iter().collect()));
+        let words: Vec<OsString> = words.into_iter().collect();
+        if let [_, name, arguments @ ..] = &words[..]
+            && name == group::command::COMMAND_NAME
+        {
+            return Ok(Invocation::Command(AnyCommand::Group(arguments.to_vec())));
+        }
+
+        let line = ParsedLine::parse(words)?;
+        if line.has_later_command() {
+            return Ok(Invocation::Command(AnyCommand::Later(line.convert()?)));
+        }
+        let Arguments { command, node } = line.convert()?;
+        Ok(match command {
+            Some(command) => Invocation::Command(AnyCommand::Released(Box::new(command))),
+            None => Invocation::Node(Box::new(node)),
+        })
+    }
+}
+
+/// A command line that the parser has accepted.
+struct ParsedLine {
+    words: Vec<OsString>,
+    matches: ArgMatches,
+}
+
+impl ParsedLine {
+    fn parse(words: Vec<OsString>) -> Result<ParsedLine, Failure> {
+        let words = with_one_help_topic(with_command_first(words));
         let mut parser = without_empty_variables(command_line());
         if asks_for_help(&words) {
             let template = help_template(&parser);
             parser = parser.help_template(template);
         }
-        let matches = parser.try_get_matches_from(&words).map_err(|error| parser_exit(&error, &words))?;
+        let matches = parser
+            .try_get_matches_from(&words)
+            .map_err(|error| parser_exit(&error, &words, &command_line()))?;
 
         if let Some(problem) = access_conflict(&matches) {
             return Err(Failure::usage(problem));
@@ -260,46 +273,16 @@ impl Invocation {
             warn_of_empty_prefix(prefix);
         }
 
-        let invocation = if matches.subcommand_name().is_some_and(LaterCommand::has_subcommand) {
-            LaterCommand::from_arg_matches(&matches).map(Invocation::Later)
-        } else {
-            Box::from_arg_matches(&matches).map(Invocation::Released)
-        };
-        invocation.map_err(|error| parser_exit(&error, &words))
-    }
-}
-
-/// How the program exits after the parser has stopped. The parser also stops for `--help` and `--version`.
-fn parser_exit(error: &clap::Error, words: &[OsString]) -> Failure {
-    let is_mistake = error.use_stderr();
-    if !is_mistake && asks_for_help(words) {
-        // The reader may have closed the pipe already, as in `keva --help | head -1`.
-        let _ = error.print();
-        return Failure::output_closed();
+        Ok(ParsedLine { words, matches })
     }
 
-    let first_word = words.get(1).and_then(|word| word.to_str()).unwrap_or_default();
-    let failure = if !is_mistake {
-        // The parser reads "-hello" as -h. Printing help and exiting with 0 would look like success to a
-        // script.
-        Failure::usage("use --help for help; put -- before keys and values that begin with a dash")
-    } else if has_space_in_hosts(words) {
-        Failure::usage("write the hosts without spaces, as in --join host1,host2,host3")
-    } else {
-        Failure::usage(usage_line(error, first_word))
-    };
-    if WRAPPERS.contains(&first_word) { failure.of_wrapper() } else { failure }
-}
+    fn has_later_command(&self) -> bool {
+        self.matches.subcommand_name().is_some_and(LaterCommand::has_subcommand)
+    }
 
-/// Whether a whole word before `--` asks for help or for the version.
-fn asks_for_help(words: &[OsString]) -> bool {
-    let mut options = words.iter().take_while(|word| *word != "--");
-    options.any(|word| matches!(word.to_str(), Some("-h" | "--help" | "-V" | "--version")))
-}
-
-/// Whether the list of hosts has a space after a comma, as in `--join host1, host2`.
-fn has_space_in_hosts(words: &[OsString]) -> bool {
-    words.windows(2).any(|pair| pair[0] == "--join" && pair[1].as_encoded_bytes().ends_with(b","))
+    fn convert<T: FromArgMatches>(&self) -> Result<T, Failure> {
+        T::from_arg_matches(&self.matches).map_err(|error| parser_exit(&error, &self.words, &command_line()))
+    }
 }
 
 /// Refuses an option for a running cluster, such as `--endpoint`, together with `--working-directory`. Environment
@@ -410,77 +393,5 @@ fn with_one_help_topic(words: Vec<OsString>) -> Vec<OsString> {
             vec![program.clone(), command.clone(), "--".into(), query.join(OsStr::new(" "))]
         }
         _ => words,
-    }
-}
-
-/// Formats a usage error and its hints as one line, without the usage summary. `word` is the first argument,
-/// which may be a subcommand with its own help.
-fn usage_line(error: &clap::Error, word: &str) -> String {
-    if error.kind() == ErrorKind::InvalidSubcommand
-        && let Some((meant, _)) = OTHER_NAMES.iter().find(|(_, names)| names.contains(&word))
-    {
-        return format!("there is no command '{word}'; did you mean {meant}? See keva --help");
-    }
-
-    if word == "service"
-        && let Some(ContextValue::String(action)) = error.get(ContextKind::InvalidSubcommand)
-        && matches!(action.as_str(), "list" | "ls" | "show" | "status")
-    {
-        return format!("there is no command 'service {action}'; keva services shows the services");
-    }
-    if error.kind() == ErrorKind::InvalidSubcommand && word == "move" {
-        return String::from(
-            "there is no command 'move'; keva service move moves a service, and keva get OLD | keva put NEW copies a key",
-        );
-    }
-    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "rename" | "mv" | "cp" | "copy") {
-        return format!(
-            "there is no command '{word}'; keva get OLD | keva put NEW copies a key. See keva --help"
-        );
-    }
-
-    let known = command_line();
-    let command = known.find_subcommand(word).map(clap::Command::get_name);
-    let help = match command {
-        Some(name) => format!("keva {name} --help"),
-        None => String::from("keva --help"),
-    };
-    if let Some(text) = command.and_then(|name| describe_unexpected_value(error, name)) {
-        return format!("{text}; see {help}");
-    }
-    if error.kind() == ErrorKind::UnknownArgument
-        && let Some(ContextValue::String(surplus)) = error.get(ContextKind::InvalidArg)
-        && let Some(advice) = position_advice(surplus, command)
-    {
-        return format!("unexpected argument '{surplus}' found; {advice}; see {help}");
-    }
-
-    if error.kind() == ErrorKind::ArgumentConflict && command == Some("watch") {
-        let forms = "name a key, or use --prefix with or without --all, and put -- before a command to run";
-        return format!("{}; {forms}; see {help}", one_line(error));
-    }
-
-    format!("{}; see {help}", one_line(error))
-}
-
-/// Advice for an argument in the wrong position, or from another tool.
-fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
-    let is_recursive = matches!(word, "-r" | "-R" | "--recursive" | "--recurse");
-    match command {
-        Some("env" | "push" | "pull" | "rollout") if word == "--prefix" => {
-            Some("give the prefix without an option")
-        }
-        Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),
-        Some("keys") if word == "--values" => Some("keva get --prefix prints keys with their values"),
-        Some(command) if (WRAPPERS.contains(&command) || command == "pull") && !word.starts_with('-') => {
-            Some("put -- before the command to run")
-        }
-        Some("keys") if is_recursive => Some("it lists the keys of all folders without an option"),
-        Some("delete" | "get" | "watch") if is_recursive => Some("for all keys of a folder, use --prefix"),
-        None if word == "--endpoints" => Some("the option is --endpoint"),
-        None if ACCESS_OPTIONS.contains(&word) => {
-            Some("it needs a command, as in keva status --endpoint host1:8380")
-        }
-        _ => None,
     }
 }

@@ -53,12 +53,13 @@ mod reporting;
 mod services;
 mod systemd;
 pub(crate) mod terminal;
+mod usage_errors;
 mod wait_notice;
 
 pub use self::admin::token::{ClusterFiles, write_secret};
-pub(crate) use self::arguments::Invocation;
 #[doc(hidden)]
 pub use self::arguments::command_line;
+pub(crate) use self::arguments::{AnyCommand, Invocation};
 pub use self::arguments::{Arguments, Command};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};

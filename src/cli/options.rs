@@ -15,6 +15,9 @@ use crate::client::system::System;
 use crate::client::{Client, ClientSetup};
 use crate::secrets::AccessFile;
 
+/// Options that every client command accepts, but a node does not.
+pub(super) const ACCESS_OPTIONS: [&str; 3] = ["--endpoint", "--timeout", "--access-file"];
+
 /// The default of `--timeout`.
 pub(crate) const TIMEOUT_DEFAULT: &str = "15s";
 

@@ -4,7 +4,7 @@
 #[doc(hidden)]
 pub mod recover;
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write as _};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -26,13 +26,24 @@ use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::replica::recover::{cluster_of, found, leap_from, read_state};
 use crate::secrets::TokenHash;
-use crate::storage::{DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, is_unused, salvage};
+use crate::storage::{
+    DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, check, is_unused, salvage,
+};
 use crate::util::entropy::entropy;
 use crate::util::rng::Rng;
 use crate::util::time::LogicalTime;
 
 /// The revision of the configuration with which a cluster begins.
 const FIRST_REVISION: Index = Index(1);
+
+/// `keva check`: the report goes to standard output, and the result is the exit code.
+pub(crate) fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
+    // An error means that nothing was checked, so it must not have the exit code of a damaged directory.
+    let report = check(directory, is_verbose).map_err(Failure::usage)?;
+    // The reader may have closed the pipe, as in `keva check | head -1`.
+    let _ = writeln!(io::stdout(), "{report}");
+    if report.is_sound() { Ok(()) } else { Err(Failure::failed("")) }
+}
 
 /// Working directories on this host.
 pub struct Files;

@@ -170,6 +170,22 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "start",
+        &[
+            "cli::Failure",
+            "config",
+            "logging",
+            "raft",
+            "replica::recover",
+            "secrets",
+            "server",
+            "stopped",
+            "storage",
+            "util",
+            "limits",
+        ],
+    ),
+    (
         "stopped",
         &[
             "cli",

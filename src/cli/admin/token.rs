@@ -9,6 +9,8 @@ use crate::cli::failure::Failure;
 use crate::cli::mistakes::names::{ends_in_word, warn_of_missing_slash};
 use crate::cli::terminal::output::{warn, warn_unless_private};
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
+#[cfg(feature = "tls")]
+use crate::secrets::certificate::authority_pem;
 use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token, is_public};
 use crate::util::files::read_small;
 use crate::util::text::decode;
@@ -33,6 +35,19 @@ impl ClusterFiles {
     /// A file is unreadable or invalid.
     pub fn read(&self) -> Result<Config, Failure> {
         Config::from_files(self.config_file.as_deref(), self.secret_file.as_deref()).map_err(Failure::usage)
+    }
+
+    /// `keva ca`: prints the certificate of the cluster's authority.
+    #[cfg(feature = "tls")]
+    pub(crate) fn print_authority(&self) -> Result<(), Failure> {
+        let config = self.read()?;
+        if config.secrets.is_empty() {
+            return Err(Failure::usage(
+                "there is no secret_file in keva.toml; the authority is derived from it",
+            ));
+        }
+        let authorities: String = config.secrets.iter().map(authority_pem).collect();
+        write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
     }
 }
 

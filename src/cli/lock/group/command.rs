@@ -4,6 +4,7 @@
 //! form with `stop` in their `ExecStopPost=`, so that form must not change.
 
 use std::env;
+use std::ffi::OsString;
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::directory::GroupDirectory;
@@ -11,17 +12,12 @@ use crate::cli::lock::group::{runner, stop};
 use crate::cli::process::signals::Signals;
 use crate::services::is_name;
 
-pub(super) const COMMAND_NAME: &str = "unit-group";
+pub(in crate::cli) const COMMAND_NAME: &str = "unit-group";
 
-/// Whether this process was started with the hidden command.
-pub(crate) fn is_requested() -> bool {
-    env::args_os().nth(1).is_some_and(|word| word == COMMAND_NAME)
-}
-
-/// Runs the hidden command with the arguments of this process.
-pub(crate) fn run(signals: &Signals) -> Result<(), Failure> {
+/// Runs the hidden command with the words after its name.
+pub(crate) fn run(arguments: &[OsString], signals: &Signals) -> Result<(), Failure> {
     let misuse = Failure::usage("only keva lock --unit runs this command; see keva help groups");
-    let words: Vec<String> = env::args_os().skip(2).map(|word| word.to_string_lossy().into_owned()).collect();
+    let words: Vec<String> = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let [action, service, units @ ..] = &words[..] else { return Err(misuse) };
     if !is_name(service) || units.is_empty() {
         return Err(misuse);

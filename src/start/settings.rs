@@ -1,0 +1,75 @@
+//! The settings with which a node starts, and which `keva check-config` checks.
+
+use std::io::Write as _;
+
+use crate::cli::Failure;
+use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
+use crate::logging;
+#[cfg(feature = "tls")]
+use crate::secrets::tls::server_from_files;
+use crate::start::rename::settings_with_new_name;
+use crate::storage::{DataDir, owner};
+use crate::util::credentials::hide_credentials;
+
+/// The settings of a node, and what follows from them for its start.
+pub(super) struct StartSettings {
+    pub(super) settings: Settings,
+    /// Whether the node in the working directory has another name so far.
+    pub(super) is_renamed: bool,
+    /// Whether the node takes part in early elections. `wait_time` turns those off.
+    pub(super) may_suspect: bool,
+}
+
+impl StartSettings {
+    /// Reads keva.toml, and all files that the settings name. It changes nothing.
+    pub(super) fn read(arguments: &NodeArguments) -> Result<StartSettings, Failure> {
+        let file = ConfigFile::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
+        let renamed = settings_with_new_name(arguments, &file);
+        let is_renamed = renamed.is_some();
+        let settings = match renamed {
+            Some(settings) => settings,
+            None => {
+                let stored_name = owner(&arguments.working_directory);
+                Settings::from_file(arguments, &file, stored_name).map_err(Failure::usage)?
+            }
+        };
+        #[cfg(feature = "tls")]
+        let settings = with_checked_certificate(settings)?;
+
+        let may_suspect = !file.sets_wait_time(&settings.node.identity);
+        Ok(StartSettings { settings, is_renamed, may_suspect })
+    }
+
+    /// One line with the node's name, its address and its working directory.
+    pub(super) fn summary(&self) -> String {
+        let Settings { node, working_directory, .. } = &self.settings;
+        let name = &node.identity;
+        let address = node.client_address();
+        format!("node {name}, clients on {address}, data in {}", working_directory.display())
+    }
+}
+
+/// Loads the operator's own certificate, if there is one, and adds a hint if its dates are wrong.
+#[cfg(feature = "tls")]
+fn with_checked_certificate(mut settings: Settings) -> Result<Settings, Failure> {
+    if let Some(files) = &settings.config.access.certificate_files {
+        let (_, validity) = server_from_files(&files.certificate, &files.key).map_err(Failure::usage)?;
+        if let Some(problem) = validity.problem_now() {
+            settings.hints.push(format!("the certificate {} {problem}", files.certificate.display()));
+        }
+    }
+    Ok(settings)
+}
+
+/// `keva check-config`: prints what would run, and hints at possible mistakes.
+pub(crate) fn check_configuration(arguments: &NodeArguments) -> Result<(), Failure> {
+    logging::parse_level(&arguments.log_level).map_err(Failure::usage)?;
+    let start = StartSettings::read(arguments)?;
+    let settings = &start.settings;
+    let name = if start.is_renamed { IDENTITY_DEFAULT } else { &settings.node.identity };
+    DataDir::check(&settings.working_directory, name).map_err(Failure::usage)?;
+
+    let hints = settings.hints.iter().map(|hint| format!("\nhint: {hint}")).collect::<String>();
+    let report = hide_credentials(&format!("{}{hints}", start.summary()));
+    writeln!(std::io::stdout(), "{report}").map_err(Failure::failed)
+}
