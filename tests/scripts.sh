@@ -367,7 +367,7 @@ case_a_release_has_the_files_of_the_help_and_their_checksums() {
     stub npm 'touch "$5/keva-client-1.tgz"'
     ends_with 0 scripts/release.sh --all --strict --out files
 
-    table=$(sed -n '/^## The files of a release/,/^## Try/s/^| \(`[^|]*\) |.*/\1/p' src/help/install.md)
+    table=$(sed -n '/^## The files of a release/,$s/^| \(`[^|]*\) |.*/\1/p' "$ROOT/.github/CONTRIBUTING.md")
     [[ $table == *SHA256SUMS* ]]
     for pattern in $(grep -o '`[^`]*`' <<<"$table" | tr -d '`'); do
         compgen -G "files/${pattern/ARCH/armhf}" >output

@@ -140,7 +140,7 @@ pages! {
         "import-details": "file formats, and what an import leaves out",
         "backup-details": "the backup file, which backups stay, what is restored",
         "monitoring-details": "the status, problem codes, states of services, metrics",
-        "upgrade-details": "additional steps if you run 0.5.0 or earlier",
+        "upgrade-details": "additional steps if you run 0.6.0 or earlier",
         "figures": "measured speed, pauses and memory use",
     }
 }
