@@ -22,6 +22,10 @@ source "$ROOT/scripts/check/inputs.bash"
 source "$ROOT/scripts/check/changes.bash"
 # shellcheck source=scripts/check/programs.bash
 source "$ROOT/scripts/check/programs.bash"
+# shellcheck source=scripts/check/stages.bash
+source "$ROOT/scripts/check/stages.bash"
+
+# These files declare the stages: stages.bash says how.
 # shellcheck source=scripts/check/lints.bash
 source "$ROOT/scripts/check/lints.bash"
 # shellcheck source=scripts/check/tests.bash
@@ -62,65 +66,10 @@ Names for several stages:
   tests         short, processes, components and seeds: all that "cargo test" runs, and more runs of the simulator
   upgrade       upgrade-ends and upgrade-between
 
-Stages. Where a script is named, it has --help and options for longer runs.
-  quick:   format         rustfmt
-           references     each planted bug fits the source; each block that a script takes from README or help exists once
-           scripts        shellcheck, actionlint, the options of the scripts (tests/scripts.sh), and the cases of keva-scsi
-           python         ruff, mypy, and the tests of compare.sh
-           javascript     Biome and TypeScript, for the console and the client for Node.js
-           lints          clippy
-           units          the quick tests, which need neither a cluster nor a disk
-  commit:  night-lints    clippy for the packages and features that only the night tier runs; the planted bugs compile
-           documentation  links in the documentation of the code
-           examples       real nodes, and the examples of README and the manual
-           processes      all other tests with real processes or sockets, and a short run of chaos
-           components     storage, replicas and decoders
-           seeds          the simulator's corpus, and a few more seeds
-           packages       the clients for Python and Node.js: one table of cases, and their installation (tests/packages)
-           api            /v1/openapi.json: generated requests, and a generated client (api.sh)
-           browser        the console in Chromium, and axe-core
-           alerts         the rules for Prometheus, while nodes are killed
-           doors          Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
-                          set up as the help says (tests/doors)
-           install        keva service install under a real systemd; skipped without root, overlayfs or cgroup v2
-           upgrade-ends   nodes and commands of the oldest and of the newest release, mixed with these
-  gate:    gate-seeds     2,000 of the 16,000 seeds of "simulator"
-           gate-mutants   the planted bugs in the files that you have changed: the checks must find each
-  night:   upgrade-between  like "upgrade-ends", with all other releases
-           simulator      whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)
-           semver         no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)
-           posix          the stage "short", and the tests of commands under a lock, with the back end that macOS has
-           mutants        planted bugs, one for each safety rule: the checks must find each (mutants.sh)
-           states         every state of small clusters (model.sh); the stage "model" checks only the smallest ones
-           oracle         the same schedules through Keva's Raft and through another implementation (oracle.sh)
-           chaos          real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)
-           package-faults the same faults, with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)
-           web-servers    the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)
-           libraries      the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)
-           hosts          bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
-                          groups of units on a loop device; needs root
-           manifests      the Compose files under Docker, and kubernetes.yml under a kubelet, with the commands of
-                          "keva help containers"; needs root (tests/engines)
-           patroni        PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)
-           powercut       hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)
-           fuzz           millions of broken inputs for every decoder (fuzz.sh)
-  all:     release        the optimized program, and its size
-           compare        its answers differ from those of the last release only as recorded (compare.sh)
-           old-tests      the last release's own tests of its commands and packages pass today, except for corrected results
-           demo           a cluster of three nodes with that program
-           arm            an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
-                          three minutes of kills, and run on each other's directories
-           macos          the program links for macOS on arm64, and all tests compile for it; nothing runs (macos.sh)
-           memory         full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients
-           package        a clean Debian installs the package and follows the instructions
-           drill          three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)
-           shared-disk    a group on iSCSI loses no write while its emulated hosts are cut off and paused (shared-disk.sh)
-           container      the container image, with the documented commands
-           fresh          a Debian with only Rust runs the first commands of README.md on what is committed, as root and
-                          as a user with sudo, and prints their times; with --all, only as that user and without the tests
-
-Speed is measured, not tested: see scripts/bench.sh.
+Stages, by tier. Where a script is named, it has --help and options for longer runs.
 EOF
+    describe_stages
+    printf '\nSpeed is measured, not tested: see scripts/bench.sh.\n'
 }
 
 usage_error() {
@@ -128,36 +77,33 @@ usage_error() {
     exit 2
 }
 
-# Each stage is a function named check_STAGE in scripts/check, and has a row in inputs.bash there.
-readonly QUICK=(format references scripts python javascript lints units)
-readonly COMMIT=("${QUICK[@]}" night-lints documentation tests packages api browser alerts doors install upgrade-ends)
-readonly GATE=("${COMMIT[@]}" gate-seeds gate-mutants)
-readonly NIGHT=("${COMMIT[@]}" upgrade-between simulator semver posix mutants states oracle chaos package-faults web-servers libraries hosts manifests patroni powercut fuzz)
-readonly ALL=("${NIGHT[@]}" release compare old-tests demo arm macos memory package drill shared-disk container fresh)
+readonly QUICK=${TIERS[quick]}
+readonly COMMIT="$QUICK ${TIERS[commit]}"
+readonly GATE="$COMMIT ${TIERS[gate]}"
+# The gate's stages are short forms of two stages of the night.
+readonly NIGHT="$COMMIT ${TIERS[night]}"
+readonly ALL="$NIGHT ${TIERS[all]}"
 declare -rA PARTS=(
     [short]='units examples'
     [tests]='units examples processes components seeds'
     [upgrade]='upgrade-ends upgrade-between'
 )
-# The stages that run side by side, in the order of their start. Those with real nodes wait much of the time.
-readonly WAITING=(processes upgrade-ends doors install packages api browser examples alerts)
-readonly COMPUTING=(format references lints units seeds scripts python javascript night-lints components documentation)
 
-tier=()
-names=()
-default=(tests)
+tier=
+names=
+default=tests
 only_changed=
 STRICT=
 IS_ALL=
 SINCE=
 while (($# > 0)); do
     case $1 in
-    --quick) tier=("${QUICK[@]}") ;;
-    --commit) tier=("${COMMIT[@]}") ;;
-    --gate) tier=("${GATE[@]}") ;;
-    --night) tier=("${NIGHT[@]}") ;;
-    --all) tier=("${ALL[@]}") IS_ALL=1 ;;
-    --changed) default=("${COMMIT[@]}") only_changed=1 ;;
+    --quick) tier=$QUICK ;;
+    --commit) tier=$COMMIT ;;
+    --gate) tier=$GATE ;;
+    --night) tier=$NIGHT ;;
+    --all) tier=$ALL IS_ALL=1 ;;
+    --changed) default=$COMMIT only_changed=1 ;;
     --since)
         SINCE=$(git -C "$ROOT" rev-parse --verify --quiet "${2:-}^{commit}") || usage_error "--since takes a commit, not '${2:-}'"
         shift
@@ -170,23 +116,23 @@ while (($# > 0)); do
         ;;
     *)
         [[ " ${!INPUTS[*]} ${!PARTS[*]} " == *" $1 "* ]] || usage_error "there is no option or stage $1"
-        names+=("$1")
+        names+=${names:+ }$1
         # Most tests run for any user, so the few that need root are no reason to fail.
         [[ $1 == tests || $1 == short ]] || STRICT=1
         ;;
     esac
     shift
 done
-names=("${tier[@]}" "${names[@]}")
+names=${tier:+$tier }$names
 
 cd -- "$ROOT"
 # README's command shares the build of its demo.
-if [[ ${names[*]} == short ]]; then choose_fastest_first_build; fi
+if [[ $names == short ]]; then choose_fastest_first_build; fi
 
 wait_for_other_runs
 STAGES=()
 unchanged=()
-for name in "${names[@]:-${default[@]}}"; do
+for name in ${names:-$default}; do
     for stage in ${PARTS[$name]:-$name}; do
         if [[ " ${STAGES[*]} ${unchanged[*]} " == *" $stage "* ]]; then
             continue

@@ -208,10 +208,11 @@ TEXT
 # After a rename, a stage would no longer notice the edits of that file.
 case_each_input_of_a_stage_exists() {
     local pattern
-    # shellcheck source=scripts/check/inputs.bash
-    source scripts/check/inputs.bash
+    echo 'echo "${INPUTS[*]}"; exit' >>scripts/check/systems.bash
+    scripts/check.sh >patterns
+    grep -qF 'src/help/*.md' patterns
     env -C "$ROOT" find . \( -name target -o -name .git \) -prune -o -printf '%P\n' >files
-    tr ' ' '\n' <<<"${INPUTS[*]}" | grep -vxF -e . -e except | sort -u | while read -r pattern; do
+    tr ' ' '\n' <patterns | grep -vxF -e . -e except | sort -u | while read -r pattern; do
         echo "$pattern" >output
         grep -qx -- "${pattern//\*/.*}" files
     done
@@ -311,16 +312,84 @@ case_ctrl_c_ends_the_stages_and_starts_no_more() {
     [[ $(<calls) == doors ]]
 }
 
+# compare_with_workflow TIER: prints how the stages of the tier differ from those of its jobs, and fails if they do.
+compare_with_workflow() {
+    : >calls
+    .ci/run "--$1" >/dev/null
+    sort calls >expected
+    : >calls
+    sed -n "/^  $1:/,/steps:/s/^ *stages: //p" "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >/dev/null
+    sort calls | diff expected -
+}
+
 case_the_jobs_of_the_workflow_are_the_tiers() {
-    local tier
     stub_stages true
     rm -rf .git
-    for tier in commit night; do
-        : >calls
-        ends_with 0 .ci/run "--$tier"
-        sort calls >expected
-        : >calls
-        sed -n "/^  $tier:/,/steps:/s/^ *stages: //p" "$ROOT/.github/workflows/checks.yml" | xargs -L 1 .ci/run >output
-        sort calls | diff expected - >output
-    done
+    compare_with_workflow commit >output
+    compare_with_workflow night >output
+}
+
+# declare_stage NAME KEY=VALUE...
+declare_stage() { printf '%s\n' "stage $*" "check_$1() { :; }" >>scripts/check/systems.bash; }
+
+case_a_new_stage_is_missed_in_the_workflow() {
+    declare_stage new tier=commit waiting=5 help=text inputs=.
+    stub_stages true
+    rm -rf .git
+    ends_with 1 compare_with_workflow commit
+    [[ $(grep '^[<>]' output) == '< new' ]]
+}
+
+case_a_declaration_puts_a_stage_into_the_help_and_its_tiers() {
+    local tier
+    echo 'for name in "${!TIERS[@]}"; do TIERS[$name]=; done' >>scripts/check/systems.bash
+    declare_stage q tier=quick computing=1 help=text inputs=.
+    declare_stage c tier=commit waiting=1 help=text inputs=.
+    for tier in gate night all none; do declare_stage "$tier" "tier=$tier" "help='about $tier'" inputs=.; done
+    stub_stages true
+    rm -rf .git
+    ends_with 0 scripts/check.sh --help
+    grep -qx '  night: *night *about night' output
+
+    repeats q --quick
+    repeats 'c q' --commit
+    repeats 'c gate q' --gate
+    repeats 'c night q' --night
+    repeats 'all c night q' --all
+    repeats none none
+}
+
+case_a_queue_starts_its_stages_by_position_and_the_others_follow_as_declared() {
+    sed -i 's/WAITING_JOBS=3/WAITING_JOBS=1/' scripts/check/runner.bash
+    echo "TIERS[quick]='' TIERS[commit]='' TIERS[gate]=''" >>scripts/check/systems.bash
+    declare_stage third tier=gate help=text inputs=.
+    declare_stage fourth tier=gate help=text inputs=.
+    declare_stage second tier=commit waiting=11 help=text inputs=.
+    declare_stage first tier=commit waiting=2 help=text inputs=.
+    stub_stages true
+    ends_with 0 scripts/check.sh --gate
+    [[ $(xargs <calls) == 'first second third fourth' ]]
+}
+
+case_a_wrong_declaration_is_refused() {
+    local declaration message
+    while IFS='|' read -r declaration message; do
+        cp "$ROOT/scripts/check/systems.bash" scripts/check
+        echo "stage $declaration" >>scripts/check/systems.bash
+        ends_with 2 scripts/check.sh --help
+        said "$message"
+    done <<'TEXT'
+fuzz tier=night help=text inputs=.|the stage fuzz is declared twice
+new tier=night help=text|needs a tier, help and inputs
+new tier=night help=text inputs=. program=jq|unknown key program
+new tier=weekly help=text inputs=.|unknown tier weekly
+new tier=commit help=text inputs=.|needs a free position
+new tier=commit help=text inputs=. waiting=10|needs a free position
+new tier=quick help=text inputs=. computing=10|needs a free position
+TEXT
+}
+
+# A function without a declaration would never run.
+case_the_declared_stages_are_the_functions() {
+    diff <(sed -n 's/^stage \([^ ]*\) .*/\1/p' scripts/check/*.bash) <(sed -n 's/^check_\(.*\)() .*/\1/p' scripts/check/*.bash) >output
 }

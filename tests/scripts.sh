@@ -61,7 +61,7 @@ commit_all() {
 }
 
 # Makes the tier --commit consist of these stages.
-commit_tier_is() { sed -i "s/^readonly COMMIT=.*/readonly COMMIT=($*)/" scripts/check.sh; }
+commit_tier_is() { echo "TIERS[quick]='' TIERS[commit]='$*'" >>scripts/check/systems.bash; }
 
 # shellcheck source=tests/check_cases.bash
 source "$ROOT/tests/check_cases.bash"

@@ -1,5 +1,6 @@
-# shellcheck shell=bash
-# Says which files and programs each stage depends on. changes.bash compares them with those of the stage's last pass.
+# shellcheck shell=bash disable=SC2034 # the declarations of the stages use the groups
+# Lists the files, programs and settings that a stage has declared, and names the groups that several stages share.
+# changes.bash compares them with those of the stage's last pass.
 
 # Groups of files, as git takes patterns: a folder includes its files, and * also matches a slash.
 readonly READ_BY_NO_STAGE='.github/*.md .github/*.png tests/*.md'
@@ -18,67 +19,6 @@ readonly FOR_TESTS='Cargo.* src scripts/tools.bash scripts/check/runner.bash scr
 # The same for the stages that also use other programs or releases.
 readonly FOR_SYSTEMS="$FOR_TESTS README.md keva.toml scripts/check* scripts/debian.bash tests/harness tests/excerpts.bash"
 
-# The files of each stage, as "PATTERN..." or "PATTERN... except PATTERN...". To compile a file is not to depend on it:
-# the stage "units" finds a file that breaks the build.
-declare -A INPUTS=(
-    [format]='. except *.md'
-    [references]='. except .github'
-    [scripts]='. except src/*.rs'
-    [python]='. except .github *.rs'
-    [javascript]='. except .github *.rs'
-    [lints]=". except .github $MANUAL"
-    [night-lints]=". except .github $MANUAL"
-    [documentation]=". except .github $MANUAL $RUST_TESTS"
-    [units]='. except .github'
-    [examples]=". except .github $CORE_TESTS"
-    [processes]=". except .github $CORE_TESTS"
-    [components]=". except .github $SYSTEM_TESTS $KEY_COMMANDS *README.md tests/process/*.rs tests/simulation src/cli/admin"
-    [seeds]="$FOR_TESTS tests/simulation except $NOT_SIMULATED"
-    [packages]=". except .github $CORE_TESTS tests/process/*.rs"
-    [api]=". except .github $RUST_TESTS $KEY_COMMANDS *README.md src/cli/deliver"
-    [doors]=". except .github $RUST_TESTS"
-    [browser]=". except .github $CORE_TESTS *README.md"
-    [alerts]=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
-    [install]="$FOR_SYSTEMS scripts/package tests/boot.sh tests/process except *.md"
-    [upgrade-ends]="$FOR_SYSTEMS tests/process except *.md"
-
-    [simulator]="$FOR_TESTS scripts/sim.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
-    [semver]="$FOR_SYSTEMS tests/signatures except *.md"
-    [posix]=". except .github $SYSTEM_TESTS tests/mutants tests/replica tests/simulation tests/storage"
-    [mutants]="$FOR_TESTS $PLANTED_BUGS $CORE_TESTS tests/decoders tests/peers tests/process tests/proptest-regressions except *.md tests/simulation/corpus"
-    [states]="$FOR_TESTS $PLANTED_BUGS scripts/model.sh tests/model except *.md $ABOVE_THE_CORE"
-    [oracle]="$FOR_TESTS scripts/oracle.sh tests/oracle except *.md $ABOVE_THE_CORE"
-    [chaos]="$FOR_TESTS scripts/chaos.sh tests/chaos except *.md"
-    [package-faults]="$FOR_SYSTEMS tests/packages except *.md"
-    [web-servers]="$FOR_SYSTEMS tests/packages tests/javascript tests/requirements.txt except *README.md"
-    [libraries]="$FOR_SYSTEMS tests/packages except *.md"
-    [hosts]="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/hosts tests/process except src/README.md"
-    [manifests]="$FOR_SYSTEMS $PACKAGING tests/engines tests/hosts/lib.bash except *README.md"
-    [patroni]="$FOR_SYSTEMS scripts/patroni.sh tests/doors tests/hosts except *README.md"
-    [powercut]="$FOR_TESTS $PLANTED_BUGS scripts/powercut.sh tests/powercut tests/process except *.md"
-    [fuzz]="$FOR_TESTS keva.toml scripts/fuzz.sh tests/decoders tests/process/stored except *.md $KEY_COMMANDS"
-
-    [release]="$FOR_SYSTEMS except *README.md"
-    [compare]="$FOR_SYSTEMS scripts/compare.sh tests/compare except *README.md"
-    [old-tests]="$FOR_SYSTEMS tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
-    [demo]="$FOR_SYSTEMS scripts/cluster.sh except *.md"
-    [arm]="$FOR_SYSTEMS $PACKAGING tests/chaos except *.md"
-    [macos]="$FOR_SYSTEMS .clippy.toml scripts/macos.sh scripts/package/zig.txt tests/*.rs except *.md"
-    [memory]="$FOR_SYSTEMS tests/memory except *.md"
-    [package]="$FOR_SYSTEMS $PACKAGING tests/installed.sh except src/README.md"
-    [drill]="$FOR_SYSTEMS $PACKAGING scripts/drill.sh tests/drill except src/README.md"
-    [shared-disk]="$FOR_SYSTEMS $PACKAGING scripts/shared-disk.sh tests/shared_disk except *README.md"
-    [container]="$FOR_SYSTEMS $PACKAGING except *README.md"
-    [fresh]='. except .github'
-)
-INPUTS+=(
-    [gate-seeds]=${INPUTS[simulator]}
-    [gate-mutants]=${INPUTS[mutants]}
-    [model]=${INPUTS[states]}
-    [upgrade-between]=${INPUTS[upgrade-ends]}
-)
-readonly INPUTS
-
 # Prints the files of a stage, each followed by a null byte.
 list_files() {
     local words word prefix='' patterns=()
@@ -93,28 +33,23 @@ list_files() {
 readonly TEST_PROGRAMS=(wget python3 node kill ps busybox strace jq)
 # The programs without which a few of those tests skip themselves.
 readonly OPTIONAL_PROGRAMS=(ip nft openssl)
+# What a stage depends on unless it declares its `programs`.
+readonly USUAL_PROGRAMS="curl dpkg-deb objdump mkfs.ext4 losetup ${TEST_PROGRAMS[*]} ${OPTIONAL_PROGRAMS[*]}"
 
 # Prints the programs that a stage depends on, besides those that its function looks for with `require` or `has`.
-usual_programs_of() {
-    printf '%s\n' cargo rustc cc
-    case $1 in
-    format | *lints | documentation | units | *seeds | simulator | oracle | fuzz | model | semver | release) ;;
-    *mutants | states) echo python3 ;;
-    *) printf '%s\n' curl dpkg-deb objdump mkfs.ext4 losetup "${TEST_PROGRAMS[@]}" "${OPTIONAL_PROGRAMS[@]}" ;;
-    esac
+programs_of() {
+    # shellcheck disable=SC2086 # names without spaces
+    printf '%s\n' cargo rustc cc ${PROGRAMS[$1]}
 }
 
 # Prints what else decides the result of a stage.
 settings_of() {
+    local command
     echo "$EUID"
     env | sed -nE '/^(KEVA_|PROPTEST_|UPDATE_|[A-Z_]*RUSTFLAGS=)/p' | LC_ALL=C sort
-    case $1 in
-    gate-mutants) base_of_change ;;
-    powercut | memory) uname -r ;;
-    # These packages have programs outside PATH.
-    patroni) dpkg-query --show patroni python3-etcd 'postgresql-*' 2>&1 || true ;;
-    container) dpkg-query --show podman-compose netavark aardvark-dns 2>&1 || true ;;
-    # It tests a clone, and not the files here.
-    fresh) echo "$IS_ALL $(git rev-parse HEAD)" ;;
-    esac
+    read -ra command <<<"${SETTINGS[$1]}"
+    "${command[@]}"
 }
+
+# The settings of a stage that uses Debian packages with programs outside PATH.
+package_versions() { dpkg-query --show "$@" 2>&1 || true; }

@@ -4,6 +4,9 @@
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 
+stage packages tier=commit waiting=50 \
+    help='the clients for Python and Node.js: one table of cases, and their installation (tests/packages)' \
+    inputs=". except .github $CORE_TESTS tests/process/*.rs"
 check_packages() {
     require 'the packages for Python and Node.js' git openssl python-tools javascript-tools
     use_test_program
@@ -11,6 +14,9 @@ check_packages() {
     KEVA_CASE_DRIVER=$TARGET/sim/examples/case_driver tests/packages/run.sh "$FETCHED/python" "$FETCHED/javascript"
 }
 
+stage package-faults tier=night \
+    help='the faults of "chaos", with Python, Node.js and keva lock as clients; needs root (tests/packages/faults)' \
+    inputs="$FOR_SYSTEMS tests/packages except *.md"
 check_package-faults() {
     require 'the packages under faults' network-namespace python3 node
     use_test_program
@@ -18,6 +24,9 @@ check_package-faults() {
     python3 -B tests/packages/faults/run.py
 }
 
+stage web-servers tier=night \
+    help='the examples of "keva help clients" in gunicorn, uvicorn and Express (tests/packages)' \
+    inputs="$FOR_SYSTEMS tests/packages tests/javascript tests/requirements.txt except *README.md"
 check_web-servers() {
     require 'the packages in web servers' git python-tools javascript-tools web-frameworks
     use_test_program
@@ -27,29 +36,45 @@ check_web-servers() {
     "$FETCHED/python/bin/python" -B tests/packages/web_servers.py "$scratch" "$FETCHED/javascript" "$FETCHED/web"
 }
 
+stage libraries tier=night \
+    help='the packages under nock, msw, eventlet, gevent, Mocket and python-daemon (tests/packages/libraries)' \
+    inputs="$FOR_SYSTEMS tests/packages except *.md"
 check_libraries() {
     require 'the packages under libraries that replace sockets' openssl python3 node npm socket-libraries
     use_test_program
     python3 -B tests/packages/under_libraries.py "$FETCHED/libraries"
 }
 
+stage api tier=commit waiting=60 \
+    help='/v1/openapi.json: generated requests, and a generated client (api.sh)' \
+    inputs=". except .github $RUST_TESTS $KEY_COMMANDS *README.md src/cli/deliver"
 check_api() {
     use_test_program
     skip_on_code_3 'Schemathesis or the client generator cannot be installed: answers were NOT compared with the OpenAPI document' \
         scripts/api.sh --examples "$API_EXAMPLES"
 }
 
+stage browser tier=commit waiting=70 \
+    help='the console in Chromium, and axe-core' \
+    inputs=". except .github $CORE_TESTS *README.md"
 check_browser() {
     require 'the console in a browser' chromium certutil ip javascript-tools
     default_to_test_program
     KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js cargo_test --test process browser -- --ignored
 }
 
+stage alerts tier=commit waiting=90 \
+    help='the rules for Prometheus, while nodes are killed' \
+    inputs=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
 check_alerts() {
     require 'the rules for Prometheus' promtool
     cargo_test --test process alerts -- --ignored
 }
 
+stage doors tier=commit waiting=30 \
+    help='Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
+          set up as the help says (tests/doors)' \
+    inputs=". except .github $RUST_TESTS"
 check_doors() {
     local row script code=0
     use_test_program
@@ -68,6 +93,10 @@ check_doors() {
     return "$code"
 }
 
+stage manifests tier=night \
+    help='the Compose files under Docker, and kubernetes.yml under a kubelet, with the commands of
+          "keva help containers"; needs root (tests/engines)' \
+    inputs="$FOR_SYSTEMS $PACKAGING tests/engines tests/hosts/lib.bash except *README.md"
 check_manifests() {
     local subject='the files for Kubernetes and Compose' reason
     require "$subject" network-namespace
@@ -90,6 +119,9 @@ try_engines() {
 }
 
 # Its packages are not installed here, because that would start a database server.
+stage patroni tier=night settings='package_versions patroni python3-etcd postgresql-*' \
+    help='PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)' \
+    inputs="$FOR_SYSTEMS scripts/patroni.sh tests/doors tests/hosts except *README.md"
 check_patroni() {
     local packages=(patroni python3-etcd python3-idna postgresql-15)
     if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then

@@ -4,6 +4,9 @@
 # Cargo locks a target directory while it builds. In the usual one, the lints would keep tests from starting.
 readonly LINT_BUILD=(--locked --target-dir "$TARGET/lints")
 
+stage format tier=quick computing=10 programs='' \
+    help='rustfmt' \
+    inputs='. except *.md'
 check_format() {
     # A macro declares the modules in src/api/tools, so cargo does not find them.
     if ! cargo fmt --check --all || ! rustfmt --check --edition 2024 src/api/tools/*.rs; then
@@ -13,6 +16,9 @@ check_format() {
 }
 
 # The slow stages quote other files. This notices at once when those have changed.
+stage references tier=quick computing=20 \
+    help='each planted bug fits the source; each block that a script takes from README or help exists once' \
+    inputs='. except .github'
 check_references() {
     if can_check 'the planted bugs' python3 && python3 -c 'import tomllib' 2>/dev/null; then
         scripts/mutants.sh --check
@@ -23,6 +29,9 @@ check_references() {
     check_excerpts
 }
 
+stage scripts tier=quick computing=60 \
+    help='shellcheck, actionlint, the options of the scripts (tests/scripts.sh), and the cases of keva-scsi' \
+    inputs='. except src/*.rs'
 check_scripts() {
     local files
     if can_check 'the logic of the scripts' git; then tests/scripts.sh; fi
@@ -37,6 +46,9 @@ check_scripts() {
     skip_on_code_3 'keva-scsi was NOT tried: that needs root, and mount namespaces' tests/shared_disk/cases.sh
 }
 
+stage python tier=quick computing=70 \
+    help='ruff, mypy, and the tests of compare.sh' \
+    inputs='. except .github *.rs'
 check_python() {
     local tools=$FETCHED/python files
     require 'the Python files' python-tools
@@ -49,6 +61,9 @@ check_python() {
     "$tools/bin/python" -B tests/compare/test_reasons.py
 }
 
+stage javascript tier=quick computing=80 \
+    help='Biome and TypeScript, for the console and the client for Node.js' \
+    inputs='. except .github *.rs'
 check_javascript() {
     local tools=$FETCHED/javascript
     require 'the JavaScript files' javascript-tools
@@ -76,10 +91,16 @@ extract_examples() {
 }
 
 # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
+stage lints tier=quick computing=30 programs='' \
+    help='clippy' \
+    inputs=". except .github $MANUAL"
 check_lints() {
     cargo clippy "${LINT_BUILD[@]}" --package keva --package support --all-targets -- --deny warnings
 }
 
+stage night-lints tier=commit computing=90 programs='' \
+    help='clippy for the packages and features that only the night tier runs; the planted bugs compile' \
+    inputs=". except .github $MANUAL"
 check_night-lints() {
     local planted
     cargo clippy "${LINT_BUILD[@]}" --workspace --no-default-features --features posix --all-targets -- --deny warnings
@@ -90,6 +111,9 @@ check_night-lints() {
     cargo check "${LINT_BUILD[@]}" --manifest-path "$planted/Cargo.toml" --lib --config profile.dev.package.keva.codegen-units=7
 }
 
+stage documentation tier=commit computing=110 programs='' \
+    help='links in the documentation of the code' \
+    inputs=". except .github $MANUAL $RUST_TESTS"
 check_documentation() {
     RUSTDOCFLAGS='--deny warnings' cargo doc "${LINT_BUILD[@]}" --no-deps --document-private-items
 }

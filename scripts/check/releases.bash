@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The stages that hold this version against earlier releases.
+# The stages that build this release, and compare it with earlier ones.
 
 # The commits of the releases that today's nodes must work with, the oldest first.
 readonly RELEASES=(
@@ -15,7 +15,17 @@ readonly RELEASES=(
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
+# The size of the optimized program for amd64: 13 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$((13 * 1024 * 1024))
+
+stage upgrade-ends tier=commit waiting=20 \
+    help='nodes and commands of the oldest and of the newest release, mixed with these' \
+    inputs="$FOR_SYSTEMS tests/process except *.md"
 check_upgrade-ends() { try_upgrades "${RELEASES[0]}" "${RELEASES[-1]}"; }
+
+stage upgrade-between tier=night \
+    help='like "upgrade-ends", with all other releases' \
+    inputs="${INPUTS[upgrade-ends]}"
 check_upgrade-between() { try_upgrades "${RELEASES[@]:1:${#RELEASES[@]}-2}"; }
 
 try_upgrades() {
@@ -42,7 +52,27 @@ try_upgrade() {
     KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 cargo_test --test process upgrade -- --ignored "${others[@]}"
 }
 
+build_optimized() { cargo build --locked --release --bin keva; }
+
+stage release tier=all programs='' \
+    help='the optimized program, and its size' \
+    inputs="$FOR_SYSTEMS except *README.md"
+check_release() {
+    local bytes
+    build_optimized
+
+    bytes=$(wc -c <"$TARGET/release/keva")
+    printf 'the program has %d bytes\n' "$bytes"
+    if [[ $(uname -m) == x86_64 ]] && ((bytes > PROGRAM_BYTES_MAX)); then
+        printf 'the program may have at most %d bytes; see "Program size" in src/README.md\n' "$PROGRAM_BYTES_MAX" >&2
+        return 1
+    fi
+}
+
 # Compares the answers with those of the last release. That is enough, because each release was compared with the one before.
+stage compare tier=all \
+    help='its answers differ from those of the last release only as recorded (compare.sh)' \
+    inputs="$FOR_SYSTEMS scripts/compare.sh tests/compare except *README.md"
 check_compare() {
     require 'the answers of the last release' python3
     build_optimized
@@ -52,6 +82,9 @@ check_compare() {
 compare_answers() { scripts/compare.sh "$2" "$TARGET/release/keva"; }
 
 # Runs the tests of the last release with today's program and packages. They cover more than the cases of "compare".
+stage old-tests tier=all \
+    help="the last release's own tests of its commands and packages pass today, except for corrected results" \
+    inputs="$FOR_SYSTEMS tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
 check_old-tests() {
     local commit=${RELEASES[-1]}
     local source=$TARGET/old-tests/$commit
@@ -100,6 +133,9 @@ run_old_process_tests() {
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
 }
 
+stage semver tier=night programs='' \
+    help='no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)' \
+    inputs="$FOR_SYSTEMS tests/signatures except *.md"
 check_semver() {
     local commit=${RELEASES[-1]} directory=$TARGET/semver
     has_release "$commit" || return 0

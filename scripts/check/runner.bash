@@ -62,7 +62,7 @@ run_stages() {
         forget_pass "$stage"
         mkdir -- "$RESULTS/$stage"
         touch -- "$RESULTS/$stage"/{log,skipped,failed}
-        usual_programs_of "$stage" >"$RESULTS/$stage/needs"
+        programs_of "$stage" >"$RESULTS/$stage/needs"
         # A stage that never reaches its end has failed.
         echo 1 0 >"$RESULTS/$stage/end"
     done

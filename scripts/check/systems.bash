@@ -1,23 +1,10 @@
 # shellcheck shell=bash
 # The stages that try the program as users get it: optimized, packaged, and on other hosts and systems.
 
-# The size of the optimized program for amd64: 13 MiB. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$((13 * 1024 * 1024))
-
-build_optimized() { cargo build --locked --release --bin keva; }
-
-check_release() {
-    local bytes
-    build_optimized
-
-    bytes=$(wc -c <"$TARGET/release/keva")
-    printf 'the program has %d bytes\n' "$bytes"
-    if [[ $(uname -m) == x86_64 ]] && ((bytes > PROGRAM_BYTES_MAX)); then
-        printf 'the program may have at most %d bytes; see "Program size" in src/README.md\n' "$PROGRAM_BYTES_MAX" >&2
-        return 1
-    fi
-}
-
+stage hosts tier=night \
+    help='bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
+          groups of units on a loop device; needs root' \
+    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/hosts tests/process except src/README.md"
 check_hosts() {
     require 'a cluster on bare hosts' network-namespace dnsmasq busybox openssl python3 node
     use_test_program
@@ -38,6 +25,9 @@ can_boot_systemd() {
     return "$code"
 }
 
+stage install tier=commit waiting=40 \
+    help='keva service install under a real systemd; skipped without root, overlayfs or cgroup v2' \
+    inputs="$FOR_SYSTEMS scripts/package tests/boot.sh tests/process except *.md"
 check_install() {
     if ! can_boot_systemd; then
         skip_stage 'keva service install was NOT tried with a real systemd' systemd-boot
@@ -47,6 +37,20 @@ check_install() {
     cargo_test_waiting --test=process -- --ignored install::
 }
 
+stage demo tier=all \
+    help='a cluster of three nodes with that program' \
+    inputs="$FOR_SYSTEMS scripts/cluster.sh except *.md"
+check_demo() {
+    # An address of its own, so that it does not collide with a running cluster or another check.
+    local address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
+    build_optimized
+    KEVA_BIN=$TARGET/release/keva scripts/cluster.sh --address "$address" demo
+}
+
+stage arm tier=all \
+    help="an amd64 node and the static arm64 and armhf programs, under qemu-user, keep equal states through
+          three minutes of kills, and run on each other's directories" \
+    inputs="$FOR_SYSTEMS $PACKAGING tests/chaos except *.md"
 check_arm() {
     local arm64 armhf
     if ! { [[ $(uname -m) == x86_64 ]] && unshare --mount true 2>/dev/null && get debootstrap && get qemu-aarch64 && get qemu-arm; }; then
@@ -59,6 +63,9 @@ check_arm() {
         cargo_test --test chaos architectures -- --ignored
 }
 
+stage macos tier=all \
+    help='the program links for macOS on arm64, and all tests compile for it; nothing runs (macos.sh)' \
+    inputs="$FOR_SYSTEMS .clippy.toml scripts/macos.sh scripts/package/zig.txt tests/*.rs except *.md"
 check_macos() {
     local program
     if ! has micromamba; then
@@ -71,6 +78,9 @@ check_macos() {
     printf 'the program for macOS has %d bytes\n' "$(wc -c <"$program")"
 }
 
+stage memory tier=all settings='uname -r' \
+    help='full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients' \
+    inputs="$FOR_SYSTEMS tests/memory except *.md"
 check_memory() {
     local mebibytes
     build_optimized
@@ -80,22 +90,10 @@ check_memory() {
     done
 }
 
-check_demo() {
-    # An address of its own, so that it does not collide with a running cluster or another check.
-    local address=127.$((RANDOM % 254 + 1)).$((RANDOM % 256)).$((RANDOM % 254 + 1))
-    build_optimized
-    KEVA_BIN=$TARGET/release/keva scripts/cluster.sh --address "$address" demo
-}
-
-check_drill() {
-    skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
-    DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \
-        scripts/drill.sh --faults compose,compose-group,compose-crash,compose-moves --minutes 0
-}
-
-check_shared-disk() { skip_on_code_3 'a shared disk was NOT tried under faults; see above' scripts/shared-disk.sh; }
-
 # Everything that tests/installed.sh does.
+stage package tier=all \
+    help='a clean Debian installs the package and follows the instructions' \
+    inputs="$FOR_SYSTEMS $PACKAGING tests/installed.sh except src/README.md"
 check_package() {
     local root group init result=0
     if ! has_namespaces || ! group=$(new_control_group) || ! make_debian "$TARGET/package/debian"; then
@@ -125,7 +123,24 @@ check_package() {
     return "$result"
 }
 
+stage drill tier=all \
+    help='three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)' \
+    inputs="$FOR_SYSTEMS $PACKAGING scripts/drill.sh tests/drill except src/README.md"
+check_drill() {
+    skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
+    DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \
+        scripts/drill.sh --faults compose,compose-group,compose-crash,compose-moves --minutes 0
+}
+
+stage shared-disk tier=all \
+    help='a group on iSCSI loses no write while its emulated hosts are cut off and paused (shared-disk.sh)' \
+    inputs="$FOR_SYSTEMS $PACKAGING scripts/shared-disk.sh tests/shared_disk except *README.md"
+check_shared-disk() { skip_on_code_3 'a shared disk was NOT tried under faults; see above' scripts/shared-disk.sh; }
+
 # Runs the commands for containers in src/help/containers.md.
+stage container tier=all settings='package_versions podman-compose netavark aardvark-dns' \
+    help='the container image, with the documented commands' \
+    inputs="$FOR_SYSTEMS $PACKAGING except *README.md"
 check_container() {
     local directory=$TARGET/package/container lines health_check
     require 'the image for containers' network-namespace podman runc podman-compose aardvark-dns iptables
@@ -162,6 +177,10 @@ TEXT
 }
 
 # Everything that tests/fresh.sh does, in a new Debian for each user.
+stage fresh tier=all settings=describe_clone \
+    help='a Debian with only Rust runs the first commands of README.md on what is committed, as root and
+          as a user with sudo, and prints their times; with --all, only as that user and without the tests' \
+    inputs='. except .github'
 check_fresh() {
     local root=$TARGET/package/fresh user rust settings
     rust=$(rustc --print sysroot)
@@ -196,6 +215,9 @@ check_fresh() {
         rm -rf -- "$root"
     done
 }
+
+# The stage "fresh" tests a clone, and not the files here.
+describe_clone() { echo "$IS_ALL $(git rev-parse HEAD)"; }
 
 # How this machine reaches the hosts that packages come from.
 lend_settings() {

@@ -85,16 +85,28 @@ default_to_test_program() {
     if [[ -z ${KEVA_BIN:-} ]]; then use_test_program; fi
 }
 
+stage units tier=quick computing=40 programs='' \
+    help='the quick tests, which need neither a cluster nor a disk' \
+    inputs='. except .github'
 check_units() { build_tests && cargo_test "${QUICK_TESTS[@]}"; }
-check_examples() { build_tests && cargo_test_waiting --test=process -- "${EXAMPLES[@]}"; }
-check_seeds() { cargo_test --profile=sim --test=simulation -- --include-ignored; }
 
+stage examples tier=commit waiting=80 \
+    help='real nodes, and the examples of README and the manual' \
+    inputs=". except .github $CORE_TESTS"
+check_examples() { build_tests && cargo_test_waiting --test=process -- "${EXAMPLES[@]}"; }
+
+stage processes tier=commit waiting=10 \
+    help='all other tests with real processes or sockets, and a short run of chaos' \
+    inputs=". except .github $CORE_TESTS"
 check_processes() {
     build_tests
     default_to_test_program
     cargo_test_waiting "${WAITING_TESTS[@]}" -- "${EXAMPLES[@]/#/--skip=}"
 }
 
+stage components tier=commit computing=100 \
+    help='storage, replicas and decoders' \
+    inputs=". except .github $SYSTEM_TESTS $KEY_COMMANDS *README.md tests/process/*.rs tests/simulation src/cli/admin"
 check_components() {
     local programs
     mapfile -t programs < <(component_tests)
@@ -102,7 +114,15 @@ check_components() {
     cargo_test "${programs[@]}"
 }
 
+stage seeds tier=commit computing=50 programs='' \
+    help="the simulator's corpus, and a few more seeds" \
+    inputs="$FOR_TESTS tests/simulation except $NOT_SIMULATED"
+check_seeds() { cargo_test --profile=sim --test=simulation -- --include-ignored; }
+
 # A test that needs Linux is marked with `cfg_attr(posix_back_end, ignore = "REASON")`, and cargo prints the reason.
+stage posix tier=night \
+    help='the stage "short", and the tests of commands under a lock, with the back end that macOS has' \
+    inputs=". except .github $SYSTEM_TESTS tests/mutants tests/replica tests/simulation tests/storage"
 check_posix() {
     local code=0
     cargo_test --features=posix "${QUICK_TESTS[@]}" || code=$?
@@ -111,7 +131,14 @@ check_posix() {
 }
 
 # Fewer seeds would miss some of the rare events that the simulator counts.
+stage simulator tier=night programs='' \
+    help='whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)' \
+    inputs="$FOR_TESTS scripts/sim.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
 check_simulator() { simulate 10000 1000 1000 2000 2000 --marks; }
+
+stage gate-seeds tier=gate programs='' \
+    help='2,000 of the 16,000 seeds of "simulator"' \
+    inputs="${INPUTS[simulator]}"
 check_gate-seeds() { simulate 1400 150 150 150 150; }
 
 # simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
@@ -126,24 +153,53 @@ simulate() {
     return "$code"
 }
 
+stage mutants tier=night programs=python3 \
+    help='planted bugs, one for each safety rule: the checks must find each (mutants.sh)' \
+    inputs="$FOR_TESTS $PLANTED_BUGS $CORE_TESTS tests/decoders tests/peers tests/process tests/proptest-regressions except *.md tests/simulation/corpus"
+check_mutants() { scripts/mutants.sh --jobs "$(nproc)"; }
+
 # Prints the commit with which the gate compares the files.
 base_of_change() {
     git merge-base HEAD "${SINCE:-origin/main}" 2>/dev/null || echo "${SINCE:-${RELEASES[-1]}}"
 }
 
+stage gate-mutants tier=gate programs=python3 settings=base_of_change \
+    help='the planted bugs in the files that you have changed: the checks must find each' \
+    inputs="${INPUTS[mutants]}"
 check_gate-mutants() {
     local base
     base=$(base_of_change)
     if has_release "$base"; then scripts/mutants.sh --jobs "$(nproc)" --since "$base"; fi
 }
 
-check_model() { scripts/model.sh --short; }
-check_mutants() { scripts/mutants.sh --jobs "$(nproc)"; }
+stage states tier=night programs=python3 \
+    help='every state of small clusters (model.sh)' \
+    inputs="$FOR_TESTS $PLANTED_BUGS scripts/model.sh tests/model except *.md $ABOVE_THE_CORE"
 check_states() { scripts/model.sh; }
+
+stage model tier=none programs='' \
+    help='like "states", with only the smallest clusters' \
+    inputs="${INPUTS[states]}"
+check_model() { scripts/model.sh --short; }
+
+stage oracle tier=night programs='' \
+    help="the same schedules through Keva's Raft and through another implementation (oracle.sh)" \
+    inputs="$FOR_TESTS scripts/oracle.sh tests/oracle except *.md $ABOVE_THE_CORE"
 check_oracle() { scripts/oracle.sh; }
+
+stage chaos tier=night \
+    help='real processes are killed, paused and cut off; the history must be linearizable (chaos.sh)' \
+    inputs="$FOR_TESTS scripts/chaos.sh tests/chaos except *.md"
 check_chaos() { scripts/chaos.sh --minutes 2.5 && scripts/chaos.sh --minutes 2.5 --wait-time unset; }
+
+stage fuzz tier=night programs='' \
+    help='millions of broken inputs for every decoder (fuzz.sh)' \
+    inputs="$FOR_TESTS keva.toml scripts/fuzz.sh tests/decoders tests/process/stored except *.md $KEY_COMMANDS"
 check_fuzz() { scripts/fuzz.sh; }
 
+stage powercut tier=night settings='uname -r' \
+    help='hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)' \
+    inputs="$FOR_TESTS $PLANTED_BUGS scripts/powercut.sh tests/powercut tests/process except *.md"
 check_powercut() {
     follow scripts/powercut.sh
     follow scripts/powercut.sh --mutants
