@@ -84,6 +84,86 @@ TEXT
     grep -qx 'cargo build .* && KEVA_BIN=.*/sim/keva cargo test --locked --test raft' output
 }
 
+# stub_results: cargo prints the file `units` or `examples` for the tests of that stage, and fails if that has an error.
+# Each of the two stages prints its first line, and then waits for the other.
+stub_results() {
+    stub_cargo "$(
+        cat <<TEXT
+[[ \$* == *--no-fail-fast* ]] || exit 0
+if [[ \$* == *--lib* ]]; then file=units; else file=examples; fi
+head -n 1 \$file
+timeout $PATIENCE sh -c 'until grep -q fail-fast.*--lib calls && grep -q fail-fast.*readme calls; do sleep 0.1; done' || exit 9
+tail -n +2 \$file
+if grep -q ^error: \$file; then exit 101; fi
+TEXT
+    )"
+    cat >units <<'TEXT'
+     Running unittests src/lib.rs (target/debug/deps/keva-1)
+running 3 tests
+test a ... ok
+test b ... a line of standard error
+ok
+test c ... ignored
+test result: ok. 2 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished in 0.01s
+     Running tests/kv/main.rs (target/debug/deps/kv-1)
+test result: ok. 40 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.01s
+TEXT
+    cat >examples <<'TEXT'
+     Running tests/process/main.rs (target/debug/deps/process-1)
+test result: ok. 100 passed; 0 failed; 0 ignored; 0 measured; 7 filtered out; finished in 0.01s
+TEXT
+}
+
+last_line_is() { [[ $(tail -n 1 output | sed -E 's/ in [0-9]+ s//') == "$1" ]]; }
+
+case_a_run_ends_with_the_number_of_its_tests() {
+    stub_results
+    commit_all
+    ends_with 0 scripts/check.sh short
+    last_line_is '== passed. Rust tests: 142 passed, 0 failed'
+    ends_with 0 scripts/check.sh short --changed
+    last_line_is '== passed'
+}
+
+case_a_test_that_runs_itself_again_counts_once() {
+    stub_results
+    cat >examples <<'TEXT'
+     Running tests/process/main.rs (target/debug/deps/process-1)
+running 3 tests
+test first ... ok
+test isolated ... FAILED
+test third ... ok
+---- isolated stdout ----
+running 1 test
+test isolated ... FAILED
+test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 9 filtered out; finished in 0.01s
+test result: FAILED. 2 passed; 1 failed; 0 ignored; 0 measured; 7 filtered out; finished in 0.02s
+error: test failed, to rerun pass `--test process`
+TEXT
+    ends_with 101 scripts/check.sh short
+    last_line_is '== FAILED. Rust tests: 44 passed, 1 failed'
+    (($(grep -c -e '--exact isolated$' output) == 1))
+}
+
+case_a_test_program_that_crashes_counts_as_a_failure() {
+    stub_results
+    cat >>units <<'TEXT'
+     Running tests/raft/main.rs (target/debug/deps/raft-1)
+running 9 tests
+test first ... ok
+test second ... FAILED
+error: test failed, to rerun pass `--test raft`
+TEXT
+    ends_with 101 scripts/check.sh short
+    last_line_is '== FAILED. Rust tests: 143 passed, 2 failed'
+}
+
+case_a_run_whose_tests_do_not_compile_ends_without_a_number() {
+    stub_cargo 'exit 101'
+    ends_with 101 scripts/check.sh short
+    last_line_is '== FAILED'
+}
+
 # Each slow group ends only after another one has started. A program that check.sh does not know runs, too.
 case_tests_run_side_by_side_and_each_only_once() {
     local name
@@ -210,7 +290,7 @@ case_each_input_of_a_stage_exists() {
     local pattern
     echo 'echo "${INPUTS[*]}"; exit' >>scripts/check/systems.bash
     scripts/check.sh >patterns
-    grep -qF 'src/help/*.md' patterns
+    grep -qF Cargo patterns
     env -C "$ROOT" find . \( -name target -o -name .git \) -prune -o -printf '%P\n' >files
     tr ' ' '\n' <patterns | grep -vxF -e . -e except | sort -u | while read -r pattern; do
         echo "$pattern" >output

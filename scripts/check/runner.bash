@@ -3,6 +3,7 @@
 #   log      all that it printed
 #   skipped  the checks that could not run; those that MAY_LACK does not excuse are also in `unexcused`
 #   failed   the tests that failed, as commands where cargo alone can repeat them
+#   tests    what its Rust tests printed
 #   needs    the programs that it runs
 #   end      its exit code, and its seconds
 
@@ -61,7 +62,7 @@ run_stages() {
     for stage in "${STAGES[@]}"; do
         forget_pass "$stage"
         mkdir -- "$RESULTS/$stage"
-        touch -- "$RESULTS/$stage"/{log,skipped,failed}
+        touch -- "$RESULTS/$stage"/{log,skipped,failed,tests}
         programs_of "$stage" >"$RESULTS/$stage/needs"
         # A stage that never reaches its end has failed.
         echo 1 0 >"$RESULTS/$stage/end"
@@ -128,7 +129,7 @@ run_stage() {
 
 # report UNCHANGED_STAGE...: exits with the code of the first stage that has failed.
 report() {
-    local stage code seconds first_code=0 failed=() times=() skipped=()
+    local stage code seconds counts first_code=0 failed=() times=() skipped=()
     for stage in "${STAGES[@]}"; do
         read -r code seconds <"$RESULTS/$stage/end"
         times+=("$(printf '%-16s %4d s' "$stage" "$seconds")")
@@ -146,10 +147,12 @@ report() {
         mapfile -t -O "${#skipped[@]}" skipped <"$PASSES/$stage/skipped"
     done
 
+    counts=$(for stage in "${STAGES[@]}"; do cat -- "$RESULTS/$stage/tests"; done | count_tests)
+
     printf '%s\n' '' "${times[@]}"
     if ((${#skipped[@]} > 0)); then printf 'WARNING: %s\n' "${skipped[@]}" >&2; fi
     if ((first_code == 0)); then
-        printf '== passed in %d s%s\n' "$SECONDS" "${skipped[0]:+, but some checks were skipped}"
+        printf '== passed in %d s%s%s\n' "$SECONDS" "${skipped[0]:+, but some checks were skipped}" "${counts:+. $counts}"
         rm -r -- "$RESULTS"
         exit
     fi
@@ -159,5 +162,6 @@ report() {
         cat -- "$RESULTS/$stage/failed"
     done >&2
     echo 'To resume, run the same stages with --changed.' >&2
+    printf '== FAILED in %d s%s\n' "$SECONDS" "${counts:+. $counts}"
     exit "$first_code"
 }

@@ -12,12 +12,12 @@ readonly POSIX_TESTS=(posix:: lock:: jobs:: once:: signals:: stop_command:: wrap
 # With --examples, the dependencies have the same features as for the simulator.
 readonly BUILD_TEST_PROGRAM=(cargo build --locked --profile=sim --bin=keva --examples)
 
-# follow COMMAND...: runs tests. Notes those that say SKIPPED, and those that fail.
+# follow COMMAND...: runs tests. Notes those that say SKIPPED, and those that fail. Keeps the output for count_tests.
 follow() {
     # The names of programs and tests are read from what cargo prints.
     local -x CARGO_TERM_COLOR=never CARGO_TERM_QUIET=false
     local line test program code=0 failed_tests=()
-    "$@" 2>&1 | while IFS= read -r line || [[ -n $line ]]; do
+    "$@" 2>&1 | tee --append -- "$STAGE_RESULTS/tests" | while IFS= read -r line || [[ -n $line ]]; do
         printf '%s\n' "$line"
         if [[ $line =~ SKIPPED:?\ ([^!]*[^!\ ]) ]]; then
             skip "${BASH_REMATCH[1]}" 2>/dev/null
@@ -26,7 +26,8 @@ follow() {
             echo "no test matches: $*; correct the name in scripts/check" >&2
             code=1
         elif [[ $line =~ ^test\ ([^\ ]+)\ .*\ FAILED$ ]]; then
-            failed_tests+=("${BASH_REMATCH[1]}")
+            # A test that runs itself again in a namespace is named twice.
+            if [[ " ${failed_tests[*]} " != *" ${BASH_REMATCH[1]} "* ]]; then failed_tests+=("${BASH_REMATCH[1]}"); fi
         elif [[ $line =~ ^error:\ test\ failed,\ to\ rerun\ pass\ \`(.*)\` ]]; then
             program=${BASH_REMATCH[1]}
             # A program that crashed has named no test.
@@ -35,6 +36,23 @@ follow() {
         fi
     done || code=$?
     return "$code"
+}
+
+# Reads the output of cargo, and prints how many tests have passed and failed. Prints nothing if no test program has run.
+count_tests() {
+    awk '
+        # Cargo starts the next test program.
+        /^ +Running / { programs++ }
+        # These lines count only if the program crashes before its result. The crash is then one more failure.
+        /^test .* \.\.\. ok$/ { passed[programs]++ }
+        /^test .* \.\.\. FAILED$/ { failed[programs]++ }
+        /^error: test failed/ && !has_result[programs] { failed[programs]++ }
+        # A test that runs itself again in a namespace may print a result, too. The program prints its own result last.
+        /^test result: / { passed[programs] = $4; failed[programs] = $6; has_result[programs] = 1 }
+        END {
+            for (i = 1; i <= programs; i++) { all_passed += passed[i]; all_failed += failed[i] }
+            if (programs) printf "Rust tests: %d passed, %d failed", all_passed, all_failed
+        }'
 }
 
 # describe_failure COMMAND PROGRAM TEST
