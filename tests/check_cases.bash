@@ -248,7 +248,7 @@ edits_repeat() {
 
 case_an_edit_repeats_the_stages_that_read_the_file() {
     edits_repeat components doors examples scripts seeds <<'TEXT'
-.github/CONTRIBUTING.md
+.github/CONTRIBUTING.md       scripts
 .github/workflows/checks.yml  scripts
 src/help/locks.md             components doors examples scripts
 src/cli/keys/get.rs           doors examples

@@ -3,7 +3,7 @@
 # changes.bash compares them with those of the stage's last pass.
 
 # Groups of files, as git takes patterns: a folder includes its files, and * also matches a slash.
-readonly READ_BY_NO_STAGE='.github/*.md .github/*.png tests/*.md'
+readonly READ_BY_NO_STAGE='.github/SECURITY.md .github/*.png tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
 readonly KEY_COMMANDS='src/cli/history src/cli/import src/cli/keys src/cli/lock'
 readonly ABOVE_THE_CORE='src/api src/cli src/client src/help src/packages src/server src/services'
