@@ -95,7 +95,7 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
         Some(name) => format!("keva {name} --help"),
         None => String::from("keva --help"),
     };
-    if let Some(text) = command.and_then(|name| describe_unexpected_value(error, name)) {
+    if let Some(text) = describe_unexpected_value(error, command) {
         return format!("{text}; see {help}");
     }
     if error.kind() == ErrorKind::UnknownArgument

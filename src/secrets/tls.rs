@@ -45,13 +45,14 @@ const NOT_A_CA: &str = "its certificate claims to be a CA; if it has signed itse
      Otherwise issue it again with CA:FALSE";
 /// Advice for a certificate whose issuer only has the name of a trusted CA.
 const OTHER_AUTHORITY: &str = "another CA with the same name has signed it; get the current CA, as with keva ca after \
-     a rotation, or give --access-file";
+     a rotation, or give --access-file. If it is the right CA, check that an RSA key has 2048 to 8192 bits";
 /// Advice for a certificate that no setting of the client can make acceptable.
-const REISSUE: &str = "give the node a certificate without that fault: one for servers, of X.509 version 3. Each CA of \
-     its chain must sign with SHA-256 or SHA-384, and have a P-256, P-384, Ed25519 or RSA key of 2048 to 8192 bits";
+const REISSUE: &str = "give the node a new certificate for servers, of X.509 version 3. Each CA of its chain needs \
+     a P-256 or P-384 key with SHA-256 or SHA-384, an RSA key of 2048 to 8192 bits with SHA-256 or later, or an \
+     Ed25519 key";
 /// Advice for a certificate that lacks the name which the client has dialled.
-const OTHER_NAME: &str = "name the node in --endpoint as the subjectAltName of its certificate does, or issue that \
-     again with this name in subjectAltName; the common name does not count";
+const OTHER_NAME: &str = "add this name to the subjectAltName of the node's certificate, or use one of those names in \
+     --endpoint; the common name does not count";
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
      update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
@@ -430,7 +431,7 @@ mod tests {
             advice(&trusted, |own| own.extended_key_usages.push(rcgen::ExtendedKeyUsagePurpose::ClientAuth)),
             REISSUE
         );
-        assert!(advice(&trusted, |own| own.subject_alt_names.clear()).contains("in subjectAltName"));
+        assert!(advice(&trusted, |own| own.subject_alt_names.clear()).contains("subjectAltName"));
         assert!(advice(&trusted, |own| own.not_before = rcgen::date_time_ymd(4000, 1, 1)).contains("clock"));
     }
 

@@ -45,7 +45,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
             Ok(()) => return Ok(()),
             // The node must open its files again, and begin from scratch.
             Err(RunError::Storage(StorageError::StartOver(reason))) => {
-                log::error!(target: LOG_TARGET, "{reason}")
+                log::error!(target: LOG_TARGET, "{reason}");
             }
             Err(error @ RunError::Storage(StorageError::Refused(_))) => return Err(Failure::usage(error)),
             Err(error @ RunError::Storage(StorageError::Removed)) => return Err(Failure::removed(error)),

@@ -41,13 +41,6 @@ pub(crate) fn unguarded() -> Client {
 
 /// A client of a node that knows the callers of this module.
 pub(crate) fn guarded(anonymous: Option<Rights>) -> Client {
-    let client = Client::with(guarded_context(anonymous));
-    client.context.set_date(EIGHT_S);
-    client
-}
-
-/// The settings of such a node.
-pub(crate) fn guarded_context(anonymous: Option<Rights>) -> Rc<ClientContext> {
     let tokens = [
         (ADMIN, Rights::all()),
         (WEB, rights(&[], &["app/", "terraform/"])),
@@ -56,6 +49,16 @@ pub(crate) fn guarded_context(anonymous: Option<Rights>) -> Rc<ClientContext> {
         (READER, rights(&[""], &[])),
         (AUDITOR, rights(&[""], &["app/"])),
     ];
+    let client = Client::with(context_with(tokens, anonymous));
+    client.context.set_date(EIGHT_S);
+    client
+}
+
+/// The context of a node whose keva.toml has these tokens.
+pub(crate) fn context_with<const N: usize>(
+    tokens: [(Caller, Rights); N],
+    anonymous: Option<Rights>,
+) -> Rc<ClientContext> {
     let tokens = tokens.map(|(caller, rights)| (caller.hash(), caller.0.to_owned(), rights));
     let access = Access::guarded(tokens, anonymous, None);
     let hosts = HostNames::new(&["h"], &[]);

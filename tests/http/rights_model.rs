@@ -5,18 +5,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keva::config::Rights;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::RngSeed;
 use serde_json::json;
 
-use crate::callers::{ADMIN, Caller, guarded, guarded_context};
+use crate::callers::{ADMIN, Caller, context_with, events};
+use crate::rights::rights;
 use support::http::Client;
 use support::pipe::Pipe;
 
 const KEYS: [&str; 3] = ["a/1", "a/2", "b/1"];
 const PREFIXES: [&str; 4] = ["", "a/", "a/1", "b/"];
-const TOKENS: [Caller; 2] = [Caller("ann"), Caller("bob")];
+/// The cluster stores the first two tokens. The last one is in keva.toml.
+const TOKENS: [Caller; 3] = [Caller("ann"), Caller("bob"), Caller("file")];
+const FILE_TOKEN: usize = 2;
 /// The history keeps this many earlier values of a key.
 const WRITES_PER_KEY_MAX: usize = 10;
 
@@ -33,21 +37,24 @@ enum Step {
     },
     Put(&'static str),
     Delete(&'static str),
+    /// `read` has the new rights of the token in keva.toml.
     Restart {
         from_snapshot: bool,
+        read: Vec<&'static str>,
     },
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let token = || 0..TOKENS.len();
+    let token = || 0..FILE_TOKEN;
     let write = prop_oneof![3 => Just(Vec::new()), 1 => subsequence(&PREFIXES[..], 1)];
     prop_oneof![
         8 => (token(), subsequence(&PREFIXES[..], 0..=2), write)
             .prop_map(|(token, read, write)| Step::Grant { token, read, write }),
         1 => token().prop_map(|token| Step::Revoke { token }),
         8 => select(&KEYS[..]).prop_map(Step::Put),
-        1 => select(&KEYS[..]).prop_map(Step::Delete),
-        1 => any::<bool>().prop_map(|from_snapshot| Step::Restart { from_snapshot }),
+        2 => select(&KEYS[..]).prop_map(Step::Delete),
+        2 => (any::<bool>(), subsequence(&PREFIXES[..], 0..=2))
+            .prop_map(|(from_snapshot, read)| Step::Restart { from_snapshot, read }),
     ]
 }
 
@@ -99,12 +106,7 @@ impl Model {
                 let body = json!({"sha256": TOKENS[number].hash().to_string(), "read": read, "write": write});
                 let changed_at =
                     ADMIN.write(client, &format!("PUT /v1/access/{}", TOKENS[number].0), &body.to_string());
-                let before = self.tokens[number].take().unwrap_or_default();
-                let mut token = Token { read, write, changed_at, reads_since: BTreeMap::new() };
-                let readable = KEYS.into_iter().filter(|key| token.may_read(key));
-                token.reads_since =
-                    readable.map(|key| (key, *before.reads_since.get(key).unwrap_or(&changed_at))).collect();
-                self.tokens[number] = Some(token);
+                self.set_rights(number, read, write, changed_at);
             }
             Step::Revoke { token } => {
                 if self.tokens[token].take().is_some() {
@@ -123,13 +125,30 @@ impl Model {
                 self.replace(key);
                 ADMIN.write(client, &format!("DELETE key/{key}"), "");
             }
-            Step::Restart { from_snapshot } => {
-                client.restart(&guarded_context(None), from_snapshot);
+            Step::Restart { from_snapshot, read } => {
+                let tokens = [(ADMIN, Rights::all()), (TOKENS[FILE_TOKEN], rights(&read, &[]))];
+                client.restart(&context_with(tokens, None), from_snapshot);
+                self.set_rights(FILE_TOKEN, read, Vec::new(), client.revision());
                 if from_snapshot {
                     self.snapshot_at = client.revision();
                 }
             }
         }
+    }
+
+    fn set_rights(
+        &mut self,
+        number: usize,
+        read: Vec<&'static str>,
+        write: Vec<&'static str>,
+        changed_at: u64,
+    ) {
+        let before = self.tokens[number].take().unwrap_or_default();
+        let mut token = Token { read, write, changed_at, reads_since: BTreeMap::new() };
+        let readable = KEYS.into_iter().filter(|key| token.may_read(key));
+        token.reads_since =
+            readable.map(|key| (key, *before.reads_since.get(key).unwrap_or(&changed_at))).collect();
+        self.tokens[number] = Some(token);
     }
 
     fn replace(&mut self, key: &str) {
@@ -154,6 +173,22 @@ impl Model {
         self.texts(|version| output.contains(&version.text))
     }
 
+    /// Checks that a watch names no key that was deleted before the token got its right.
+    fn check_deletions(&self, client: &mut Client, number: usize, since: u64) {
+        let Some(token) = &self.tokens[number] else { return };
+        for prefix in &token.read {
+            let watch = TOKENS[number].watch(client, &format!("keys?prefix={prefix}&watch&since={since}"));
+            client.hang_up(&watch);
+            for event in events(&watch).iter().filter(|event| event["event"] == "delete") {
+                let key = event["key"].as_str().unwrap();
+                assert!(
+                    token.may_write(key) || event["revision"].as_u64().unwrap() > token.reads_since[key],
+                    "{event}"
+                );
+            }
+        }
+    }
+
     /// Checks all that a token can ask for. `since` is where its watches begin.
     fn check(&self, client: &mut Client, number: usize, since: u64) {
         let no_rights = Token::default();
@@ -165,6 +200,10 @@ impl Model {
             let current =
                 self.texts(|version| version.key == key && version.is_current && token.may_read(key));
             assert_eq!(shown(format!("key/{key}")), current, "the value of {key}");
+            assert!(
+                shown(format!("key/{key}?wait=1m&since={since}")).is_subset(&current),
+                "a wait for {key}"
+            );
             let watched = shown(format!("key/{key}?watch&since={since}"));
             assert!(watched.is_subset(&visible), "a watch of {key} since {since} shows {watched:?}");
         }
@@ -191,7 +230,7 @@ impl Model {
 }
 
 fn run(steps: Vec<Step>, starts: &[prop::sample::Index]) {
-    let mut client = guarded(None);
+    let mut client = Client::with(context_with([(ADMIN, Rights::all())], None));
     let mut model = Model::default();
     let mut open_watches = Vec::new();
     for step in steps {
@@ -223,6 +262,7 @@ fn run(steps: Vec<Step>, starts: &[prop::sample::Index]) {
         for start in starts {
             let since = 1 + start.index(client.revision() as usize) as u64;
             model.check(&mut client, number, since);
+            model.check_deletions(&mut client, number, since);
         }
     }
 }

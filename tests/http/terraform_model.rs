@@ -1,6 +1,8 @@
 //! A model of `/v1/terraform/NAME`, from the manual. Two users lock, save and unlock at random, while a third writes
 //! and deletes the state's keys.
 
+use std::collections::BTreeMap;
+
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 use serde_json::json;
@@ -13,6 +15,7 @@ const UNLOCKS: [&str; 5] = ["UNLOCK ", "DELETE ", "UNLOCK /lock", "DELETE /lock"
 
 /// A user's name is also the ID of its lock.
 type User = &'static str;
+type State = &'static str;
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
@@ -21,9 +24,11 @@ enum Step {
     Unlock(&'static str, User),
     /// `terraform force-unlock`, which may send an ID, but sends no `Who`.
     ForceUnlock(Option<User>),
-    Save(Option<User>),
+    /// With the header `Content-MD5`, as Terraform sends it.
+    Save(Option<User>, State),
+    /// By a Go program, which sends `?ID=` even without an ID.
     Destroy(Option<User>),
-    PutState,
+    PutState(State),
     /// A lock is written directly into the key `lock`.
     PutLock(User),
     DeleteKey(&'static str),
@@ -31,14 +36,15 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let user = || prop::sample::select(&USERS[..]);
-    let id = || prop::option::weighted(0.8, user());
+    let id = || prop::option::weighted(0.6, user());
+    let state = || prop::sample::select(&["[1]", "[2]", "[3]"][..]);
     prop_oneof![
         4 => (prop::sample::select(&LOCKS[..]), user()).prop_map(|(line, user)| Step::Lock(line, user)),
         2 => (prop::sample::select(&UNLOCKS[..]), user()).prop_map(|(line, user)| Step::Unlock(line, user)),
         1 => prop::option::of(user()).prop_map(Step::ForceUnlock),
-        4 => id().prop_map(Step::Save),
+        6 => (id(), state()).prop_map(|(id, state)| Step::Save(id, state)),
         1 => id().prop_map(Step::Destroy),
-        1 => Just(Step::PutState),
+        1 => state().prop_map(Step::PutState),
         1 => user().prop_map(Step::PutLock),
         2 => prop::sample::select(&["state", "lock", "lock-id"][..]).prop_map(Step::DeleteKey),
     ]
@@ -51,9 +57,11 @@ fn lock_of(user: User) -> String {
 /// The three keys of a state. It is locked while `lock` exists, and `lock-id` says who may change it then.
 #[derive(Default, Debug)]
 struct Model {
-    state: Option<String>,
+    state: Option<State>,
     lock: Option<User>,
     lock_id: Option<User>,
+    /// The status of the first attempt of each save with an ID.
+    saves: BTreeMap<(User, State), u16>,
 }
 
 impl Model {
@@ -67,7 +75,17 @@ impl Model {
     }
 
     /// Applies a step, and returns its status.
-    fn apply(&mut self, step: Step, value: &str) -> u16 {
+    fn apply(&mut self, step: Step) -> u16 {
+        let Step::Save(Some(user), state) = step else { return self.execute(step) };
+        if let Some(&status) = self.saves.get(&(user, state)) {
+            return status;
+        }
+        let status = self.execute(step);
+        self.saves.insert((user, state), status);
+        status
+    }
+
+    fn execute(&mut self, step: Step) -> u16 {
         match step {
             Step::Lock(_, user) if self.lock.is_none() => self.set_holder(Some(user)),
             Step::Lock(_, user) if self.lock != Some(user) => return 423,
@@ -77,8 +95,8 @@ impl Model {
             Step::ForceUnlock(None) => self.set_holder(None),
             Step::ForceUnlock(Some(_)) if self.lock.is_some() => return 409,
             Step::Lock(..) | Step::Unlock(..) | Step::ForceUnlock(_) => {}
-            Step::Save(id) | Step::Destroy(id) if !self.is_held_by(id) => return 409,
-            Step::Save(_) | Step::PutState => self.state = Some(value.to_owned()),
+            Step::Save(id, _) | Step::Destroy(id) if !self.is_held_by(id) => return 409,
+            Step::Save(_, state) | Step::PutState(state) => self.state = Some(state),
             Step::Destroy(_) | Step::DeleteKey("state") => self.state = None,
             Step::PutLock(user) => self.lock = Some(user),
             Step::DeleteKey("lock") => self.lock = None,
@@ -88,23 +106,26 @@ impl Model {
     }
 }
 
-fn send(client: &mut Client, step: Step, value: &str) -> u16 {
-    let with_id =
-        |method, id: Option<User>| format!("{method} {}", id.map_or(String::new(), |id| format!("?ID={id}")));
+fn send(client: &mut Client, step: Step) -> u16 {
+    let mut headers = String::from("User-Agent: Go-http-client/1.1\r\n");
     let (line, body) = match step {
         Step::Lock(line, user) | Step::Unlock(line, user) => (line.to_owned(), lock_of(user)),
         Step::ForceUnlock(Some(user)) => {
             (String::from("UNLOCK "), json!({"ID": user, "Who": ""}).to_string())
         }
         Step::ForceUnlock(None) => (String::from("UNLOCK "), String::new()),
-        Step::Save(id) => (with_id("POST", id), value.to_owned()),
-        Step::Destroy(id) => (with_id("DELETE", id), String::new()),
-        Step::PutState => return client.tell("PUT", &key("state"), "", value).status,
+        Step::Save(id, state) => {
+            // The node only compares checksums with each other.
+            headers += &format!("Content-MD5: {state}\r\n");
+            (id.map_or(String::from("POST "), |id| format!("POST ?ID={id}")), state.to_owned())
+        }
+        Step::Destroy(id) => (format!("DELETE ?ID={}", id.unwrap_or_default()), String::new()),
+        Step::PutState(state) => return client.tell("PUT", &key("state"), "", state).status,
         Step::PutLock(user) => return client.tell("PUT", &key("lock"), "", &lock_of(user)).status,
         Step::DeleteKey(name) => return client.tell("DELETE", &key(name), "", "").status,
     };
     let (method, rest) = line.split_once(' ').unwrap();
-    client.tell(method, &format!("/v1/terraform/home{rest}"), "", &body).status
+    client.tell(method, &format!("/v1/terraform/home{rest}"), &headers, &body).status
 }
 
 fn key(name: &str) -> String {
@@ -128,10 +149,9 @@ proptest! {
     fn only_the_holder_of_the_lock_changes_a_state(steps in prop::collection::vec(step(), 1..30)) {
         let mut client = Client::new();
         let mut model = Model::default();
-        for (number, step) in steps.into_iter().enumerate() {
-            let value = format!("[{number}]");
-            prop_assert_eq!(send(&mut client, step, &value), model.apply(step, &value), "{:?}", step);
-            prop_assert_eq!(&read(&mut client, "/v1/terraform/home"), &model.state);
+        for step in steps {
+            prop_assert_eq!(send(&mut client, step), model.apply(step), "{:?}", step);
+            prop_assert_eq!(read(&mut client, "/v1/terraform/home"), model.state.map(String::from));
             prop_assert_eq!(read(&mut client, &key("lock")), model.lock.map(lock_of));
         }
     }

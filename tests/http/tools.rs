@@ -44,6 +44,8 @@ fn each_refusal_of_terraform_says_why() {
         ("POST home/state", "[9]", 200, ""),
         ("UNLOCK home", ANN, 200, ""),
         ("POST home?ID=a", "[3]", 409, "released"),
+        ("LOCK home", BOB, 200, ""),
+        ("POST home?ID=a", "[3]", 409, "bob@pc"),
         ("GET home", "", 204, ""),
         ("LOCK home", "", 400, "bad-lock"),
         ("UNLOCK home", r#"{"ID":""}"#, 400, "bad-lock"),

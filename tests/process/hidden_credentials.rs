@@ -8,6 +8,8 @@ use keva::secrets::{Secret, Token};
 
 use crate::program::{keva, outcome, write};
 
+const KEY: &str = "-----BEGIN SAMPLE KEY-----\nc2FtcGxl\n-----END SAMPLE KEY-----";
+
 /// What a user may paste, each with the part that must not be shown.
 fn credentials() -> Vec<(String, String)> {
     let token = Token::random().as_str().to_owned();
@@ -107,11 +109,10 @@ fn lines_before_a_value() -> Vec<Vec<String>> {
 #[test]
 fn as_a_value_to_store() {
     let directory = tempfile::tempdir().expect("a scratch directory");
-    let key = "-----BEGIN SAMPLE KEY-----\nc2FtcGxl\n-----END SAMPLE KEY-----";
     for line in lines_before_a_value() {
         let line: Vec<&str> = line.iter().map(String::as_str).collect();
         for (value, hidden) in [
-            (&[key][..], "SAMPLE"),
+            (&[KEY][..], "SAMPLE"),
             (&["-Xmx512m"], "-X"),
             (&["--password=sesame"], "sesame"),
             (&["--c2FtcGxl"], "c2FtcGxl"),
@@ -125,4 +126,13 @@ fn as_a_value_to_store() {
         let errors = check(directory.path(), &[&line[..], &["sesame", "--tll=1m"]].concat(), &[], "sesame");
         assert!(errors.contains("'--tll'") && errors.contains("'--ttl'"), "{errors}");
     }
+}
+
+#[test]
+fn as_a_value_where_none_belongs() {
+    let directory = tempfile::tempdir().expect("a scratch directory");
+    check(directory.path(), &[KEY], &[], "SAMPLE");
+    check(directory.path(), &["edit", "key", KEY], &[], "SAMPLE");
+    let errors = check(directory.path(), &["put", "key", "--append=sesame"], &[], "sesame");
+    assert!(errors.contains("'--append' takes no value"), "{errors}");
 }

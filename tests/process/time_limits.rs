@@ -10,7 +10,7 @@ use crate::lines::waiters;
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, wait_until};
 
-/// It is longer than the limits of 15 seconds below, which in turn outlast a stall of the machine.
+/// It is longer than the limits of 15 seconds below, which leave room for a stall of the machine.
 const WAIT: Duration = Duration::from_secs(16);
 
 /// A command that asks its `keva` to stop, and then needs a second to exit.

@@ -57,7 +57,7 @@ pub struct Hold {
     /// The key
     pub(in crate::cli) key: String,
 
-    /// The value
+    /// The value; it cannot begin with a dash
     value: String,
 
     /// Time to live of the key: it expires after this time unless it is renewed; at least 1s

@@ -5,31 +5,35 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 /// The most characters that the name of a mistyped option is taken to have.
 const OPTION_LEN_MAX: usize = 24;
 
-/// Describes an unexpected word in a command that stores a value. That word may be the value, such as a private key, so
-/// it is repeated only if it looks like a long option. `None` for other commands, and for other errors.
-pub(crate) fn describe_unexpected_value(error: &clap::Error, command: &str) -> Option<String> {
-    let advice = match command {
-        "put" => "quote a value that has spaces, put -- before one that begins with a dash, or use --file",
-        "hold" => {
-            "put -- before the command to run; the value must be one word, and cannot begin with a dash"
-        }
-        _ => return None,
-    };
-    if error.kind() != ErrorKind::UnknownArgument {
-        return None;
-    }
-
+/// Describes an unexpected word that may be a secret value, such as a private key, without repeating it. In a command
+/// that stores a value, that is any word but the name of a long option. Elsewhere, it is a word of several lines. `None`
+/// for other errors.
+pub(crate) fn describe_unexpected_value(error: &clap::Error, command: Option<&str>) -> Option<String> {
     // `clap` has cut the word of a long option at its first `=`.
     let word = error.get(ContextKind::InvalidArg).map(ContextValue::to_string).unwrap_or_default();
-    if !looks_like_long_option(&word) {
-        return Some(format!("unexpected argument, which is not shown because it may be secret; {advice}"));
-    }
-    Some(match error.get(ContextKind::SuggestedArg) {
-        Some(similar) => {
-            format!("unexpected argument '{word}' found; a similar argument exists: '{similar}'")
+    let advice = match command {
+        Some("put") => {
+            "quote a value that has spaces; for one that begins with a dash, use --file, or put -- before it and after all options"
         }
-        None => format!("unexpected argument '{word}' found; if it is no option, {advice}"),
-    })
+        Some("hold") => {
+            "quote a value that has spaces, and put -- before the command to run; the value cannot begin with a dash"
+        }
+        _ if word.contains('\n') => "it has several lines, like the content of a file",
+        _ => return None,
+    };
+    match error.kind() {
+        ErrorKind::TooManyValues => Some(format!("'{word}' takes no value")),
+        ErrorKind::UnknownArgument if !looks_like_long_option(&word) => {
+            Some(format!("unexpected argument, which is not shown because it may be secret; {advice}"))
+        }
+        ErrorKind::UnknownArgument => Some(match error.get(ContextKind::SuggestedArg) {
+            Some(similar) => {
+                format!("unexpected argument '{word}' found; a similar argument exists: '{similar}'")
+            }
+            None => format!("unexpected argument '{word}' found; {advice}"),
+        }),
+        _ => None,
+    }
 }
 
 fn looks_like_long_option(word: &str) -> bool {

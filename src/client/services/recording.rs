@@ -106,7 +106,7 @@ impl Recording<'_> {
     /// recently and since this host's boot. So a power cut never counts, but a memory limit that kills the wrapper
     /// at each start does. Other hosts would otherwise pass the lock back to this one for ever.
     fn is_killed_repeatedly(&self, record: &Record) -> bool {
-        // Of other wrappers, a host may run several at once, and each takes the others for dead at its start.
+        // A host may run several wrappers of the other kinds at once. Each takes the others for dead at its start.
         if !self.status.candidacy.yields {
             return false;
         }

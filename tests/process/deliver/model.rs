@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::mem::discriminant;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
@@ -16,9 +17,10 @@ use crate::program::{outcome, read, write};
 use support::caller::Caller;
 
 const GIT: &str = ".git";
+const LOST_AND_FOUND: &str = "lost+found";
 const SECRET: &str = "keva.secret";
 /// The forms of `--exclude`: a name or a path, with or without a wildcard.
-const PATTERNS: [&str; 6] = ["*.key", "old", "tls", "tls/old", "tls/*.key", "old/tls"];
+const PATTERNS: [&str; 7] = ["*.key", "old", "tls", "old/", "tls/old", "tls/*.key", "old/tls"];
 /// A file outside the directory, to which links lead. No command may change it.
 const OUTSIDE: &str = "outside/old";
 
@@ -40,7 +42,7 @@ enum Step {
 }
 
 fn path() -> impl Strategy<Value = String> {
-    let folders = prop::collection::vec(select(&["tls", "old"][..]), 0..=2);
+    let folders = prop::collection::vec(select(&["tls", "tls", "old", "old", LOST_AND_FOUND][..]), 0..=2);
     let name = select(&["a", "a", "b.key", "b.key", "old", ".git", ".git/config"][..]);
     (folders, name).prop_map(|(folders, name)| [&folders[..], &[name]].concat().join("/"))
 }
@@ -91,6 +93,7 @@ fn is_in_git(path: &str) -> bool {
 
 /// A name matches at any depth, and a path from the top. Both take all that is below a folder.
 fn is_excluded(path: &str, pattern: &str) -> bool {
+    let pattern = pattern.trim_end_matches('/');
     let fits = |(name, part): (&str, &str)| {
         name == part || part.strip_prefix('*').is_some_and(|end| name.ends_with(end))
     };
@@ -108,6 +111,18 @@ struct Model {
 }
 
 impl Model {
+    /// The keys and files that `after` lacks. A link that becomes a file is deleted too.
+    fn deleted_in(&self, after: &Model) -> Vec<String> {
+        let keys = self.keys.keys().filter(|key| !after.keys.contains_key(*key));
+        let mut deleted: Vec<String> = keys.map(|key| format!("p/{key}")).collect();
+        for (path, entry) in &self.files {
+            if after.files.get(path).map(discriminant) != Some(discriminant(entry)) {
+                deleted.push(path.clone());
+            }
+        }
+        deleted
+    }
+
     /// The model after a push. `None` if the push must fail, and change nothing.
     fn after_push(&self, options: &[&str], excluded: &[&str]) -> Option<Model> {
         let is_kept = |path: &str| excluded.iter().any(|pattern| is_excluded(path, pattern));
@@ -149,7 +164,7 @@ impl Model {
             if self.files.keys().any(|path| path.ends_with(SECRET)) {
                 return None;
             }
-            after.files.retain(|path, _| is_in_git(path));
+            after.files.retain(|path, _| is_in_git(path) || is_below(path, LOST_AND_FOUND));
         }
         for (key, value) in &self.keys {
             let is_link = after.files.get(key).is_some_and(|entry| !matches!(entry, Entry::File(_)));
@@ -222,6 +237,13 @@ fn check(caller: &Caller, model: &mut Model, words: &[&str], expected: Option<Mo
     let (code, output, errors) = outcome(&mut caller.keva(words));
     assert_eq!(code == 0, expected.is_some(), "{words:?} on {model:?}: {output}{errors}");
     let before = model.clone();
+    if let Some(after) = &expected {
+        let deleted =
+            output.lines().filter_map(|line| line.strip_prefix("deleted").or(line.strip_prefix("to delete")));
+        let mut named: Vec<&str> = deleted.map(|name| name.trim_matches([' ', '"'])).collect();
+        named.sort_unstable();
+        assert_eq!(named, before.deleted_in(after), "{words:?} on {before:?}");
+    }
     if let Some(after) = expected.filter(|_| !words.contains(&"--dry-run")) {
         *model = after;
     }

@@ -113,7 +113,8 @@ fn a_unit_that_is_never_killed_ends_with_its_group() {
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_late_unit_makes_no_cycle_and_its_order_needs_no_restart() {
     let Some(host) = BootedHost::start() else { return };
-    let install = "keva service install web --unit app";
+    host.add_unit("data.mount", DATA_MOUNT);
+    let install = "keva service install web --unit /data --unit app";
     let is_late = || host.run("systemctl show --property After keva-web").contains("multi-user.target");
     host.run(install);
     assert!(!is_late());
@@ -185,15 +186,19 @@ fn an_unlisted_unit_that_needs_the_disk_does_not_wait_for_the_wrapper() {
     let Some(host) = BootedHost::start() else { return };
     host.add_unit("data.mount", DATA_MOUNT);
     host.add_unit("db.service", &format!("[Unit]\nRequiresMountsFor=/data\n{SLEEPER}"));
+    // It starts after the disk only through another mount.
+    host.add_unit("data-cache.mount", "[Mount]\nWhat=tmpfs\nWhere=/data/cache\nType=tmpfs\n");
+    host.add_unit("cache.service", &format!("[Unit]\nAfter=data-cache.mount\n{SLEEPER}"));
     host.add_unit("pool.service", &format!("[Unit]\nRequires=db.service\nAfter=db.service\n{SLEEPER}"));
     host.add_unit("engine.service", SLEEPER);
-    let needs = "db.service pool.service engine.service";
+    let needs = "db.service pool.service cache.service engine.service";
     host.add_unit("own.service", &format!("[Unit]\nRequires={needs}\nAfter={needs}\n{SLEEPER}"));
     host.run("keva service install web --unit /data --unit own");
 
     let order = host.run("systemctl show --property After keva-web");
-    let is_earlier = ["db.service", "pool.service", "engine.service"].map(|unit| order.contains(unit));
-    assert_eq!(is_earlier, [false, false, true], "{order}");
+    let is_earlier =
+        ["db.service", "pool.service", "cache.service", "engine.service"].map(|unit| order.contains(unit));
+    assert_eq!(is_earlier, [false, false, false, true], "{order}");
     host.run("systemctl stop keva-web");
     assert_eq!(host.outcome("keva get web/lock").0, 1);
 }

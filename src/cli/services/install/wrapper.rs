@@ -55,7 +55,7 @@ impl Wrapper {
         let definition = wrappers.find_subcommand(&line[0]).expect("the line names a wrapper").clone();
         let refuse = |error| {
             let name = definition.get_name();
-            let text = describe_unexpected_value(&error, name).unwrap_or_else(|| one_line(&error));
+            let text = describe_unexpected_value(&error, Some(name)).unwrap_or_else(|| one_line(&error));
             Failure::usage(format!("{text}; see keva service install --help, and keva {name} --help"))
         };
 
