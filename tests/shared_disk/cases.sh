@@ -5,11 +5,28 @@ set -Eeuo pipefail
 
 HERE=$(realpath -- "$(dirname -- "${BASH_SOURCE[0]}")")
 readonly HERE GUARDS=/etc/systemd/system/keva-scsi@data.service.d ISCSI_SESSION=/sys/class/iscsi_session/session1
+readonly RESCAN=/sys/block/sdb/device/rescan
 
 # stub PROGRAM CODE
 stub() {
     printf '#!/bin/bash\n%s\n' "$2" >"bin/$1"
     chmod +x "bin/$1"
+}
+
+# The files `disk-size` and `partition-size` have the real sizes. The kernel knows 100 and 90 sectors, until a rescan and a reread.
+# The file `links` is missing from a reread until udev has finished.
+stub_sizes() {
+    stub partx 'cat partition-size'
+    stub udevadm '[[ $1 == settle && ! -e slow-udev ]] && touch links'
+    stub blockdev 'case $* in
+        --flushbufs*) echo "$2" >flushed ;;
+        "--getsz /dev/sdb") if [[ -f '$RESCAN' && -s '$RESCAN' ]]; then cat disk-size; else echo 100; fi ;;
+        --getsz*) if [[ -e reread ]]; then cat reread; else echo 90; fi ;;
+        "--rereadpt /dev/sdb") [[ ! -e busy ]] && cp partition-size reread && rm links ;;
+        esac'
+    echo 100 >disk-size
+    echo 90 >partition-size
+    touch links
 }
 
 # The mount /data of the service db is on a partition of /dev/sdb. The caller has a mount namespace of its own.
@@ -21,14 +38,15 @@ set_up() {
     PATH=./bin:$PATH
     stub systemctl 'if [[ $* == *data.mount ]]; then cat device; elif [[ $1 == is-active ]]; then test -e running; fi'
     stub lsblk 'case $* in *NAME*) printf "/dev/sdb1\n/dev/sdb\n" ;; *TYPE\ /dev/sdb) cat types ;; *\ /dev/sdb) cat mounts ;; esac'
-    stub blockdev 'echo "$2" >flushed'
+    stub_sizes
     touch holder mounts persists
     echo /dev/null >device
     printf 'disk\npart\n' >types
     echo 1 >capable
 
-    for directory in /var/lib /run /sys/class /etc; do mount --no-mtab -t tmpfs tmpfs $directory; done
-    mkdir -p $ISCSI_SESSION $GUARDS
+    for directory in /var/lib /run /sys/class /sys/block /etc; do mount --no-mtab -t tmpfs tmpfs $directory; done
+    mkdir -p $ISCSI_SESSION $GUARDS ${RESCAN%/*}
+    touch $RESCAN
     use_service db
     become host1
 }
@@ -309,6 +327,66 @@ case_a_full_disk_stops_only_the_first_start_of_a_host() {
     become host2
     refuses 'free some space' reserve 12
     is_held host1 11
+}
+
+case_a_new_holder_learns_the_size_of_a_grown_disk() {
+    echo 200 >disk-size
+    stub partx 'exit 1'
+    reserve 10
+    [[ $(blockdev --getsz /dev/sdb) == 200 ]]
+}
+
+case_the_partitions_of_a_grown_disk_are_reread_and_linked() {
+    echo 200 >disk-size
+    reserve 10
+    [[ -e reread && -e links ]]
+}
+
+case_a_partition_that_has_grown_after_its_disk_is_reread() {
+    echo 99 >partition-size
+    reserve 10
+    [[ $(blockdev --getsz /dev/sdb1) == 99 && -e links ]]
+}
+
+case_the_partitions_of_an_unchanged_disk_stay() {
+    reserve 10 2>output
+    [[ -s $RESCAN && ! -e reread && ! -s output ]]
+}
+
+case_only_a_new_holder_rescans() {
+    reserve 10
+    : >$RESCAN
+    reserve 10
+    become host2
+    keva-scsi ready /data
+    refuses 'a later holder' reserve 9
+    [[ ! -s $RESCAN ]]
+}
+
+case_a_disk_without_a_rescan_starts_silently() {
+    rm -r ${RESCAN%/*}
+    reserve 10 2>output
+    [[ ! -s output ]]
+}
+
+case_a_failed_rescan_only_warns() {
+    mount --no-mtab -o remount,ro /sys/block
+    reserve 10 2>output
+    grep -q 'cannot rescan /dev/sdb' output
+}
+
+case_a_failed_reread_only_warns() {
+    echo 200 >disk-size
+    touch busy
+    reserve 10 2>output
+    grep -q 'cannot reread the partitions' output
+}
+
+case_late_links_only_warn() {
+    echo 200 >disk-size
+    touch slow-udev
+    reserve 10 2>output
+    grep -q 'udev has not finished' output
 }
 
 case_a_mistyped_mount_point_is_named() { refuses '/date: this is not the mount point' keva-scsi ready /date; }
