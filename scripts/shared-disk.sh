@@ -27,7 +27,7 @@ Options:
 TEXT
 }
 
-readonly PACKAGES=busybox,dbus,e2fsprogs,kmod,linux-image-amd64,lvm2,nfs-kernel-server,open-iscsi,postgresql,procps,python3,sg3-utils,targetcli-fb,tiny-initramfs-core,udev
+readonly PACKAGES=busybox,cloud-guest-utils,dbus,e2fsprogs,fdisk,kmod,linux-image-amd64,lvm2,nfs-kernel-server,open-iscsi,postgresql,procps,python3,sg3-utils,targetcli-fb,tiny-initramfs-core,udev
 readonly directory=$CARGO_TARGET_DIR/shared-disk
 
 check_options "$@"

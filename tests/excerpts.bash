@@ -98,10 +98,15 @@ group-by-hand        src/help/groups.md        sh       sudo touch /run/keva-mqt
 group-off            src/help/groups.md        sh       disable --now keva-mqtt
 group-stop-by-hand   src/help/groups.md        sh       sudo rm /run/keva-mqtt/held
 group-on             src/help/groups.md        inline   enable --now keva-mqtt
-iscsi-target         src/help/iscsi.md         sh       sudo targetcli
+iscsi-target         src/help/iscsi.md         sh       /backstores/block create
+iscsi-existing       src/help/iscsi.md         sh       saveconfig
+iscsi-retry          src/help/iscsi.md         sh       Restart=on-failure
+iscsi-name           src/help/iscsi.md         sh       InitiatorName=
 iscsi-login          src/help/iscsi.md         sh       iscsiadm -m discovery
 iscsi-format         src/help/iscsi.md         sh       mkfs.ext4
 iscsi-install        src/help/iscsi.md         sh       service install db
+iscsi-enlarge        src/help/iscsi.md         sh       resize2fs
+iscsi-growpart       src/help/iscsi.md         inline   growpart
 iscsi-show           src/help/iscsi.md         inline   keva-scsi show
 iscsi-clear          src/help/iscsi.md         inline   keva-scsi clear
 iscsi-by-hand        src/help/install.md       sh       install keva-scsi /usr/bin

@@ -56,7 +56,7 @@ class Pair:
             on_each(self.hosts, lambda host: host.set_up("nfs_client"))
         else:
             self.target.set_up("target")
-            on_each(self.hosts, lambda host: host.set_up("login"))
+            on_each(self.hosts, lambda host: host.set_up("connect"))
             self.first.set_up("format")
             self.second.set_up("without_package")
         for host in self.hosts:
@@ -106,12 +106,12 @@ class Pair:
     def await_state(self, host: Guest, state: str) -> None:
         await_condition(f"{host.name} is {state}", lambda: self.state(host) == state)
 
+    def has_served(self, host: Guest, since: float) -> bool:
+        return all(load.count(host, since) >= WRITES_MIN for load in self.loads)
+
     def await_writes(self, host: Guest) -> None:
         since = time.monotonic()
-        await_condition(
-            f"{host.name} acknowledges writes",
-            lambda: all(load.count(host, since) >= WRITES_MIN for load in self.loads),
-        )
+        await_condition(f"{host.name} acknowledges writes", lambda: self.has_served(host, since))
 
     def move_to(self, host: Guest) -> None:
         """A host that is shown as ready must be able to take the group at the first attempt."""

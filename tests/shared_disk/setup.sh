@@ -71,7 +71,23 @@ step_target() {
     run_excerpt iscsi-target "$WITHOUT_APT; s|/dev/disk/by-id/DISK|/dev/vdb|"
 }
 
-step_login() { run_excerpt iscsi-login "$WITHOUT_APT"; }
+step_existing_target() { run_excerpt iscsi-existing; }
+
+# step_second_target DEVICE
+step_second_target() { run_excerpt iscsi-target "$WITHOUT_APT; s|/dev/disk/by-id/DISK|$1|; s/data/web/g"; }
+
+step_connect() {
+    run_excerpt iscsi-retry "$WITHOUT_APT"
+    run_excerpt iscsi-name
+    step_login data
+}
+
+# step_login NAME: of the target and of its mount point.
+step_login() {
+    run_excerpt iscsi-login "s/data/$1/g"
+    udevadm wait --timeout=120 "$(findmnt --fstab --noheadings --output SOURCE "/$1")"
+}
+
 step_format() { run_excerpt iscsi-format 's/ app$/ spool/'; }
 
 # step_group SED_SCRIPT
@@ -83,6 +99,16 @@ step_group() {
 step_without_package() {
     mv /usr/bin/keva-scsi /usr/lib/systemd/system/keva-scsi@.service .
     run_excerpt iscsi-by-hand
+}
+
+step_enlarge_disk() { run_excerpt iscsi-enlarge; }
+
+step_enlarge_partition() {
+    local disk
+    disk=$(lsblk --noheadings --paths --output PKNAME "$(findmnt --noheadings --output SOURCE /data)")
+    run_excerpt iscsi-enlarge /resize2fs/d
+    run_excerpt iscsi-growpart "s|/dev/sda|$disk|"
+    run_excerpt iscsi-enlarge /--rescan/d
 }
 
 step_show() { run_excerpt iscsi-show; }
