@@ -60,7 +60,7 @@ class Guest:
             -chardev file,id=console,path=../logs/{name}.console,append=on -serial chardev:console
             -qmp unix:{name}.qmp,server=on,wait=off
             -drive if=virtio,cache=unsafe,file={name}.qcow2
-            -drive if=virtio,cache=unsafe,format=raw,file={self.second_disk}""".split()
+            -drive if=virtio,id=second,cache=unsafe,format=raw,file={self.second_disk}""".split()
         for index in range(len(NETWORKS)):
             address = f"02:00:00:00:0{index}:0{self.number}"
             words += ["-netdev", f"tap,id=eth{index},ifname={name}-{index},script=no,downscript=no"]
@@ -117,6 +117,14 @@ class Guest:
                 reply = next(message for message in messages if "return" in message or "error" in message)
                 if "error" in reply:
                     raise Failure(f"QEMU has refused {command}: {reply}")
+
+    def resize_second_disk(self, size: int) -> None:
+        self.tell_emulator("block_resize", device="second", size=size)
+        wait_for(
+            f"{self.name} sees the new size of its disk",
+            lambda: self.run("blockdev --getsize64 /dev/vdb") == str(size),
+            seconds=PATIENCE_SECONDS,
+        )
 
     def pull_cable(self) -> None:
         self.tell_emulator("set_link", name="eth0", up=False)

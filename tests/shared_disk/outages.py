@@ -1,4 +1,4 @@
-"""Faults of the active host. After each, the second host has the group, and the first one is back."""
+"""Faults that hit the active host. After each, one host has the group, and the other one is back."""
 
 import time
 from collections.abc import Callable
@@ -6,10 +6,12 @@ from functools import partial
 
 from guests import Guest
 from harness.commands import Failure
-from pair import UNIT, Pair, await_condition
+from pair import UNIT, Pair, await_condition, on_each
 
 # open-iscsi keeps unsent writes for twice as long.
 OUTAGE_SECONDS = 60
+# open-iscsi gives up its first login after 120 seconds.
+TARGET_DELAY_SECONDS = 180
 WRAPPER = f"$(systemctl show --value --property MainPID {UNIT})"
 
 
@@ -86,6 +88,29 @@ def restart_target(pair: Pair) -> None:
     pair.first.run(f"systemctl start {UNIT}")
 
 
+def boot_target_late(pair: Pair) -> None:
+    """All hosts and the node lose power. Afterwards, no command helps the service."""
+    for guest in pair.guests:
+        guest.power_off()
+    pair.node.kill()
+    pair.node.wait()
+
+    until = time.monotonic() + TARGET_DELAY_SECONDS
+    pair.start_node()
+    for host in pair.hosts:
+        host.power_on()
+    on_each(pair.hosts, Guest.await_boot)
+    # The boot has waited for the first login, so a slow emulation cannot hide its failure.
+    for host in pair.hosts:
+        host.run("journalctl --boot --unit open-iscsi --grep 'Failed with result'")
+    time.sleep(max(0, until - time.monotonic()))
+    pair.target.power_on()
+    started = time.monotonic()
+    await_condition("a host serves", lambda: any(pair.has_served(host, started) for host in pair.hosts))
+    print(f"; served {time.monotonic() - started:.0f} s after the target had power", end="")
+    await_condition("the other host is ready", lambda: "ready" in map(pair.state, pair.hosts))
+
+
 def fail_disk(pair: Pair) -> None:
     """Only the disk fails. The services do not exit by themselves, so the manual's --check must notice it."""
     pair.first.run("systemctl kill --signal=STOP spool postgresql@*")
@@ -104,5 +129,6 @@ OUTAGES: dict[str, Callable[[Pair], None]] = {
     "pause": partial(interrupt, begin=Guest.pause, end=Guest.resume),
     "pause-with-clock": partial(interrupt, begin=Guest.pause_with_clock, end=Guest.resume_with_clock),
     "target-restart": restart_target,
+    "late-target": boot_target_late,
     "failed-disk": fail_disk,
 }

@@ -13,8 +13,9 @@ from harness.commands import Failure, enter_home
 from operations import OPERATIONS
 from outages import OUTAGES
 from pair import STORAGES, Pair
+from storage_changes import STORAGE_CHANGES
 
-SCENARIOS = OUTAGES | OPERATIONS
+SCENARIOS = OUTAGES | OPERATIONS | STORAGE_CHANGES
 
 
 def play(pair: Pair, name: str) -> None:
