@@ -50,7 +50,7 @@ instead, except "tests", "short" and "install". A second run in the same target 
 Tiers. Each checks all that the ones above it check:
   --quick       while editing
   --commit      before a commit; .ci/run does this, with --strict
-  --gate        after a change in raft, replica, kv, storage or client
+  --gate        after a change in raft, replica, kv, storage or client below src
   --night       the long searches, which take hours
   --all         before a release; needs root on Debian
 

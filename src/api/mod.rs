@@ -18,19 +18,26 @@
 //!
 //! # How to add a route
 //!
-//! 1. Write a function that parses the request, in the folder of its subject. `api/keys/transaction.rs` is a
-//!    short example. For a body, it returns [`Routed::needs_body`]. It ends with one of these actions:
+//! 1. Write a function that parses the request, in the folder of its subject. `version` in `api/status/routes.rs` is
+//!    the shortest example, and `api/keys/transaction.rs` has a body: it returns [`Routed::needs_body`]. The function
+//!    ends with one of these actions:
 //!    - [`Action::once`], [`Action::stream`] or [`Action::wait`], with a
 //!      [`Request`](crate::replica::io::Request). The rights follow from that request. A response that also
-//!      shows the status or the tokens says so in its [`Subject`](action::Subject).
-//!    - [`Action::Describe`] for the status of the node. It needs any token.
-//!    - [`Action::Answer`] for a constant response. It needs no right.
-//! 2. Next to it, implement [`Responder`], or use `WriteResponder` or `ValueResponder`.
-//! 3. Add the path to `find` in `api/route.rs`.
-//! 4. Document it in `api/openapi.json`, `api/root.txt` and `help/api.md`.
-//! 5. Add a test to `tests/http`, which runs a node without sockets. A new path or method also needs a row in
-//!    `tests/http/rights.rs`, and one in `tests/replica/availability/requests.rs`. Both are compared with
-//!    `api/openapi.json`.
+//!      shows the status or the tokens says so in its [`Subject`](action::Subject). Implement [`Responder`] next to
+//!      the function, or use `WriteResponder` or `ValueResponder`.
+//!    - [`Action::Describe`] for the status of the node. It needs any token. Implement `Page` on a private type,
+//!      because the released enum `StatusPage` cannot grow.
+//!    - [`Action::Answer`] for a constant response. It needs no right, and is served under any host name.
+//! 2. Add the path to `find` in `api/route.rs`.
+//! 3. Document it in `api/root.txt`, `help/api.md` and `api/openapi.json`. There, copy the entry of `/v1/version` with
+//!    its `head`, or that of `/v1/cluster` if the route needs a token.
+//! 4. Add a test to `tests/http`, which runs a node without sockets. These lists must name each path and method:
+//!    - `tests/http/rights.rs` and `tests/replica/availability/requests.rs`;
+//!    - `probes` in `tests/http/access.rs`, if the route needs no right;
+//!    - `tests/replica/neighbours/table.rs`, if it can be costly for the node.
+//! 5. Run `cargo test --test http --test replica`, and then `scripts/check.sh --changed`.
+//! 6. Add a case to `tests/compare/requests/routes.txt`, and record the new answers as `tests/compare/known/README.md`
+//!    says. Only `scripts/check.sh compare` checks that.
 //!
 //! # How to add a command
 //!

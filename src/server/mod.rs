@@ -53,7 +53,7 @@ pub const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// The maximum number of events from one poll. The next poll reports the rest.
 pub const POLL_EVENTS_MAX: usize = 1024;
 
-/// Runs a node until a signal stops it. Returns the storage, fully synced, for the caller to close. `clock`
+/// Runs the poll loop until a signal stops the node. Returns the storage, fully synced, for the caller to close. `clock`
 /// must have just been started. With `may_suspect`, the node takes part in early elections.
 ///
 /// # Errors

@@ -101,7 +101,10 @@ fn an_unknown_host_gets_only_probes() {
                 client.feed(format!("{method} {target} HTTP/1.1\r\nHost: evil.example\r\n{headers}\r\n"));
                 let status = String::from_utf8_lossy(&client.sent[9..12]).into_owned();
                 let expected = if is_probe { "200" } else { "421" };
-                assert_eq!(status, expected, "{method} {target} {headers}");
+                assert_eq!(
+                    status, expected,
+                    "{method} {target} {headers}: only the routes in `probes` need no right"
+                );
                 assert!(is_probe || client.calls.is_empty(), "{method} {target} {headers}");
             }
         }

@@ -95,7 +95,7 @@ impl Token {
 struct Model {
     versions: Vec<Version>,
     tokens: [Option<Token>; TOKENS.len()],
-    /// The node cannot replay the changes up to this revision.
+    /// The node may not be able to replay the changes up to this revision.
     snapshot_at: u64,
 }
 

@@ -107,7 +107,7 @@ step_enlarge_partition() {
     local disk
     disk=$(lsblk --noheadings --paths --output PKNAME "$(findmnt --noheadings --output SOURCE /data)")
     run_excerpt iscsi-enlarge /resize2fs/d
-    run_excerpt iscsi-growpart "s|/dev/sda|$disk|"
+    run_excerpt iscsi-growpart "s|/dev/DISK|$disk|"
     run_excerpt iscsi-enlarge /--rescan/d
 }
 

@@ -166,18 +166,16 @@ impl Client {
         client
     }
 
-    /// Starts the node again, with a new context. Its state comes from the log, or from a snapshot of all entries.
+    /// Starts the node again, with a new context. Its state comes from the log, or from a snapshot and the log after it.
     pub fn restart(&mut self, context: &Rc<ClientContext>, from_snapshot: bool) {
         if from_snapshot {
-            let revision = self.revision();
             self.replace_node(context, 1);
             let replica = &mut self.node.replica;
             replica.maintain().expect("memory works");
             while replica.has_snapshot_to_write() {
                 replica.prepare(usize::MAX).expect("memory works");
             }
-            let snapshot = replica.raft().storage().snapshot().expect("a snapshot was due");
-            assert!(snapshot.last.index.0 >= revision);
+            assert!(replica.raft().storage().snapshot().is_some(), "a snapshot was due");
         }
         self.replace_node(context, u64::MAX);
     }
