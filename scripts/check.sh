@@ -42,7 +42,7 @@ usage() {
 Usage: scripts/check.sh [OPTIONS] [STAGE...]
 
 Runs "tests", or else the tier or the stages that you name. Goes on after a failure, and lists all failures at the end.
-The last line says how many Rust tests have passed and failed in this run.
+If Rust tests have run, the last line says how many have passed and failed.
 The stages of the commit tier run side by side, and the others one after another. Their logs are in target/check.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
 instead, except "tests", "short" and "install". A second run in the same target directory waits for the first.

@@ -125,6 +125,17 @@ case_a_run_ends_with_the_number_of_its_tests() {
     last_line_is '== passed'
 }
 
+case_a_stage_counts_all_its_calls_of_cargo() {
+    stub_cargo '[[ $* != *--no-run* && $1 == test ]] || exit 0
+        echo "     Running tests/kv/main.rs (target/debug/deps/kv-1)"
+        echo "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.01s"'
+    ends_with 0 scripts/check.sh posix
+    local calls
+    calls=$(grep -v -e --no-run calls | grep -c '^test ')
+    ((calls > 1))
+    last_line_is "== passed. Rust tests: $calls passed, 0 failed"
+}
+
 case_a_test_that_runs_itself_again_counts_once() {
     stub_results
     cat >examples <<'TEXT'
@@ -465,7 +476,9 @@ new tier=night help=text inputs=. program=jq|unknown key program
 new tier=weekly help=text inputs=.|unknown tier weekly
 new tier=commit help=text inputs=.|needs a free position
 new tier=commit help=text inputs=. waiting=10|needs a free position
-new tier=quick help=text inputs=. computing=10|needs a free position
+new tier=quick help=text inputs=. computing=110|needs a free position
+new tier=quick help=text inputs=. waiting=10 computing=15|needs one number
+new tier=quick help=text inputs=. waiting=yes|needs one number
 TEXT
 }
 

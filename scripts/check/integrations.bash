@@ -118,11 +118,11 @@ try_engines() {
         IMAGES=$images tests/engines/run.sh
 }
 
-# Its packages are not installed here, because that would start a database server.
 stage patroni tier=night settings='package_versions patroni python3-etcd postgresql-*' \
     help='PostgreSQL under Patroni loses no row while hosts are killed; needs root (tests/doors)' \
     inputs="$FOR_SYSTEMS scripts/patroni.sh tests/doors tests/hosts except *README.md"
 check_patroni() {
+    # Its packages are not installed here, because that would start a database server.
     local packages=(patroni python3-etcd python3-idna postgresql-15)
     if ! dpkg -s "${packages[@]}" >/dev/null 2>&1; then
         skip_stage "Patroni was NOT tried; install it: $(install_command "${packages[@]}")"

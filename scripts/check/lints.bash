@@ -90,11 +90,11 @@ extract_examples() {
     tests/packages/examples.sh "$1"
 }
 
-# Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
 stage lints tier=quick computing=30 programs='' \
     help='clippy' \
     inputs=". except .github $MANUAL"
 check_lints() {
+    # Warnings are denied after `--` and not in RUSTFLAGS, which would recompile every dependency.
     cargo clippy "${LINT_BUILD[@]}" --package keva --package support --all-targets -- --deny warnings
 }
 

@@ -71,7 +71,7 @@ check_release() {
 
 # Compares the answers with those of the last release. That is enough, because each release was compared with the one before.
 stage compare tier=all \
-    help='its answers differ from those of the last release only as recorded (compare.sh)' \
+    help='the answers of the optimized program differ from those of the last release only as recorded (compare.sh)' \
     inputs="$FOR_SYSTEMS scripts/compare.sh tests/compare except *README.md"
 check_compare() {
     require 'the answers of the last release' python3

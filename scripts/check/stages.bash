@@ -30,6 +30,7 @@ stage() {
     done
     [[ ! -v HELP[$name] ]] || refuse_stage "$name" 'is declared twice'
     [[ -n $tier && -n $help && -n $inputs ]] || refuse_stage "$name" 'needs a tier, help and inputs'
+    [[ $waiting$computing =~ ^([1-9][0-9]*)?$ && (-z $waiting || -z $computing) ]] || refuse_stage "$name" 'needs one number as its position'
     [[ -v TIERS[$tier] ]] || refuse_stage "$name" "has the unknown tier $tier"
 
     TIERS[$tier]+=" $name"
@@ -55,7 +56,7 @@ refuse_stage() {
 describe_stages() {
     local tier heading name line
     for tier in quick commit gate night all none; do
-        heading=$tier:
+        heading=${tier/none/by name}:
         for name in ${TIERS[$tier]}; do
             while read -r line; do
                 printf '  %-8s %-15s %s\n' "$heading" "$name" "$line"

@@ -38,7 +38,7 @@ check_install() {
 }
 
 stage demo tier=all \
-    help='a cluster of three nodes with that program' \
+    help='a cluster of three nodes with the optimized program' \
     inputs="$FOR_SYSTEMS scripts/cluster.sh except *.md"
 check_demo() {
     # An address of its own, so that it does not collide with a running cluster or another check.

@@ -194,7 +194,7 @@ pub(crate) enum Invocation {
     Command(AnyCommand),
 }
 
-/// A command. There are three kinds, because a released enum can get no new variant.
+/// A command of any kind.
 pub(crate) enum AnyCommand {
     /// A command of the public enum `Command`.
     Released(Box<Command>),

@@ -17,8 +17,8 @@
 //! | `systemd` | runs `systemctl`, and reads the properties of units |
 //! | `terminal` | input, output, warnings and tables |
 //!
-//! `arguments` parses the command line, and `command` passes it to one of these commands. No two folders
-//! import each other, not even through a third.
+//! `arguments` parses the command line, `usage_errors` explains its mistakes, and `command` passes it to one of these
+//! commands. No two folders import each other, not even through a third.
 //!
 //! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster
 //! through `client` and prints to standard output. The [`Failure`] that it returns gives the error message

@@ -32,7 +32,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
     logging::start(log_filter);
     log_settings(&start);
     if start.is_renamed {
-        rename_files(&start.settings)?;
+        store_new_name(&start.settings)?;
     }
 
     let no_signals = |error| Failure::failed(format!("cannot install signal handlers: {error}"));
@@ -69,7 +69,7 @@ fn log_settings(start: &StartSettings) {
 }
 
 /// Stores the node's new name in its working directory.
-fn rename_files(settings: &Settings) -> Result<(), Failure> {
+fn store_new_name(settings: &Settings) -> Result<(), Failure> {
     let old = owner(&settings.working_directory).unwrap_or_default();
     let name = &settings.node.identity;
     storage::rename(&settings.working_directory, name).map_err(Failure::usage)?;

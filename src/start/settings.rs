@@ -14,14 +14,14 @@ use crate::util::credentials::hide_credentials;
 /// The settings of a node, and what follows from them for its start.
 pub(super) struct StartSettings {
     pub(super) settings: Settings,
-    /// Whether the node in the working directory has another name so far.
+    /// Whether this start renames the node.
     pub(super) is_renamed: bool,
     /// Whether the node takes part in early elections. `wait_time` turns those off.
     pub(super) may_suspect: bool,
 }
 
 impl StartSettings {
-    /// Reads keva.toml, and all files that the settings name. It changes nothing.
+    /// Reads keva.toml, and all files that the settings name. It changes no file.
     pub(super) fn read(arguments: &NodeArguments) -> Result<StartSettings, Failure> {
         let file = ConfigFile::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
         let renamed = settings_with_new_name(arguments, &file);

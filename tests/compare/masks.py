@@ -17,6 +17,8 @@ ALWAYS: Masks = [
     (r"\bn[0-9a-f]{16}\b", "<node ID>"),
     (r"(?<!\.)\b[0-9a-f]{16}\b", "<ID>"),
     (r"by process \d+", "by process <ID>"),
+    # keva recover names the last entry, and each election adds one.
+    (r"(?<=first line is above )\d+", "<revision>"),
     (r"(?s)(?<=BEGIN CERTIFICATE-----\n).*?(?=\n-----END)", "<certificate>"),
     (r"^# keva-ca: \S{44} \S+$", "# keva-ca: <key> <certificate>"),
     (r'"crc32c":"[0-9a-f]{8}"', '"crc32c":"<checksum>"'),

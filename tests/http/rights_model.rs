@@ -21,8 +21,8 @@ const PREFIXES: [&str; 4] = ["", "a/", "a/1", "b/"];
 /// The cluster stores the first two tokens. The last one is in keva.toml.
 const TOKENS: [Caller; 3] = [Caller("ann"), Caller("bob"), Caller("file")];
 const FILE_TOKEN: usize = 2;
-/// The history keeps this many earlier values of a key.
-const WRITES_PER_KEY_MAX: usize = 10;
+/// The history keeps this many changes of a key.
+const CHANGES_PER_KEY_MAX: usize = 10;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -94,6 +94,8 @@ impl Token {
 #[derive(Default, Debug)]
 struct Model {
     versions: Vec<Version>,
+    /// How often each key was written or deleted.
+    changes: BTreeMap<&'static str, usize>,
     tokens: [Option<Token>; TOKENS.len()],
     /// The node may not be able to replay the changes up to this revision.
     snapshot_at: u64,
@@ -113,13 +115,12 @@ impl Model {
                     ADMIN.write(client, &format!("DELETE /v1/access/{}", TOKENS[token].0), "");
                 }
             }
+            Step::Put(key) | Step::Delete(key) if self.changes.get(key) == Some(&CHANGES_PER_KEY_MAX) => {}
             Step::Put(key) => {
-                if self.texts(|version| version.key == key).len() < WRITES_PER_KEY_MAX {
-                    self.replace(key);
-                    let text = format!("value-{}-", self.versions.len());
-                    let revision = ADMIN.write(client, &format!("PUT key/{key}"), &text);
-                    self.versions.push(Version { key, text, revision, is_current: true });
-                }
+                self.replace(key);
+                let text = format!("value-{}-", self.versions.len());
+                let revision = ADMIN.write(client, &format!("PUT key/{key}"), &text);
+                self.versions.push(Version { key, text, revision, is_current: true });
             }
             Step::Delete(key) => {
                 self.replace(key);
@@ -151,7 +152,8 @@ impl Model {
         self.tokens[number] = Some(token);
     }
 
-    fn replace(&mut self, key: &str) {
+    fn replace(&mut self, key: &'static str) {
+        *self.changes.entry(key).or_default() += 1;
         for version in self.versions.iter_mut().filter(|version| version.key == key) {
             version.is_current = false;
         }

@@ -1,7 +1,10 @@
 //! Settings that adapt a node to the place where it runs: `leads`, and `--host-names`.
 
+use std::net::TcpListener;
+
 use crate::program::{change_config, keva, outcome};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::disks::file_names;
 use support::failover::make_leader;
 use support::http_client::Connection;
 
@@ -65,4 +68,14 @@ fn a_host_name_with_a_port_is_refused() {
     let (code, _, errors) = outcome(keva(scratch.path()).args(["check-config", "--host-names", "a,b:8380"]));
     assert_eq!(code, 2);
     assert!(errors.contains("'b:8380' in --host-names (or KEVA_HOST_NAMES) is not a host name"), "{errors}");
+}
+
+#[test]
+fn a_node_whose_port_is_taken_creates_no_log() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    let _other_program = TcpListener::bind(cluster.client_address(0)).expect("the port is free");
+    cluster.start_node(0);
+    assert_eq!(cluster.node(0).wait_exit().code(), Some(2));
+    let files = file_names(cluster.node(0).working_directory());
+    assert_eq!(files.len(), 1, "only the lock of the directory: {files:?}");
 }

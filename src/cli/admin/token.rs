@@ -1,4 +1,4 @@
-//! `keva token`: creates an access file without asking the cluster. `keva access` shares its options.
+//! `keva token`: creates an access file without asking the cluster. `keva access` and `keva ca` share its options.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

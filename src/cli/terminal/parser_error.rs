@@ -6,8 +6,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 const OPTION_LEN_MAX: usize = 24;
 
 /// Describes an unexpected word that may be a secret value, such as a private key, without repeating it. In a command
-/// that stores a value, that is any word but the name of a long option. Elsewhere, it is a word of several lines. `None`
-/// for other errors.
+/// that stores a value, that is any word but the name of a long option. Elsewhere, it is a word that begins with a dash
+/// and has several lines, as a PEM file does. `None` for other errors.
 pub(crate) fn describe_unexpected_value(error: &clap::Error, command: Option<&str>) -> Option<String> {
     // `clap` has cut the word of a long option at its first `=`.
     let word = error.get(ContextKind::InvalidArg).map(ContextValue::to_string).unwrap_or_default();
@@ -18,7 +18,9 @@ pub(crate) fn describe_unexpected_value(error: &clap::Error, command: Option<&st
         Some("hold") => {
             "quote a value that has spaces, and put -- before the command to run; the value cannot begin with a dash"
         }
-        _ if word.contains('\n') => "it has several lines, like the content of a file",
+        _ if word.starts_with('-') && word.contains('\n') => {
+            "it has several lines, like the content of a file"
+        }
         _ => return None,
     };
     match error.kind() {

@@ -240,6 +240,15 @@ impl World {
         let plan = &self.env.plan;
         // A node that was removed meanwhile would dial the old address, and no peer dials a removed node.
         let can_lose = plan.is_only_founder(node) || plan.classes.has(Class::Removals);
+        // A founder with an empty disk knows only the other founders, and refuses the peers that dial its former ID.
+        let is_stranded = |other: usize| {
+            let knows_a_third = (0..plan.founders).any(|third| third != node && third != other);
+            other != node
+                && !knows_a_third
+                && self.is_running(other)
+                && self.replica(other).membership().is_none()
+        };
+        let can_lose = can_lose || (0..plan.founders).any(is_stranded);
         // Hosts whose lists differ found no cluster.
         let can_lose = can_lose || plan.classes.has(Class::JoinList) && self.env.checks.record.len() == 0;
         let may_move = plan.classes.has(Class::AddressChange) && !can_lose && !self.env.checks.is_calm;
