@@ -74,7 +74,7 @@ fn a_host_name_with_a_port_is_refused() {
 fn a_node_whose_port_is_taken_creates_no_log() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
     let _other_program = TcpListener::bind(cluster.client_address(0)).expect("the port is free");
-    cluster.start_node(0);
+    cluster.node(0).start();
     assert_eq!(cluster.node(0).wait_exit().code(), Some(2));
     let files = file_names(cluster.node(0).working_directory());
     assert_eq!(files.len(), 1, "only the lock of the directory: {files:?}");
