@@ -533,7 +533,7 @@ mod tests {
         let expected = ServerName::try_from("host1").unwrap();
         let wrong_name = CertificateError::NotValidForNameContext { expected, presented: Vec::new() };
         for (error, pins, advice) in [
-            (Error::InvalidCertificate(wrong_name), &[][..], "name the node in --endpoint"),
+            (Error::InvalidCertificate(wrong_name), &[][..], "one of those names in --endpoint"),
             (Error::InvalidCertificate(CertificateError::UnknownIssuer), &[], "give --access-file"),
             (CertificateError::ApplicationVerificationFailure.into(), &pins, "differs from the access file"),
             (CertificateError::ApplicationVerificationFailure.into(), &pins, "add NAME FILE --secret-file"),

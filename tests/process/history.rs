@@ -286,6 +286,7 @@ fn size_of_the_history(cluster: &Cluster, shell: &Shell) {
     assert_status("history: back to 2...Z (revision ...), ... changes, ... % of 8MiB");
 
     assert_lines(&shell.run(&["history", "--keep", "0"]), &["the cluster keeps no history..."]);
+    assert!(shell.run(&["upgrade"]).contains("the history is off"));
     assert_status("history: off ...");
     set(cluster, "who/a", "not recorded");
     shell.fail(&["undo", "who/a"], 1, "the history has no record of that change");

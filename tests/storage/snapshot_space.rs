@@ -121,3 +121,23 @@ fn a_file_is_not_to_blame_for_the_network() {
     assert_eq!(progress, SnapshotProgress::Damaged);
     assert!(disk.names().contains(&"snapshot.tmp".to_string()), "{:?}", disk.names());
 }
+
+/// The log keeps some entries of the last snapshot for peers that lag. A snapshot may need their space.
+#[test]
+fn a_full_disk_gives_the_margin_of_the_log_to_a_snapshot_that_fits_there() {
+    let (disk, mut storage) = new_sole_voter(0);
+    for _ in 0..40 {
+        append_synced(&mut storage, 1, &[&[7; 1_000]]);
+    }
+    take_snapshot(&mut storage, id(15), b"fifteen", false).unwrap();
+    let start = storage.log_start();
+    assert!(start.index < Index(14), "the margin is a whole segment");
+
+    leave_space(&disk, 0);
+    assert!(!storage.begin_snapshot(id(40), 1_000_000).unwrap());
+    assert_eq!(storage.log_start(), start);
+
+    leave_space(&disk, 0);
+    take_snapshot(&mut storage, id(40), b"forty", false).unwrap();
+    assert_eq!(snapshot_contents(&storage), Some((id(40), b"forty".to_vec())));
+}

@@ -5,6 +5,7 @@ use clap::Args;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::client::Client;
+use crate::client::cluster::HistorySupport;
 use crate::limits::levels::LEVEL;
 
 /// The arguments of `keva upgrade`.
@@ -39,10 +40,16 @@ impl Upgrade {
                  nodes, then run keva upgrade again"
             ));
         }
+        let history = match client.call().cluster().map(|cluster| cluster.history) {
+            Ok(HistorySupport::Supported(history)) if history.keep == 0 => {
+                "the history is off: see keva history --help"
+            }
+            _ => "from now on, replaced and deleted values are kept: see keva history and keva undo",
+        };
         print_line(format!(
             "the cluster has format level {level}: its nodes cannot go back to a release without that level\n\
              clients can renew keys without writing to the disk, wait in line for locks, and share slots\n\
-             replaced and deleted values are kept, unless the history is off: see keva history and keva undo"
+             {history}"
         ))
     }
 }

@@ -386,6 +386,22 @@ impl<D: Directory> Log<D> {
         self.spare.retire(dropped, snapshot_bytes)
     }
 
+    /// Drops the margin, the segments that `snapshot` covers, if their files have more than `needed_bytes`. Peers that
+    /// lag a little need the snapshot then, so a margin that is too small to help stays.
+    pub(crate) fn drop_margin(
+        &mut self,
+        snapshot: SnapshotMeta,
+        needed_bytes: u64,
+    ) -> Result<(), StorageError> {
+        let closed = &self.segments[..self.segments.len() - 1];
+        let count = closed.partition_point(|segment| segment.next_index() <= snapshot.last.index.next());
+        let margin_bytes: u64 = closed[..count].iter().map(|segment| segment.file.size() as u64).sum();
+        if margin_bytes <= needed_bytes {
+            return Ok(());
+        }
+        self.drop_first(count, snapshot.bytes)
+    }
+
     /// Removes and returns the segments before this position.
     fn remove_first(&mut self, first_kept: usize) -> Vec<Segment<D>> {
         let first = self.segments[first_kept].header.base_index;

@@ -61,6 +61,8 @@ impl<D: Directory> LogStorage<D> {
 
         let freed_reserve = self.snapshots.release_draft(bytes)?;
         let freed_corrupt = self.snapshots.remove_corrupt()?;
+        // The node's own files may fill the disk. Only this snapshot can then free them.
+        self.log.drop_margin(self.snapshots.meta().unwrap_or_default(), bytes)?;
         let freed_spares = self.log.spare.shorten(1)?;
         let freed_set_aside = self.remove_set_aside()?;
         let has_freed = freed_reserve || freed_corrupt || freed_spares || freed_set_aside;
