@@ -46,7 +46,11 @@ impl Image {
 
     /// Writes a new file with this content, and with `patches` over it.
     pub(crate) fn save(&self, path: &Path, patches: &[(usize, &[u8])]) -> io::Result<()> {
-        let file = File::create(path)?;
+        // A mount namespace of another program can keep the former image mounted, and the kernel still writes to that.
+        if path.exists() {
+            std::fs::remove_file(path)?;
+        }
+        let file = File::create_new(path)?;
         file.set_len(IMAGE_BYTES as u64)?;
         let mut blocks = self.used.iter().copied().peekable();
         while let Some(first) = blocks.next() {
