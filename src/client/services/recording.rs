@@ -106,8 +106,9 @@ impl Recording<'_> {
     /// recently and since this host's boot. So a power cut never counts, but a memory limit that kills the wrapper
     /// at each start does. Other hosts would otherwise pass the lock back to this one for ever.
     fn is_killed_repeatedly(&self, record: &Record) -> bool {
-        // A host may run several wrappers of the other kinds at once. Each takes the others for dead at its start.
-        if !self.status.candidacy.yields {
+        // Only the lock of a program is passed back. A host may run several other wrappers at once, and each takes the
+        // rest for dead at its start.
+        if !self.status.candidacy.has_program {
             return false;
         }
         let Some(End { reason: Reason::Vanished, began_at: Some(began_at), .. }) = record.last_end else {
@@ -198,7 +199,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::services::{Kind, ReportedState};
+    use crate::services::{Candidacy, Kind, ReportedState};
 
     const CRASH: Reason = Reason::Exited { code: 1 };
 
@@ -284,7 +285,7 @@ mod tests {
     }
 
     /// The number of failures after runs that began at these times have vanished, each within ten seconds.
-    fn failures_after_kills(starts: &[u64], booted_at: u64, yields: bool) -> usize {
+    fn failures_after_kills(starts: &[u64], booted_at: u64, has_program: bool) -> usize {
         let mut record = Record::new(Kind::Lock);
         for &began_at in starts {
             let process = String::from("killed");
@@ -292,7 +293,7 @@ mod tests {
             let second = began_at + 10;
             let clock = NodeClock { second, read_at: at(second.saturating_sub(booted_at)) };
             let mut status = OwnStatus::new(clock.read_at, Kind::Lock, true);
-            status.candidacy.yields = yields;
+            status.candidacy = Candidacy { yields: true, is_preferred: false, has_program };
             Recording { status: &status, process: "own", clock, recorded_ends: 0 }.add_to(&mut record, &[]);
         }
         record.failures.len()
@@ -305,7 +306,7 @@ mod tests {
         assert_eq!(failures_after_kills(&[100, 990], 0, true), 1);
         assert_eq!(failures_after_kills(&[100, 991], 0, true), 0, "over 15 minutes");
         assert_eq!(failures_after_kills(&[100, 200], 101, true), 0, "a power cut between the runs");
-        assert_eq!(failures_after_kills(&[100, 200, 300], 0, false), 0, "slots, or another wrapper");
+        assert_eq!(failures_after_kills(&[100, 200, 300], 0, false), 0, "a bare address");
     }
 
     #[test]
