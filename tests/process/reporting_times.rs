@@ -159,6 +159,8 @@ fn a_change_kills_a_repeated_check() {
         follower.caller.check(&["put", "app/a", "new"], 0, "", "");
         follower.caller.wait_file("passed-new");
         wait_until("the check is killed", || !runs(&pid));
+        // Its clock goes back when the directory is deleted, so it must have ended by then.
+        follower.stop(Signal::TERM);
     }
 }
 

@@ -200,9 +200,10 @@ fn a_process_that_outlives_sigkill_is_named_and_awaited() {
         row.end("kill-hangs");
         if wrapper == Wrapper::Env {
             row.wait_until("the restart", || row.caller.wait_file("pid") != pid);
-        } else {
-            row.await_exit(running);
+            // The new command ignores SIGTERM too, and would outlive the test.
+            send(&row.caller.wait_file("pid"), Signal::KILL);
         }
+        row.await_exit(running);
         assert!(!runs(&pid), "{}", row.errors());
     }
 }
