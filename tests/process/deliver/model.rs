@@ -23,6 +23,9 @@ const SECRET: &str = "keva.secret";
 const PATTERNS: [&str; 7] = ["*.key", "old", "tls", "old/", "tls/old", "tls/*.key", "old/tls"];
 /// A file outside the directory, to which links lead. No command may change it.
 const OUTSIDE: &str = "outside/old";
+/// The options of a pull that must be rolled back. It runs before each other pull, and after it, when often only
+/// deletions remain.
+const REJECTED_PULL: [&str; 2] = ["--delete", "--validate=false"];
 
 #[derive(Clone, PartialEq, Debug)]
 enum Entry {
@@ -37,15 +40,8 @@ enum Step {
     Remove(Index),
     PutKey(String, String),
     DeleteKey(Index),
-    Push {
-        options: Vec<&'static str>,
-        excluded: Vec<&'static str>,
-    },
-    /// With `is_repeated`, an earlier pull has written the keys already, so at most deletions remain.
-    Pull {
-        options: Vec<&'static str>,
-        is_repeated: bool,
-    },
+    Push { options: Vec<&'static str>, excluded: Vec<&'static str> },
+    Pull { options: Vec<&'static str> },
 }
 
 fn path() -> impl Strategy<Value = String> {
@@ -64,8 +60,8 @@ fn step() -> impl Strategy<Value = Step> {
     let entry = prop_oneof![30 => content().prop_map(Entry::File), 2 => Just(Entry::LinkToFile), 1 => Just(Entry::LinkToFolder)];
     let secret = Entry::File(Secret::random().to_text());
     let push = [option("--delete", 0.7), option("--dry-run", 0.1), option("--follow-links", 0.6)];
-    let trials = select(&["--dry-run", "--validate=true", "--validate=false", "--validate=false"][..]);
-    let trial = prop::option::weighted(0.6, trials);
+    let trial =
+        prop::option::weighted(0.4, select(&["--dry-run", "--validate=true", "--validate=false"][..]));
     let pull = (option("--delete", 0.7), option("--allow-empty", 0.5), trial);
     prop_oneof![
         40 => (path(), entry).prop_map(|(path, entry)| Step::Create(path, entry)),
@@ -77,10 +73,7 @@ fn step() -> impl Strategy<Value = Step> {
         5 => any::<Index>().prop_map(Step::DeleteKey),
         12 => (push, subsequence(&PATTERNS[..], 0..=2))
             .prop_map(|(options, excluded)| Step::Push { options: options.into_iter().flatten().collect(), excluded }),
-        18 => (pull, any::<bool>()).prop_map(|(options, is_repeated)| Step::Pull {
-            options: <[_; 3]>::from(options).into_iter().flatten().collect(),
-            is_repeated,
-        }),
+        12 => pull.prop_map(|options| Step::Pull { options: <[_; 3]>::from(options).into_iter().flatten().collect() }),
     ]
 }
 
@@ -284,12 +277,11 @@ fn run(caller: &Caller, steps: Vec<Step>) {
                 let expected = model.after_push(&options, &excluded);
                 check(caller, &mut model, &words, expected);
             }
-            Step::Pull { options, is_repeated } => {
-                if is_repeated && let Some(pulled) = model.after_pull(&[]) {
-                    model = pulled;
+            Step::Pull { options } => {
+                for options in [&REJECTED_PULL[..], &options, &REJECTED_PULL] {
+                    let expected = model.after_pull(options);
+                    check(caller, &mut model, &[&["pull", "p/", "tree"], options].concat(), expected);
                 }
-                let expected = model.after_pull(&options);
-                check(caller, &mut model, &[&["pull", "p/", "tree"], &options[..]].concat(), expected);
             }
         }
     }
