@@ -198,7 +198,8 @@ check_fresh() {
     for user in "${users[@]}"; do
         rm -rf -- "$root"
         cp -a --reflink=auto -- "$TARGET/package/debian" "$root"
-        git clone --quiet . "$root/srv/keva"
+        # A local clone would keep the paths of borrowed objects, which the new root lacks.
+        git clone --quiet --no-local . "$root/srv/keva"
         lend_settings "$root"
         # It has this machine's network and devices, and its own processes.
         # shellcheck disable=SC2016
