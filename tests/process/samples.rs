@@ -123,8 +123,8 @@ fn values_sizes_and_states_must_be_equal() {
         (r#"{"revision":...}"#, r#"{"revision":2}"#),
         ("web1  current", "web1  failed"),
         (
-            "host1  follower  voter  localhost  8370  8380  up  0  8ms  0.8.0",
-            "host1  follower  voter  localhost  8370  8380  down  0  8ms  0.8.0",
+            "host1  follower  voter  localhost  8370  8380  up  0  8ms  0.9.0",
+            "host1  follower  voter  localhost  8370  8380  down  0  8ms  0.9.0",
         ),
     ];
     for (sample, printed) in pairs {
