@@ -1,5 +1,5 @@
 //! What each command does after a mistake: an empty variable, a typo, a missing slash, the wrong file or
-//! directory. `mistakes/table.toml` has the rows, and a command without one fails the test.
+//! directory. The tables in `mistakes` have the rows, and a command without one fails the test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,21 +20,37 @@ const SETTINGS: &str = "secret_file = 'keva.secret'\n[anonymous]\nread = ['site/
 /// Each row begins with these keys. Their value is `precious`.
 const KEYS: [&str; 5] = ["app/a", "app/config", "app-prod/a", "db/password", "site/index.html"];
 
-/// The fields are described at the top of the table.
+const TABLES: [&str; 5] = [
+    include_str!("mistakes/backups.toml"),
+    include_str!("mistakes/cluster.toml"),
+    include_str!("mistakes/deliver.toml"),
+    include_str!("mistakes/keys.toml"),
+    include_str!("mistakes/services.toml"),
+];
+
+/// One mistake, below the name of its command. It has an empty directory, [`KEYS`], root's access file, and the
+/// functions of `helpers.sh`. `../web.access` may read `app/`.
 #[derive(Deserialize, Default)]
 #[serde(default, deny_unknown_fields)]
 struct Row {
+    /// A script that prepares the row.
     given: String,
+    /// The command.
     run: String,
+    /// The row runs once for each of these, as `$X`.
     each: Vec<String>,
+    /// The exit code, if not 0.
     code: i32,
+    /// A part of standard error. Without it, the command is right and must say nothing.
     says: String,
+    /// A script that must succeed afterwards. The file `output` has the standard output.
     then: String,
+    /// Whether the row is skipped on a host without user namespaces.
     needs_namespaces: bool,
 }
 
 fn table() -> BTreeMap<String, Vec<Row>> {
-    toml::from_str(include_str!("mistakes/table.toml")).expect("the table is valid")
+    toml::from_str(&TABLES.concat()).expect("the tables are valid")
 }
 
 #[test]
