@@ -49,7 +49,7 @@ certificate-update   src/help/security.md      inline   keva access add NAME --c
 add-secret           src/help/rotation.md      line     $ keva secret --rotate keva.secret
 drop-secret          src/help/rotation.md      line     $ sed -i '\$d' keva.secret
 secret-to-nodes      src/help/rotation.md      sh       sudo systemctl restart keva
-update-access-files  src/help/rotation.md      line     $ for name in root web backup; do keva access add \$name --secret-file keva.secret; done
+update-access-files  src/help/rotation.md      line     $ (for name in root web backup; do keva access add \$name --secret-file keva.secret || exit; done)
 files-to-services    src/help/rotation.md      sh       keva-*.access
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 three-containers     src/help/containers.md    inline   -f scripts/package/compose.yml
