@@ -51,19 +51,20 @@ case_upgrade_tries_each_release_and_builds_it_once() {
     ends_with 0 scripts/check.sh upgrade
     diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
 c0db91e: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
-c7b09d3: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
+bd80092: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
 ecee644: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
 0d3dfb8: --skip below_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
 ebea0d0: --skip below_level_3 --skip at_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
 ae888d8: --skip below_level_3 --skip at_level_3 --skip between_older_wrappers --skip cannot_be_drained
 1115469: --skip below_level_3 --skip at_level_3 --skip between_older_wrappers
 995fbc9: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
+c7b09d3: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
 TEXT
     [[ ! -e target/debug/keva ]]
 
     rm -r target calls
     ends_with 0 scripts/check.sh upgrade-ends
-    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e c7b09d3' ]]
+    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e bd80092' ]]
 }
 
 # The tests end only after their first line has arrived.

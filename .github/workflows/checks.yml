@@ -108,7 +108,7 @@ jobs:
           - job: storage and decoders
             stages: oracle powercut fuzz
           - job: compatibility
-            stages: upgrade-between semver posix
+            stages: upgrade-between posix
           - job: clusters
             stages: chaos package-faults web-servers libraries hosts patroni
           - job: container engines

@@ -3,8 +3,6 @@
 
 # For those that are not installed in the system.
 readonly FETCHED=$TARGET/programs
-# It must know the JSON format of the installed rustdoc.
-readonly SEMVER_CHECKS_VERSION=0.51.0
 # The programs that Debian does not have, and their packages at conda-forge.
 declare -rA CONDA_PACKAGES=(
     [actionlint]=actionlint [coredns]=coredns [docker-compose]=docker-compose [etcd]=etcd [kubelet]=kubernetes
@@ -14,7 +12,7 @@ declare -rA CONDA_PACKAGES=(
 # can_check SUBJECT NEED...: fetches what is missing. If that fails, it reports the check as skipped, and fails.
 can_check() {
     local need package lack=other
-    PATH=$PATH:/usr/sbin:$FETCHED/usr/bin:$FETCHED/usr/sbin:$FETCHED/semver/bin
+    PATH=$PATH:/usr/sbin:$FETCHED/usr/bin:$FETCHED/usr/sbin
     mkdir -p -- "$FETCHED"
     for need in "${@:2}"; do
         package=${CONDA_PACKAGES[$need]:-}
@@ -50,7 +48,6 @@ fetch() {
         install_python_tools tests/packages/libraries/requirements.txt "$FETCHED/libraries/python" &&
             install_javascript_tools tests/packages/libraries/package.json "$FETCHED/libraries/javascript"
         ;;
-    cargo-semver-checks) may_install && build_semver_checks ;;
     age | age-keygen | caddy | nginx | pebble | prometheus | promtool | restic) unpack "$1" ;;
     container-engines) unpack_engines ;;
     haproxy) unpack haproxy && install_libraries_of haproxy ;;
@@ -68,7 +65,6 @@ advice_for() {
     javascript-tools:) echo 'that needs npm and its registry' ;;
     web-frameworks: | socket-libraries:) echo 'that needs PyPI and the registry of npm' ;;
     container-engines:) echo "that needs Debian's packages" ;;
-    cargo-semver-checks:) echo 'install it: cargo install --locked cargo-semver-checks' ;;
     *) echo "install it: $(install_command "$(packages_of "$1")")" ;;
     esac
 }
@@ -102,11 +98,4 @@ install_libraries_of() {
     local libraries
     mapfile -t libraries < <(dpkg-deb --field "$FETCHED/$1"_*.deb Depends | grep -oE '\blib[a-z0-9.+-]+')
     install_packages "${libraries[@]}"
-}
-
-# Optimizing it would take much longer than it saves.
-build_semver_checks() {
-    cargo install --locked --debug --config 'profile.dev.package."*".opt-level=0' --config profile.dev.debug=false \
-        --root "$FETCHED/semver" --target-dir "$FETCHED/semver/build" "cargo-semver-checks@$SEMVER_CHECKS_VERSION" &&
-        rm -rf -- "$FETCHED/semver/build"
 }

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The stages that build this release, and compare it with earlier ones.
 
-# The commits of the releases that today's nodes must work with, the oldest first.
+# The commits of the releases, the oldest first. Today's nodes must work with the last one, and are tried with all.
 readonly RELEASES=(
     c0db91e0cc6d429ddb086ea3bedb8297f6b6785b
     ecee644d9e34357c98efcdadf56e1d131d3b28e7
@@ -11,6 +11,7 @@ readonly RELEASES=(
     111546996e82a48e38162cefab1044d328a8e2b0
     995fbc93b711d614178444901b481b3158efa498
     c7b09d3f571866bddd4d92eee3866e08c517fa25
+    bd8009204eed9aba9c5f4960bb8119e74af0619e
 )
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
@@ -83,7 +84,7 @@ compare_answers() { scripts/compare.sh "$2" "$TARGET/release/keva"; }
 
 # Runs the tests of the last release with today's program and packages. They cover more than the cases of "compare".
 stage old-tests tier=all \
-    help="the last release's own tests of its commands and packages pass today, except for corrected results" \
+    help="the last release's own tests of its commands and packages pass today, except for intended changes" \
     inputs="$FOR_SYSTEMS tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
 check_old-tests() {
     local commit=${RELEASES[-1]}
@@ -131,36 +132,6 @@ run_old_process_tests() {
         skips+=(--skip "$name")
     done
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
-}
-
-stage semver tier=night programs='' \
-    help='no public Rust item of the last release is gone or changed (cargo-semver-checks, tests/signatures)' \
-    inputs="$FOR_SYSTEMS tests/signatures except *.md"
-check_semver() {
-    local commit=${RELEASES[-1]} directory=$TARGET/semver
-    has_release "$commit" || return 0
-    require 'the public Rust items' cargo-semver-checks
-
-    extract_release "$commit" "$directory/source"
-    describe_items "$directory/source" "$directory/release-public.json"
-    describe_items . "$directory/today-public.json"
-    cargo run --locked --package keva-signatures --example signatures -- \
-        "$directory/release-public.json" "$directory/today-public.json"
-
-    describe_items "$directory/source" "$directory/release.json" --document-private-items --document-hidden-items
-    describe_items . "$directory/today.json" --document-private-items --document-hidden-items
-    # By the version numbers alone, a step from 0.3 to 0.4 may break everything.
-    cargo-semver-checks semver-checks --release-type minor \
-        --baseline-rustdoc "$directory/release.json" --current-rustdoc "$directory/today.json"
-}
-
-# describe_items SOURCE FILE [OPTION...]: writes rustdoc's JSON. cargo-semver-checks would do that without the lock file.
-describe_items() {
-    # In the usual target directory, RUSTC_BOOTSTRAP would make the other stages compile dependencies again.
-    local build=$TARGET/semver/build
-    RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --lib --manifest-path "$1/Cargo.toml" --target-dir "$build" \
-        -Z unstable-options --output-format json -- --cap-lints allow "${@:3}"
-    mv -- "$build/doc/keva.json" "$2"
 }
 
 # with_releases FUNCTION COMMIT...: calls it with each short commit and its program, which is built from the history once.

@@ -3,7 +3,6 @@
 
 # A write that takes longer has failed. Both clients would retry through a whole outage otherwise.
 readonly WRITE_SECONDS_MAX=5
-curl_seconds_max=$WRITE_SECONDS_MAX
 
 # ---- the operator ----------------------------------------------------------------------------------------
 
@@ -64,7 +63,7 @@ write_with_keva() { ask put app/keva "$1" --timeout "${WRITE_SECONDS_MAX}s"; }
 
 # The options are those of the page, and the token is one that may write.
 write_with_curl() {
-    run_excerpt kubernetes-curl "s|web.access|root.access -fsS -o /dev/null -d $1|; s|color|curl|; s|^|timeout $curl_seconds_max |"
+    run_excerpt kubernetes-curl "s|web.access|root.access -fsS -o /dev/null -d $1|; s|color|curl|; s|^|timeout $WRITE_SECONDS_MAX |"
 }
 
 # keep_writing CLIENT: writes until the file `stop` exists. Each line of CLIENT.writes has a result and its milliseconds.
@@ -157,11 +156,8 @@ case_rolling_updates() {
 
     cp -- "$PACKAGE/kubernetes.yml" scripts/package
     start_writer keva
+    start_writer curl
     run_excerpt kubernetes-upgrade 's/rollout status/& --watch=false/'
-    # The manifest of 0.7.0 lacks keva-ready, so curl can start only when kube-proxy has set that service up.
-    wait_until curl -fsS --max-time 1 keva-ready:8380/readyz
-    # The pods of 0.7.0 stop without a pause, so curl may wait for an address that is gone before it retries.
-    curl_seconds_max=180 start_writer curl
     finish_update 'from the last release'
 
     for round in 1 2; do
