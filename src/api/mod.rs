@@ -25,8 +25,7 @@
 //!      [`Request`](crate::replica::io::Request). The rights follow from that request. A response that also
 //!      shows the status or the tokens says so in its [`Subject`](action::Subject). Implement [`Responder`] next to
 //!      the function, or use `WriteResponder` or `ValueResponder`.
-//!    - [`Action::Describe`] for the status of the node. It needs any token. Implement `Page` on a private type,
-//!      because the released enum `StatusPage` cannot grow.
+//!    - [`Action::Describe`] for the status of the node. It needs any token. Implement `Page` on a private type.
 //!    - [`Action::Answer`] for a constant response. It needs no right, and is served under any host name.
 //! 2. Add the path to `find` in `api/route.rs`.
 //! 3. Document it in `api/root.txt`, `help/api.md` and `api/openapi.json`. There, copy the entry of `/v1/version` with
@@ -43,8 +42,8 @@
 //!
 //! A write that a transaction can express needs no new command. For any other:
 //!
-//! 1. `kv/command/mod.rs`: [`Command`](crate::kv::command::Command) is released, so it gets no new variant, and no
-//!    further special value. Make the new command a variant of a private enum around it. Apply it in
+//! 1. `kv/command/mod.rs`: add a variant to [`Command`](crate::kv::command::Command). Commands are stored, so the
+//!    encoding of each existing variant must stay. Apply the new one in
 //!    `kv/apply/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
 //! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise

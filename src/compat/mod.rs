@@ -1,6 +1,6 @@
-//! Public items that the program no longer uses. They stay, because a release has offered them.
+//! Public items that the program does not use.
 //!
-//! This folder may import any module. Other modules only re-export its items, at their released paths.
+//! This folder may import any module. Other modules only re-export its items.
 
 mod config;
 pub(crate) mod help;
