@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::bulk::in_use::{InUse, LOCK_TTL_MAX, Skip};
+use crate::cli::bulk::in_use::{InUse, LOCK_TTL_MAX, LockState, Skip, guarding_lock, lock_state};
 use crate::cli::bulk::origin::Origin;
 use crate::cli::bulk::usage::Usage;
 use crate::cli::duration;
@@ -66,11 +66,12 @@ impl Restorer<'_> {
         let mut writes = Vec::new();
         let mut decisions = Vec::new();
         for line in batch {
-            let decision = self.decide(&line, existing.get(&line.key).copied());
+            let mut decision = self.decide(&line, existing.get(&line.key).copied());
+            let lock = self.guard(client, &line, &mut decision)?;
             if self.is_dry_run || matches!(decision, Decision::Skip(_)) {
                 done.push((line, decision));
             } else {
-                writes.push(Write { condition: self.condition(&line, &decision), ..Write::new(line) });
+                writes.push(Write { condition: self.condition(&line, &decision), lock, operation: line });
                 decisions.push(decision);
             }
         }
@@ -80,7 +81,8 @@ impl Restorer<'_> {
         for ((write, decision), outcome) in writes.into_iter().zip(decisions).zip(outcomes) {
             match outcome {
                 Outcome::Written { .. } => done.push((write.operation, decision)),
-                Outcome::ConditionFailed | Outcome::Locked(_) => {
+                Outcome::Locked(lock) => done.push((write.operation, Decision::Skip(Skip::Guarded { lock }))),
+                Outcome::ConditionFailed => {
                     let reason =
                         if self.may_be_old_ping(&write.operation) { Skip::NewerPing } else { Skip::Exists };
                     done.push((write.operation, Decision::Skip(reason)));
@@ -111,6 +113,26 @@ impl Restorer<'_> {
         } else {
             Decision::OverwriteExpiring
         }
+    }
+
+    /// Returns the lock that must be free while this line is written, such as that of a Terraform state. If the lock is
+    /// held already, the decision becomes a skip.
+    fn guard(
+        self,
+        client: &mut Client,
+        line: &Operation,
+        decision: &mut Decision,
+    ) -> Result<Option<String>, Failure> {
+        if self.in_use.is_none() || matches!(decision, Decision::Skip(_)) {
+            return Ok(None);
+        }
+        let Some(lock) = guarding_lock(&line.key) else { return Ok(None) };
+        match lock_state(client, &lock)? {
+            LockState::Free => return Ok(Some(lock)),
+            LockState::Held => *decision = Decision::Skip(Skip::Guarded { lock }),
+            LockState::Hidden => {}
+        }
+        Ok(None)
     }
 
     /// The condition for writing this line: none, or that the key is absent. Another client may have created the key

@@ -27,6 +27,8 @@ pub(crate) enum Skip {
     Lock { reason: &'static str },
     /// The key is in a directory of a tool such as Patroni, and a member of that tool's cluster is running.
     LiveDirectory { directory: String, reason: &'static str },
+    /// This lock of a tool guards the key, and is held.
+    Guarded { lock: String },
     /// A client holds the key, or may hold it.
     Held(Usage),
     /// The key exists, and was to be written only if it is absent.
@@ -145,6 +147,24 @@ pub(crate) fn guarding_lock(key: &str) -> Option<String> {
         }
     }
     None
+}
+
+/// What a client can see of a tool's lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LockState {
+    Free,
+    Held,
+    /// The client's token may not read the lock.
+    Hidden,
+}
+
+/// Reads a lock that [`guarding_lock`] has named.
+pub(crate) fn lock_state(client: &mut Client, lock: &str) -> Result<LockState, Failure> {
+    if !client.call().may_list(lock)? {
+        return Ok(LockState::Hidden);
+    }
+    let is_held = client.call().get(lock)?.is_some();
+    Ok(if is_held { LockState::Held } else { LockState::Free })
 }
 
 impl Directories {

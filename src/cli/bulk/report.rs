@@ -207,6 +207,7 @@ impl WriteTally {
 
         let warning = match reason {
             Skip::Lock { reason } => format!("skipping {key}: {reason}"),
+            Skip::Guarded { lock } => format!("skipping {key}: a run of Terraform holds {lock}"),
             Skip::Held(usage) => {
                 format!("skipping {key}: {usage}. To {} it, delete it first", self.task.name)
             }

@@ -62,7 +62,7 @@ pub(crate) fn find_usage(
     Ok(found)
 }
 
-fn usage_of(preview: &Preview) -> Usage {
+pub(crate) fn usage_of(preview: &Preview) -> Usage {
     if preview.is_awaited {
         return Usage::Awaited;
     }

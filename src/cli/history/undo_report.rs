@@ -122,7 +122,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
         Obstacle::InUse(Skip::LiveDirectory { directory, reason }) => {
             return format!("it is one of the keys in {}: {reason}", quoted(directory));
         }
-        Obstacle::Locked(lock) => {
+        Obstacle::Locked(lock) | Obstacle::InUse(Skip::Guarded { lock }) => {
             let lock = shell_word(lock);
             return format!("its lock is held; try again when that run has ended (keva get {lock} shows it)");
         }

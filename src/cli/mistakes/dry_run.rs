@@ -1,11 +1,13 @@
 //! Tells a dry run what the nodes would refuse, without a write that would raise the revision.
 
+use crate::cli::failure::Failure;
+use crate::cli::mistakes::force::Force;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::config::Rights;
 
-/// Collects the writes of a dry run, to warn if the nodes would refuse one for its size or for a missing right.
+/// Collects the writes of a dry run, to fail if the nodes would refuse one for its size or for a missing right.
 pub(crate) struct WriteCheck {
     rights: Rights,
     first_forbidden: Option<String>,
@@ -31,6 +33,23 @@ impl WriteCheck {
             self.largest_key = key.to_owned();
             self.largest_bytes = value_bytes;
         }
+    }
+
+    /// Fails as a real run would. `--force` overrules a missing right, so that a token that may only read can show what
+    /// another one would change.
+    pub(crate) fn conclude(self, client: &mut Client, force: Force) -> Result<(), Failure> {
+        if let Some(key) = &self.first_forbidden
+            && !force.is_given()
+        {
+            return Err(Failure::denied(format!(
+                "this client may not write {}; use another access file, or add --force to see the dry run anyway",
+                quoted(key)
+            )));
+        }
+        if client.call().is_too_large(&self.largest_key, self.largest_bytes) {
+            return Err(Failure::not_served(too_large(&self.largest_key)));
+        }
+        Ok(())
     }
 
     /// Warns if a real run would fail.

@@ -1,0 +1,90 @@
+//! Notices that a command would delete a held lock, or change a Terraform state whose lock is held.
+
+use std::collections::BTreeSet;
+
+use crate::cli::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_state};
+use crate::cli::bulk::usage::{Usage, usage_of};
+use crate::cli::failure::Failure;
+use crate::cli::terminal::table::quoted;
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::limits::PAGE_KEYS_MAX;
+use crate::services::FOLDER;
+
+/// The locks of tools that guard the keys which a command is going to write or delete.
+#[derive(Default)]
+pub(crate) struct GuardedKeys {
+    locks: BTreeSet<String>,
+}
+
+impl GuardedKeys {
+    /// Counts one key. Only a key such as a state of Terraform costs memory, and a request in `suspicion`.
+    pub(crate) fn add(&mut self, key: &str) {
+        self.locks.extend(guarding_lock(key));
+    }
+
+    /// Describes the first of the locks that is held. Its holder has read the state, and will write it again.
+    pub(crate) fn suspicion(&self, client: &mut Client) -> Result<Option<String>, Failure> {
+        for lock in &self.locks {
+            if lock_state(client, lock)? == LockState::Held {
+                return Ok(Some(format!(
+                    "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
+                    quoted(lock)
+                )));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Describes a key in use that the deletion of `prefix` would remove. A second holder could then start beside the first.
+///
+/// A time to live alone is no sign of use, or no script could empty a cache.
+pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<String>, Failure> {
+    let mut held = None;
+    let mut guarded = GuardedKeys::default();
+    let mut expiring = Vec::new();
+    client.call().each_preview(Listing::limited(prefix, PAGE_KEYS_MAX), |preview| {
+        let usage = usage_of(&preview);
+        let key = preview.listed.key;
+        guarded.add(&key);
+        match usage {
+            // A wrapper writes its report again.
+            Usage::Renewed if key.starts_with(FOLDER) => {}
+            Usage::Awaited | Usage::Renewed | Usage::Locked => {
+                held.get_or_insert((key, usage));
+            }
+            Usage::Expiring(_) => expiring.push(key),
+            Usage::Permanent => {}
+        }
+    })?;
+
+    if let Some((key, usage)) = held {
+        return Ok(Some(format!(
+            "{} is in use: {usage}. Without that key, a second holder can start beside the first; stop its \
+             holder first",
+            quoted(&key)
+        )));
+    }
+    if let Some(suspicion) = guarded.suspicion(client)? {
+        return Ok(Some(suspicion));
+    }
+    live_directory(client, prefix, &expiring)
+}
+
+/// Describes the directory of a running tool, such as Patroni, that has one of these keys with a time to live.
+fn live_directory(client: &mut Client, prefix: &str, expiring: &[String]) -> Result<Option<String>, Failure> {
+    if expiring.is_empty() {
+        return Ok(None);
+    }
+    let in_use = InUse::below(client, prefix)?;
+    for key in expiring {
+        if let Some(Skip::LiveDirectory { directory, .. }) = in_use.reason_to_skip(key) {
+            return Ok(Some(format!(
+                "a running Patroni uses the keys in {}; stop Patroni on all hosts first",
+                quoted(&directory)
+            )));
+        }
+    }
+    Ok(None)
+}
