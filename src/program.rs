@@ -43,7 +43,7 @@ fn run_command(command: &AnyCommand, signals: &Signals) -> Result<(), Failure> {
             Command::Help { topic } => cli::print_help(topic.as_deref()),
             Command::Manual { command } => cli::print_manual(command.as_deref()),
             Command::Completions { shell } => cli::print_completions(*shell),
-            Command::Secret { file, rotate } => cli::write_secret(file, *rotate),
+            Command::Secret { file, rotate, force } => cli::write_secret(file, *rotate, *force),
             Command::Token(arguments) => arguments.run(),
             #[cfg(feature = "tls")]
             Command::Ca(files) => files.print_authority(),

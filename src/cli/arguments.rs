@@ -15,6 +15,7 @@ use crate::cli::command::{ClientCommand, LaterCommand};
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group;
+use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::names::warn_of_empty_prefix;
 use crate::cli::options::ACCESS_OPTIONS;
 use crate::cli::usage_errors::{asks_for_help, parser_exit};
@@ -145,6 +146,9 @@ Examples (they take effect in new shells):
         /// Add a new secret to the top of the file; nodes with the old and the new file still work together
         #[arg(long)]
         rotate: bool,
+
+        #[command(flatten)]
+        force: Force,
     },
 
     /// Create an access file without a running cluster: for root, or for a token in keva.toml
@@ -266,7 +270,7 @@ impl ParsedLine {
             return Err(Failure::usage(problem));
         }
         // Only here does an empty --prefix differ from none.
-        if let Some(("import" | "restore" | "undo", command)) = matches.subcommand()
+        if let Some(("restore", command)) = matches.subcommand()
             && command.value_source("prefix") == Some(ValueSource::CommandLine)
             && let Some(prefix) = command.get_one::<String>("prefix")
         {

@@ -13,7 +13,9 @@ use crate::cli::admin::access_show::Show;
 use crate::cli::admin::pending_file::PendingFile;
 use crate::cli::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::suggestion;
+use crate::cli::mistakes::files::exposure;
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::names::most_similar;
 use crate::cli::options::ClientOptions;
 use crate::cli::terminal::output::{print, print_json, print_line, warn};
 use crate::cli::terminal::table::quoted;
@@ -100,6 +102,9 @@ struct Add {
     /// Create a new token even if the name or the file has one; the name's old token stops working
     #[arg(long)]
     replace: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Access {
@@ -146,7 +151,6 @@ impl Add {
         check_token_name(&self.name).map_err(Failure::usage)?;
         let path = self.path()?;
         self.rights.refuse_for_root(&self.name)?;
-        self.rights.warn_of_mistakes();
 
         let pending = PendingFile::open(&path)?;
         // An interrupted run may have replaced the token that this run was given.
@@ -158,33 +162,37 @@ impl Add {
 
         let mut session = credentials.log_in(options)?;
         self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
-        // With a file, --replace also serves to overwrite a token that was removed.
-        if self.replace && pending.old.is_none() {
-            self.warn_unless_known(&session.tokens);
-        }
 
+        let known = session.tokens.iter().find(|token| token.name == self.name);
+        let kept = self.token_to_keep(&path, &pending, known, &credentials.secrets)?;
         let old = pending.old.as_ref();
-        let nodes = fetch_nodes(&mut session.client, &credentials, &options.endpoint, old);
-        let node_warning = old.and_then(|old| dropped_node_warning(&path, &old.notes, &nodes));
-        let (scheme, name_warning) = if credentials.pins.is_empty() {
-            check_tls(&session.client, &nodes)
+        let mut suspicions = Vec::new();
+        if !self.is_root() {
+            suspicions.extend(self.new_rights(known).suspicions(known));
+            suspicions.extend(self.mistyped_name(&session.tokens, old.is_some()));
+        }
+        if old.is_some_and(|old| kept.as_ref() == Some(&old.token)) {
+            warn_of_readers(&path);
         } else {
-            (DefaultScheme::Https, None)
-        };
-        credentials.notes.nodes = nodes;
-        credentials.scheme = scheme;
+            suspicions.extend(exposure(&path));
+        }
+        suspicions.extend(add_nodes(&mut session.client, &mut credentials, &options.endpoint, old));
+        self.force.refuse(suspicions)?;
 
-        self.apply(&path, pending, credentials, session)?;
-        for warning in [node_warning.as_deref(), name_warning].into_iter().flatten() {
-            warn(warning);
+        let node_warning =
+            old.and_then(|old| dropped_node_warning(&path, &old.notes, &credentials.notes.nodes));
+        self.apply(&path, kept, pending, credentials, session)?;
+        if let Some(warning) = node_warning {
+            warn(&warning);
         }
         Ok(())
     }
 
-    /// Keeps the token or creates a new one, writes the access file, and reports what was done.
+    /// Writes the access file with the `kept` token or a new one, and reports what was done.
     fn apply(
         &self,
         path: &Path,
+        kept: Option<Token>,
         pending: PendingFile,
         credentials: Credentials,
         mut session: Session,
@@ -193,7 +201,7 @@ impl Add {
         let rights = self.new_rights(known);
         let has_file = pending.old.is_some();
 
-        if let Some(token) = self.token_to_keep(path, &pending, known, &credentials.secrets)? {
+        if let Some(token) = kept {
             let changes_rights = known.is_some_and(|known| rights.differ_from(known));
             if changes_rights && !self.is_root() {
                 rights.set(&mut session.client, &self.name, &token)?;
@@ -205,21 +213,30 @@ impl Add {
             }
             let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
             file.write_with(path, has_file, credentials.scheme).map_err(Failure::failed)?;
-            return self.report(TokenChange::Kept, path, has_file, known, rights);
+            return self.report(TokenChange::Kept, path, has_file, rights);
         }
 
         self.create_token(&mut session.client, pending, credentials, rights)?;
         let is_replaced = known.is_some() && (self.replace || has_file);
         let change = if is_replaced { TokenChange::Replaced } else { TokenChange::Added };
-        self.report(change, path, has_file, known, rights)
+        self.report(change, path, has_file, rights)
     }
 
-    fn warn_unless_known(&self, tokens: &[KnownToken]) {
+    /// Describes a typo in the name of the token to replace. The user would believe that a stolen token is revoked.
+    fn mistyped_name(&self, tokens: &[KnownToken], has_file: bool) -> Option<String> {
         let name = &self.name;
-        if !self.is_root() && !tokens.iter().any(|token| token.name == *name) {
-            let meant = suggestion(name, tokens.iter().map(|token| token.name.as_str()));
-            warn(&format!("there is no token {name} to replace, so all tokens stay valid{meant}"));
+        if !self.replace || tokens.iter().any(|token| token.name == *name) {
+            return None;
         }
+        let problem = format!("there is no token {name} to replace, so all tokens stay valid");
+        let Some(meant) = most_similar(name, tokens.iter().map(|token| token.name.as_str())) else {
+            // With a file, --replace also serves to overwrite a token that was removed.
+            if !has_file {
+                warn(&problem);
+            }
+            return None;
+        };
+        Some(format!("{problem}; did you mean {}?", quoted(meant)))
     }
 
     fn is_root(&self) -> bool {
@@ -258,24 +275,15 @@ impl Add {
         }
     }
 
-    /// Prints what was done with the token and its access file. `had_file` and `known` describe the access file and the
-    /// token before this run.
+    /// Prints what was done with the token and its access file. `had_file` says whether the file existed before.
     fn report(
         &self,
         change: TokenChange,
         path: &Path,
         had_file: bool,
-        known: Option<&KnownToken>,
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
         let name = &self.name;
-        if !self.is_root()
-            && let Some(known) = known
-        {
-            rights.warn_of_loss(known);
-        }
-        warn_of_readers(path, !had_file);
-
         let description = describe(name, rights.read, rights.write);
         let verb = match change {
             TokenChange::Added => "added",
@@ -364,6 +372,33 @@ impl Add {
             ))),
         }
     }
+}
+
+/// Adds the cluster's nodes and their scheme to the `credentials` for an access file. Returns a suspicion if clients
+/// could not use that file.
+fn add_nodes(
+    client: &mut Client,
+    credentials: &mut Credentials,
+    given: &[String],
+    old: Option<&AccessFile>,
+) -> Option<String> {
+    let mut suspicion = None;
+    credentials.notes.nodes = match fetch_nodes(client, credentials, given, old) {
+        Ok(nodes) => nodes,
+        Err(error) => {
+            suspicion =
+                Some(format!("the access file would not get the current nodes: {error}; try again later"));
+            Vec::new()
+        }
+    };
+
+    if !credentials.pins.is_empty() {
+        credentials.scheme = DefaultScheme::Https;
+        return suspicion;
+    }
+    let (scheme, missing_name) = check_tls(client, &credentials.notes.nodes);
+    credentials.scheme = scheme;
+    suspicion.or(missing_name.map(String::from))
 }
 
 /// Warns that the TLS pins were copied from the access file in use, and may be out of date. A user who keeps the token

@@ -13,7 +13,7 @@ use crate::secrets::{CertificateState, DefaultScheme, inspect_certificate, split
 /// The timeout of each DNS lookup, and of each step of a TLS handshake.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
-const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients will refuse it; \
+const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients would refuse it; \
      run this command again with --endpoint and the names from the certificates of all nodes. For the name \
      localhost, give --endpoint to each client instead";
 
@@ -62,7 +62,7 @@ pub(super) fn warn_of_omitted_names(known: &[String], nodes: &[String]) {
     }
 }
 
-/// Chooses between HTTP and HTTPS for an access file that lists `nodes` and has no pinned keys. Also returns a warning
+/// Chooses between HTTP and HTTPS for an access file that lists `nodes` and has no pinned keys. Also returns a suspicion
 /// if the certificate of the node on this host is valid for none of the listed hosts.
 pub(super) fn check_tls(client: &Client, nodes: &[String]) -> (DefaultScheme, Option<&'static str>) {
     let answered = client.endpoint();
@@ -73,8 +73,8 @@ pub(super) fn check_tls(client: &Client, nodes: &[String]) -> (DefaultScheme, Op
     // The node on this host takes http:// even if it has TLS, and was not verified by a name of the file.
     let state = if answered.is_local() { inspect_as_client(answered, nodes) } else { None };
     let scheme = DefaultScheme::new(answered.uses_tls() || state.is_some());
-    let warning = if state == Some(CertificateState::OtherName) { Some(NAME_MISSING) } else { None };
-    (scheme, warning)
+    let suspicion = if state == Some(CertificateState::OtherName) { Some(NAME_MISSING) } else { None };
+    (scheme, suspicion)
 }
 
 /// Checks the certificate of the node that has `answered` against the host names in `nodes`, as a client would.

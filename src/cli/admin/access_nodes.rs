@@ -4,31 +4,21 @@ use std::path::Path;
 
 use crate::cli::admin::access_certificate::{further_names, warn_of_omitted_names};
 use crate::cli::admin::access_login::Credentials;
-use crate::cli::terminal::output::warn;
-use crate::client::Client;
 use crate::client::cluster::Member;
 use crate::client::transport::endpoint::Endpoint;
+use crate::client::{Client, Error};
 use crate::config::{member_address, nodes_for_clients, put_names_first};
 use crate::secrets::{AccessFile, AccessNotes, split_name, with_name};
 
-/// Asks the cluster for the nodes to list in the access file. If the request fails, the list is empty, because the
-/// token is useful even without it. `given` is the list of `--endpoint`, and `old` is the file that is updated.
+/// Asks the cluster for the nodes to list in the access file. `given` is the list of `--endpoint`, and `old` is the
+/// file that is updated.
 pub(super) fn fetch_nodes(
     client: &mut Client,
     credentials: &Credentials,
     given: &[String],
     old: Option<&AccessFile>,
-) -> Vec<String> {
-    let members = match client.call().cluster() {
-        Ok(view) => view.members,
-        Err(error) => {
-            warn(&format!(
-                "the access file does not get the current nodes: {error}; run the command again later"
-            ));
-            return Vec::new();
-        }
-    };
-
+) -> Result<Vec<String>, Error> {
+    let members = client.call().cluster()?.members;
     let mut nodes = node_list(client.endpoint(), &members, credentials);
     if credentials.pins.is_empty() && !nodes.iter().any(|node| node.starts_with("http://")) {
         let mut earlier = old.map(|old| old.notes.nodes.clone()).unwrap_or_default();
@@ -38,7 +28,7 @@ pub(super) fn fetch_nodes(
         put_names_first(&mut nodes, names, |node| addresses.iter().any(|address| address == node));
         warn_of_omitted_names(&[given, &earlier].concat(), &nodes);
     }
-    nodes
+    Ok(nodes)
 }
 
 fn address_of(member: &Member) -> String {

@@ -5,9 +5,10 @@ use clap::Args;
 use crate::cli::admin::access_login::Credentials;
 use crate::cli::admin::token::RightsOptions;
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::names::suggestion;
 use crate::cli::options::ClientOptions;
-use crate::cli::terminal::output::{print_line, warn};
+use crate::cli::terminal::output::print_line;
 use crate::cli::terminal::table::quoted;
 use crate::client::access::{KnownToken, NewToken};
 use crate::client::{Client, Error, ErrorKind};
@@ -27,6 +28,9 @@ pub(super) struct RightsChange {
     /// Take all rights to keys away; the token can then use only keva status and /metrics
     #[arg(long, conflicts_with_all = ["read", "write"])]
     no_keys: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl RightsChange {
@@ -39,7 +43,6 @@ impl RightsChange {
         if self.rights.is_empty() && !self.no_keys {
             return Err(Failure::usage("give all the new rights with --read and --write, or give --no-keys"));
         }
-        self.rights.warn_of_mistakes();
 
         let mut session = credentials.log_in(options)?;
         let known = stored_token(&session.tokens, name)?;
@@ -49,10 +52,8 @@ impl RightsChange {
             return print_line(format!("kept the token {name}, which {description}"));
         }
 
+        self.force.refuse(rights.suspicions(Some(known)))?;
         session.client.call().set_rights(name, rights.read, rights.write)?;
-        if !self.no_keys {
-            rights.warn_of_loss(known);
-        }
         print_line(format!("changed the token {name}, which {description}"))
     }
 }
@@ -99,19 +100,31 @@ impl<'a> NewRights<'a> {
         known.read != self.read || known.write != self.write
     }
 
-    pub(super) fn warn_of_loss(self, known: &KnownToken) {
-        if let Some(lost) = self.lost_by(known) {
-            let name = &known.name;
-            warn(&format!("the token {name} loses its right to {lost}; to keep a right, repeat its option"));
+    /// Describes the likely mistakes in giving these rights to a token, which is `known` if it exists.
+    pub(super) fn suspicions(self, known: Option<&KnownToken>) -> Vec<String> {
+        let new = RightsOptions { read: self.read.to_vec(), write: self.write.to_vec() };
+        let Some(known) = known else { return new.suspicions(&RightsOptions::default()) };
+        let granted = RightsOptions { read: known.read.clone(), write: known.write.clone() };
+        let mut suspicions = new.suspicions(&granted);
+
+        // A command that only takes rights away is meant that way. One that also gives some may be meant to add them.
+        let old = NewRights { read: &known.read, write: &known.write };
+        if let Some(lost) = self.lacks_of(old)
+            && old.lacks_of(self).is_some()
+        {
+            suspicions.push(format!(
+                "the token {} would lose its right to {lost}; to keep a right, repeat its option",
+                known.name
+            ));
         }
+        suspicions
     }
 
-    /// Describes the rights that the `known` token would lose if it got these rights instead. The right to write
-    /// includes reading.
-    fn lost_by(self, known: &KnownToken) -> Option<String> {
+    /// Describes the rights of `other` that these rights lack. The right to write includes reading.
+    fn lacks_of(self, other: NewRights<'_>) -> Option<String> {
         let readable = [self.read, self.write].concat();
-        let lost_read = uncovered(&known.read, &readable);
-        let lost_write = uncovered(&known.write, self.write);
+        let lost_read = uncovered(other.read, &readable);
+        let lost_write = uncovered(other.write, self.write);
 
         let mut lost = Vec::new();
         if !lost_read.is_empty() {

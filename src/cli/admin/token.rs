@@ -6,12 +6,15 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::{ends_in_word, warn_of_missing_slash};
-use crate::cli::terminal::output::{warn, warn_unless_private};
+use crate::cli::mistakes::files::exposure;
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::names::ends_in_word;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
 use crate::config::{Config, ROOT, TokenSettings, pattern_hint};
 #[cfg(feature = "tls")]
 use crate::secrets::certificate::authority_pem;
-use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token, is_public};
+use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token};
 use crate::util::files::read_small;
 use crate::util::text::decode;
 
@@ -52,7 +55,7 @@ impl ClusterFiles {
 }
 
 /// The options that give a token its rights.
-#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
 pub(crate) struct RightsOptions {
     /// Allow reading keys with this prefix ('' means all keys); every token can also use keva status and
     /// /metrics, and has the rights of clients without a token
@@ -76,14 +79,26 @@ impl RightsOptions {
         Ok(())
     }
 
-    pub(crate) fn warn_of_mistakes(&self) {
-        for prefix in self.read.iter().chain(&self.write) {
+    /// Describes the prefixes that look like a pattern, or lack their final slash. The keys of today do not matter,
+    /// because a token also reaches those that are written later. The prefixes in `granted` give nothing new.
+    pub(crate) fn suspicions(&self, granted: &RightsOptions) -> Vec<String> {
+        let new_read = self.read.iter().filter(|prefix| !granted.read.contains(prefix));
+        let new_write = self.write.iter().filter(|prefix| !granted.write.contains(prefix));
+        let mut suspicions = Vec::new();
+        for prefix in new_read.chain(new_write) {
             if let Some(hint) = pattern_hint(prefix) {
-                warn(&hint);
+                suspicions.push(hint);
             } else if ends_in_word(prefix) {
-                warn_of_missing_slash(prefix, &format!("{prefix}-other"));
+                suspicions.push(format!(
+                    "the prefix {} has no slash at its end, so the token would also reach keys such as {}; for \
+                     the folder alone, write {}",
+                    quoted(prefix),
+                    quoted(&format!("{prefix}-other/key")),
+                    quoted(&format!("{prefix}/"))
+                ));
             }
         }
+        suspicions
     }
 }
 
@@ -107,20 +122,20 @@ pub(crate) fn is_derived_root(token: &Token, secrets: &Keyring) -> bool {
 /// `keva secret`: creates the secret file, or adds a new secret to it.
 ///
 /// # Errors
-/// See [`Keyring::write_new`].
-pub fn write_secret(file: &Path, rotate: bool) -> Result<(), Failure> {
-    Keyring::write_new(file, rotate).map_err(Failure::failed)?;
-    warn_of_readers(file, !rotate);
-    Ok(())
+/// Other users could read the file; or see [`Keyring::write_new`].
+pub fn write_secret(file: &Path, rotate: bool, force: Force) -> Result<(), Failure> {
+    // In the other cases, the write fails and says why.
+    let is_written = if rotate { Keyring::read(file).is_ok() } else { !file.exists() };
+    if is_written {
+        force.refuse(exposure(file))?;
+    }
+    Keyring::write_new(file, rotate).map_err(Failure::failed)
 }
 
-/// Warns if other users can read a secret or an access file. An existing file may be readable by its group without a
-/// warning, because the user may have chosen that.
-pub(crate) fn warn_of_readers(path: &Path, is_new: bool) {
-    if is_new {
-        warn_unless_private(path);
-    } else if is_public(path).unwrap_or(false) {
-        warn(&format!("all users of this host can read {}; restrict it with chmod o-r", path.display()));
+/// Warns if other users can read an access file that keeps its token. They have that token already.
+pub(crate) fn warn_of_readers(path: &Path) {
+    if let Some(exposure) = exposure(path) {
+        warn(&exposure);
     }
 }
 
@@ -144,6 +159,9 @@ pub struct TokenArguments {
 
     #[command(flatten)]
     cluster: ClusterFiles,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl TokenArguments {
@@ -186,7 +204,13 @@ impl TokenArguments {
             )));
         }
 
-        self.write_file(config, Token::root(secret), old)
+        let token = Token::root(secret);
+        if old.is_some_and(|old| old.token == token) {
+            warn_of_readers(&self.file);
+        } else if old.is_some() || !self.file.exists() {
+            self.force.refuse(exposure(&self.file))?;
+        }
+        self.write_file(config, token, old)
     }
 
     /// Updates the pinned TLS keys of an access file whose token is in keva.toml already.
@@ -198,15 +222,21 @@ impl TokenArguments {
             return Err(Failure::usage(format!("keva.toml gives {} other rights; {advice}", self.name)));
         }
 
+        warn_of_readers(&self.file);
         self.write_file(config, old.token.clone(), Some(old))
     }
 
     /// Writes an access file with a new token, and prints the `[[token]]` table for keva.toml.
     fn create(&self, config: &Config) -> Result<(), Failure> {
-        self.rights.warn_of_mistakes();
         let token = Token::random();
         let table = self.table(&token);
         self.check_table(&table)?;
+
+        let mut suspicions = self.rights.suspicions(&RightsOptions::default());
+        if !self.file.exists() {
+            suspicions.extend(exposure(&self.file));
+        }
+        self.force.refuse(suspicions)?;
 
         self.write_file(config, token, None)?;
         std::io::stdout().write_all(table.as_bytes()).map_err(Failure::failed)
@@ -253,10 +283,6 @@ impl TokenArguments {
         let has_file = old.is_some();
         let notes = notes(config, old);
         let scheme = DefaultScheme::new(has_own_certificate || !pins.is_empty());
-        AccessFile { token, pins, notes }
-            .write_with(&self.file, has_file, scheme)
-            .map_err(Failure::failed)?;
-        warn_of_readers(&self.file, !has_file);
-        Ok(())
+        AccessFile { token, pins, notes }.write_with(&self.file, has_file, scheme).map_err(Failure::failed)
     }
 }

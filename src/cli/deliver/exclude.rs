@@ -25,11 +25,7 @@ impl Exclude {
             return Err(String::from("it must not be empty"));
         }
 
-        let path = if name.contains('/') {
-            name.trim_start_matches("./").trim_start_matches('/').to_owned()
-        } else {
-            format!("**/{name}")
-        };
+        let path = if name.contains('/') { without_root(name).to_owned() } else { format!("**/{name}") };
         let pattern = Pattern::new(&path).map_err(|error| error.msg)?;
         Ok(Exclude { text: text.to_owned(), pattern })
     }
@@ -39,8 +35,7 @@ impl Exclude {
         path.ancestors().any(|path| self.pattern.matches_with(&path.to_string_lossy(), OPTIONS))
     }
 
-    /// Whether the pattern is a path, and so is expected to match something. A plain name such as `*~` or
-    /// `node_modules` may be only a precaution.
+    /// Whether the pattern is a path from the top, and not a name at any depth.
     pub(super) fn is_path(&self) -> bool {
         self.text.trim_end_matches('/').contains('/')
     }
@@ -48,6 +43,11 @@ impl Exclude {
     pub(super) fn has_wildcard(&self) -> bool {
         self.text.contains(['*', '?', '['])
     }
+}
+
+/// The path without a leading `./` or `/`.
+pub(super) fn without_root(path: &str) -> &str {
+    path.trim_start_matches("./").trim_start_matches('/')
 }
 
 #[cfg(test)]

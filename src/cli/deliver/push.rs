@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::bulk::in_use::lock_reason;
+use crate::cli::bulk::in_use::{LockState, guarding_lock, lock_reason, lock_state};
 use crate::cli::bulk::usage::find_usage;
 use crate::cli::deliver::file_names::{check_folders, check_names};
 use crate::cli::deliver::prefix::Entry;
@@ -19,7 +19,8 @@ use crate::cli::failure::Failure;
 use crate::cli::history::next_command;
 use crate::cli::mistakes::dry_run::{WriteCheck, too_large};
 use crate::cli::mistakes::files::CredentialFinder;
-use crate::cli::mistakes::names::warn_of_empty_prefix;
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::names::empty_prefix;
 use crate::cli::terminal::output::{has_colours, print, print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::cli::terminal::table::{quoted, shell_word};
@@ -28,6 +29,7 @@ use crate::client::history::Scope;
 use crate::client::transaction::Operation;
 use crate::client::watch::KeySet;
 use crate::client::{Client, Refusal};
+use crate::config::pattern_hint;
 
 /// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
 /// otherwise it goes by itself.
@@ -38,9 +40,9 @@ const EXPIRES_SOON: Duration = Duration::from_secs(10 * 60);
 #[command(after_help = "\
 Each file becomes one key. Only keys that differ are written. Up to 1,000 changes with 1 MiB are one \
 transaction, so other clients see all of them or none; keva warns if a push is larger. Nothing is written if \
-the directory has no files, or has a symbolic link without --follow-links. keva leaves out .git, the \
-cluster's secret and the access file in use. It neither changes nor deletes a key that is in use, such as a \
-held lock.
+the directory has no files, has a symbolic link without --follow-links, or has another access file or a \
+node's data. keva leaves out .git, the cluster's secret and the access file in use. Even with --force, it \
+neither changes nor deletes a key that is in use, such as a held lock.
 
   keva push conf.d nginx/ --delete")]
 pub struct Push {
@@ -58,6 +60,9 @@ pub struct Push {
     /// With --dry-run, also show the lines that each key would lose and gain
     #[arg(long, requires = "dry_run")]
     diff: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 /// The write of one key.
@@ -75,6 +80,28 @@ impl<'a> PlannedWrite<'a> {
     }
 }
 
+/// The keys that a push leaves as they are, because other clients use them.
+#[derive(Default)]
+struct Spared<'a> {
+    keys: BTreeSet<&'a str>,
+    /// One line for each key that is in use.
+    notices: Vec<String>,
+    /// The changes that the push would miss. A lock that has no file is none: it is a client's key, and not the user's.
+    suspicions: Vec<String>,
+}
+
+impl<'a> Spared<'a> {
+    fn add(&mut self, key: &'a str, reason: &str, is_missed: bool) {
+        self.keys.insert(key);
+        let key = quoted(key);
+        self.notices.push(format!("leaving {key} as it is: {reason}; keva rm deletes it"));
+        if is_missed {
+            self.suspicions
+                .push(format!("{key} cannot be changed: {reason}; try again later, or use --exclude"));
+        }
+    }
+}
+
 fn operation(key: &str, value: Option<&[u8]>) -> Operation {
     match value {
         Some(value) => Operation::put(key, value, None, None),
@@ -86,26 +113,27 @@ impl Push {
     /// Writes the files as keys.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = &self.selection.prefix.0;
-        warn_of_empty_prefix(prefix);
+        // These come first, because reading a home directory can take long.
+        let suspicions = [empty_prefix(prefix), pattern_hint(prefix), self.selection.special_directory()];
+        self.force.refuse(suspicions.into_iter().flatten())?;
         let files = self.selection.read(&CredentialFinder::new(&client))?;
-        let set = self.selection.prefix.read(&mut client)?;
+        let set = client.call().read_set(prefix)?;
 
         let (mut report, mut writes) = self.compare(&files, &set);
         let spared = self.find_spared(&mut client, &writes, &set)?;
-        writes.retain(|write| !spared.contains(write.key));
-        report.actions.retain(|(_, key)| !spared.contains(key.as_str()));
-        report.unchanged += spared.len();
+        writes.retain(|write| !spared.keys.contains(write.key));
+        report.actions.retain(|(_, key)| !spared.keys.contains(key.as_str()));
+        report.unchanged += spared.keys.len();
         self.check_result(&files, &set, &writes)?;
 
-        self.selection.warn_of_unused_patterns(&files, &set);
-        files.warn_of_readers(&set);
+        self.force.refuse([self.selection.mistyped_patterns(&files, &set), spared.suspicions].concat())?;
         if self.dry_run {
-            let mut check = WriteCheck::new(&mut client);
-            for write in &writes {
-                check.add(write.key, write.value.map_or(0, <[u8]>::len));
-            }
-            check.finish(&mut client);
+            self.check_writes(&mut client, &writes)?;
         }
+        for notice in &spared.notices {
+            warn(notice);
+        }
+        files.warn_of_readers(&set);
 
         let batches = into_batches(writes);
         if batches.len() > 1 {
@@ -132,38 +160,50 @@ impl Push {
         Ok(())
     }
 
-    /// Finds the keys that the push must skip because other clients use them, such as held locks, and warns about them.
+    /// Finds the keys that the push must skip because other clients use them, such as held locks.
     fn find_spared<'a>(
         &self,
         client: &mut Client,
         writes: &[PlannedWrite<'a>],
         set: &KeySet,
-    ) -> Result<BTreeSet<&'a str>, Failure> {
+    ) -> Result<Spared<'a>, Failure> {
         let existing =
             writes.iter().map(|write| write.key).filter(|key| set.values.contains_key(*key)).collect();
         let usages = find_usage(client, &self.selection.prefix.0, &existing)?;
 
-        let mut spared = BTreeSet::new();
+        let mut spared = Spared::default();
         for write in writes {
             let is_deletion = write.value.is_none();
-            let Some(usage) = usages.get(write.key) else {
-                // A lock that was just released may have a new holder by the time of the deletion.
-                if is_deletion {
-                    spared.insert(write.key);
-                }
-                continue;
-            };
-
+            let usage = usages.get(write.key);
             let lock_ttl_max = if is_deletion { EXPIRES_SOON } else { Duration::ZERO };
-            let reason = match lock_reason(write.key) {
-                Some(reason) => reason.to_owned(),
-                None if usage.may_be_held(lock_ttl_max) => usage.to_string(),
-                None => continue,
-            };
-            warn(&format!("leaving {} as it is: {reason}; keva rm deletes it", quoted(write.key)));
-            spared.insert(write.key);
+            if usage.is_none() && is_deletion {
+                // A lock that was just released may have a new holder by the time of the deletion.
+                spared.keys.insert(write.key);
+            } else if usage.is_some()
+                && let Some(reason) = lock_reason(write.key)
+            {
+                spared.add(write.key, reason, !is_deletion);
+            } else if let Some(usage) = usage
+                && usage.may_be_held(lock_ttl_max)
+            {
+                spared.add(write.key, &usage.to_string(), !is_deletion);
+            } else if let Some(lock) = guarding_lock(write.key)
+                && lock_state(client, &lock)? == LockState::Held
+            {
+                let is_missed = true;
+                spared.add(write.key, &format!("a run of Terraform holds {}", quoted(&lock)), is_missed);
+            }
         }
         Ok(spared)
+    }
+
+    /// Fails in a dry run if the nodes would refuse a write.
+    fn check_writes(&self, client: &mut Client, writes: &[PlannedWrite<'_>]) -> Result<(), Failure> {
+        let mut check = WriteCheck::new(client);
+        for write in writes {
+            check.add(write.key, write.value.map_or(0, <[u8]>::len));
+        }
+        check.conclude(client, self.force)
     }
 
     /// Refuses a push whose files could not be pulled.

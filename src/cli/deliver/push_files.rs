@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::cli::deliver::directory::{Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary};
-use crate::cli::deliver::exclude::Exclude;
+use crate::cli::deliver::exclude::{Exclude, without_root};
 use crate::cli::deliver::prefix::Prefix;
 use crate::cli::deliver::push_link::{SourceFile, read_target};
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::files::{Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory};
-use crate::cli::mistakes::names::suggestion;
+use crate::cli::mistakes::force::refusal;
+use crate::cli::mistakes::names::most_similar;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::{NameList, quoted};
 use crate::client::watch::{KeySet, SET_BYTES_MAX};
@@ -38,7 +39,7 @@ pub(super) struct FileSelection {
     #[arg(long)]
     follow_links: bool,
 
-    /// Also push the cluster's secret and the access file in use
+    /// Also push the cluster's secret, access files and the data of a node
     #[arg(long)]
     include_secrets: bool,
 }
@@ -49,15 +50,19 @@ pub(super) struct Files {
     pub(super) contents: BTreeMap<String, Vec<u8>>,
     /// The keys of the files that were left out because they hold credentials.
     withheld: BTreeSet<String>,
-    /// The keys of pushed files that are access files or the data of a node. They cause a warning.
-    confidential: BTreeSet<String>,
-    /// The keys of the other pushed files that not all users can read. They cause a warning too.
+    /// The keys of the pushed files that not all users can read.
     private: BTreeSet<String>,
     /// The excluded paths, without the content of excluded folders.
     excluded: Vec<PathBuf>,
 }
 
 impl FileSelection {
+    /// Describes the mistake if the directory belongs to the system, or is a user's home.
+    pub(super) fn special_directory(&self) -> Option<String> {
+        let description = describe_special_directory(&self.directory)?;
+        Some(format!("{} is {description}; is a variable empty?", quoted(&self.directory.to_string_lossy())))
+    }
+
     pub(super) fn read(&self, finder: &CredentialFinder) -> Result<Files, Failure> {
         let shown = quoted(&self.directory.to_string_lossy());
         let directory = Directory::open(&self.directory).map_err(|error| {
@@ -65,11 +70,9 @@ impl FileSelection {
                 "cannot read the directory {shown}: {error}; name the directory first, then the prefix"
             ))
         })?;
-        if let Some(description) = describe_special_directory(&self.directory) {
-            warn(&format!("{shown} is {description}; is a variable empty?"));
-        }
 
         let mut files = Files::default();
+        let mut confidential = NameList::default();
         let mut total_bytes = 0;
         for (path, kind) in self.scan(&directory)? {
             if self.is_excluded(&path) {
@@ -99,13 +102,22 @@ impl FileSelection {
                 continue;
             }
             if credential == Some(Credential::OtherAccessFile) || is_node_file(&source.path) {
-                files.confidential.insert(key.clone());
+                confidential.add(&path.to_string_lossy());
             } else if source.mode & READ_BY_OTHERS == 0 {
                 files.private.insert(key.clone());
             }
             files.contents.insert(key, source.content);
         }
 
+        if let Some(names) = confidential.describe("file")
+            && !self.include_secrets
+        {
+            let suspicion = format!(
+                "tokens or the data of a node are in {names} of {shown}, and every reader of the prefix would \
+                 get them; move such files away, or use --exclude"
+            );
+            return Err(refusal(suspicion, "--include-secrets"));
+        }
         if files.contents.is_empty() {
             let advice = "to delete keys, use keva rm --prefix";
             return Err(Failure::failed(format!(
@@ -182,26 +194,48 @@ impl FileSelection {
         !has_file && !self.is_excluded(Path::new(self.name_of(key)))
     }
 
-    /// Warns of `--exclude` patterns that match nothing and look like a mistake. A mistyped pattern publishes the file
-    /// that it should have left out.
-    pub(super) fn warn_of_unused_patterns(&self, files: &Files, set: &KeySet) {
+    /// Describes the `--exclude` patterns that match nothing, and look like a mistake. Such a pattern publishes the file
+    /// that it should have left out. Any other pattern that matches nothing is a precaution.
+    pub(super) fn mistyped_patterns(&self, files: &Files, set: &KeySet) -> Vec<String> {
+        let mut suspicions = Vec::new();
         for exclude in &self.exclude {
             let matches_file = files.excluded.iter().any(|path| exclude.matches(path));
             let matches_key = set.values.keys().any(|key| exclude.matches(Path::new(self.name_of(key))));
             if matches_file || matches_key {
                 continue;
             }
-
-            let paths = files.contents.keys().map(|key| self.name_of(key));
-            let names = paths.flat_map(|path| path.split('/').chain([path]));
-            let meant = suggestion(exclude.text.trim_end_matches('/'), names);
-            let is_typo = !meant.is_empty() && !exclude.has_wildcard();
-            if is_typo || exclude.is_path() {
-                warn(&format!(
-                    "--exclude {} matches no path within the directory{meant}",
-                    quoted(&exclude.text)
+            if let Some(meant) = self.meant_by(exclude, files) {
+                suspicions.push(format!(
+                    "--exclude {} matches no path within the directory; did you mean {}?",
+                    quoted(&exclude.text),
+                    quoted(meant)
                 ));
             }
+        }
+        suspicions
+    }
+
+    /// The pushed file or folder that a pattern without matches is probably meant for.
+    fn meant_by<'a>(&self, exclude: &Exclude, files: &'a Files) -> Option<&'a str> {
+        let paths = files.contents.keys().map(|key| self.name_of(key));
+        // The pattern may begin with the directory's own path.
+        let directory = self.directory.to_string_lossy();
+        let directory = Path::new(without_root(&directory));
+        if exclude.is_path()
+            && let Some(path) = paths.clone().find(|path| exclude.matches(&directory.join(path)))
+        {
+            return Some(path);
+        }
+        if exclude.has_wildcard() {
+            return None;
+        }
+
+        let typed = without_root(exclude.text.trim_end_matches('/'));
+        if exclude.is_path() {
+            let with_folders = paths.flat_map(|path| Path::new(path).ancestors().filter_map(Path::to_str));
+            most_similar(typed, with_folders)
+        } else {
+            most_similar(typed, paths.flat_map(|path| path.split('/')))
         }
     }
 }
@@ -216,8 +250,8 @@ fn recognize(finder: &CredentialFinder, path: &Path, source: &SourceFile) -> Opt
 }
 
 impl Files {
-    /// Warns of keys with confidential content, which every reader of the prefix gets. A pushed file that has not
-    /// changed causes no new warning.
+    /// Warns of keys with confidential content, which every reader of the prefix gets. A private file is named only at
+    /// its first push, so that the renewal of a certificate is silent.
     pub(super) fn warn_of_readers(&self, set: &KeySet) {
         for key in &self.withheld {
             if set.values.contains_key(key) {
@@ -228,27 +262,14 @@ impl Files {
             }
         }
 
-        if let Some(keys) = self.describe_changed(&self.confidential, set) {
-            warn(&format!(
-                "the tokens or the data of a node are in {keys}, and every reader of the prefix gets them; \
-                 leave such files out with --exclude"
-            ));
-        }
-        if let Some(keys) = self.describe_changed(&self.private, set) {
-            warn(&format!(
-                "private files lose their permissions in {keys}: every reader of the prefix gets them; pull \
-                 them with --mode 600, or use --exclude"
-            ));
-        }
-    }
-
-    fn describe_changed(&self, keys: &BTreeSet<String>, set: &KeySet) -> Option<String> {
-        let mut changed = NameList::default();
-        for key in keys {
-            if set.values.get(key).is_none_or(|value| **value != *self.contents[key]) {
-                changed.add(key);
+        let mut created = NameList::default();
+        for key in &self.private {
+            if !set.values.contains_key(key) {
+                created.add(key);
             }
         }
-        changed.describe("key")
+        if let Some(keys) = created.describe("key") {
+            warn(&format!("private files are in {keys}, and every reader of the prefix gets them"));
+        }
     }
 }

@@ -2,16 +2,13 @@
 
 use crate::cli::bulk::in_use::lock_reason;
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::warn_of_pattern;
+use crate::cli::mistakes::names::pattern_advice;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 
-/// The keys that a command line selects: one key, a prefix, or all. Warns if the prefix looks like a pattern.
+/// The keys that a command line selects: one key, a prefix, or all.
 pub(super) fn scope_of<'a>(key: Option<&'a str>, prefix: Option<&'a str>) -> Scope<'a> {
-    if let Some(prefix) = prefix {
-        warn_of_pattern(prefix);
-    }
     match (key, prefix) {
         (Some(key), _) => Scope::Key(key),
         (None, None | Some("")) => Scope::All,
@@ -73,7 +70,10 @@ pub(super) const TTL_NOTE: &str = "keys with a time to live, such as locks, have
 
 /// The error for a query that has found nothing.
 pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
-    let subject = describe_query(query);
+    let mut subject = describe_query(query);
+    if let Scope::Prefix(prefix) = query.scope {
+        subject += &pattern_advice(prefix);
+    }
     let hint = match query.scope {
         Scope::Key(_) => "for the keys below a prefix use keva history --prefix, and for a revision --rev; ",
         Scope::Prefix(_) | Scope::All => "",

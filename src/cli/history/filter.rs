@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::cli::failure::Failure;
 use crate::cli::history::changes::describe_query;
 use crate::cli::history::moment::{Moment, parse_time_s};
-use crate::cli::mistakes::names::suggestion;
+use crate::cli::mistakes::names::{pattern_advice, suggestion};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;
-use crate::client::history::Query;
+use crate::client::history::{Query, Scope};
 use crate::http::time::time_text;
 use crate::limits::KEY_VERSIONS_MAX;
 
@@ -112,6 +112,9 @@ impl<'a> Filter<'a> {
         }
         for gap in self.gaps(client) {
             text += &format!("; {gap}");
+        }
+        if let Scope::Prefix(prefix) = query.scope {
+            text += &pattern_advice(prefix);
         }
         Failure::no(text + &self.advice_on_writer())
     }

@@ -12,7 +12,6 @@ use crate::cli::history::changes::nothing_found;
 use crate::cli::history::moment::Moment;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::Selection;
-use crate::cli::keys::delete_mistakes::warn_of_other_keys;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
 use crate::client::cluster::HistorySupport;
@@ -69,7 +68,6 @@ pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> R
     confirm_creations(client, watched, revision, &mut keys)?;
     let mut gap = None;
     if let Scope::Prefix(prefix) = scope {
-        warn_of_other_keys(client, prefix)?;
         add_unrecorded(client, prefix, revision, &mut keys)?;
         if !is_covered {
             let text = format!("the history does not reach back to revision {revision}");

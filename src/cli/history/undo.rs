@@ -9,10 +9,13 @@ use crate::cli::failure::Failure;
 use crate::cli::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::cli::history::moment::Moment;
 use crate::cli::history::rewind::{self, Target};
-use crate::cli::history::undo_plan::{Selection, Step, StepState, has_value, plan, plan_merged};
+use crate::cli::history::undo_plan::{Guard, Selection, Step, StepState, has_value, plan, plan_merged};
 use crate::cli::history::undo_report::{Counts, describe, explain};
 use crate::cli::history::undo_writer::write_all;
 use crate::cli::history::{last_change, next_command, undo_file};
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::names::empty_prefix;
+use crate::cli::mistakes::slash::PrefixReach;
 use crate::cli::terminal::output::print;
 use crate::cli::terminal::table::{counted, quoted, shell_word};
 use crate::client::Client;
@@ -44,7 +47,8 @@ Examples:
 
 Exit codes (the same with --dry-run):
   0  all selected keys that you may write are as they were before the write
-  1  a key was left alone, the history lacks some or all of the write, or the command failed"
+  1  a key was left alone, the history lacks some or all of the write, or the command failed
+  2  invalid usage, or a suspected mistake; nothing was changed"
     )
 }
 
@@ -80,6 +84,9 @@ pub struct Undo {
     /// Print what would happen to each key, and change nothing
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Undo {
@@ -96,6 +103,9 @@ impl Undo {
         let is_one_write = target.is_none() && !self.last_change;
         let mut steps =
             if is_one_write { plan(&mut client, changes)? } else { plan_merged(&mut client, changes)? };
+        if !self.force.is_given() {
+            self.force.refuse(self.suspicions(&mut client, &steps)?)?;
+        }
         if let [step] = &steps[..]
             && let StepState::LeftAlone(obstacle) = &step.state
         {
@@ -118,6 +128,32 @@ impl Undo {
         }
         check_complete(&Counts::of(&steps, self.dry_run), gap)?;
         printed
+    }
+
+    fn suspicions(&self, client: &mut Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
+        let mut suspicions = Vec::new();
+        if let Some(prefix) = &self.prefix {
+            suspicions.extend(empty_prefix(prefix));
+            // The undo also brings back keys that the cluster no longer has.
+            let mut reach = PrefixReach::in_cluster(client, prefix)?;
+            for step in steps {
+                reach.add(&step.change.key);
+            }
+            suspicions.extend(reach.suspicion("leave out --prefix"));
+        }
+
+        for step in steps {
+            if let Guard::Hidden(lock) = &step.guard
+                && step.is_pending()
+            {
+                suspicions.push(format!(
+                    "this token may not read {}, so the undo cannot see whether it is held; use a token that may",
+                    quoted(lock)
+                ));
+                break;
+            }
+        }
+        Ok(suspicions)
     }
 
     /// Reads the changes to undo: at least one. All values are read before the first write, because the

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::api::keys::content_type::guessed_content_type;
-use crate::cli::bulk::in_use::{InUse, Skip, guarding_lock};
+use crate::cli::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_state};
 use crate::cli::failure::Failure;
-use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::keys::Item;
@@ -33,8 +31,17 @@ pub(super) struct Selection {
 pub(super) struct Step {
     pub(super) change: HistoryChange,
     pub(super) state: StepState,
-    /// A lock that must be free while the key is written.
-    pub(super) guard: Option<String>,
+    pub(super) guard: Guard,
+}
+
+/// The lock with which a tool such as Terraform protects a key.
+#[derive(Debug)]
+pub(super) enum Guard {
+    None,
+    /// This lock must still be free when the key is written.
+    Free(String),
+    /// The client's token may not read this lock.
+    Hidden(String),
 }
 
 /// How far the undo of one key has got.
@@ -79,7 +86,7 @@ impl Step {
 /// Plans the undo of the changes of one write, which were read with their values. The steps have the order of the
 /// write: if the undo's own writes push changes out of the history, they push out those that are undone already.
 pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
-    let to_step = |change| Step { change, state: StepState::Pending, guard: None };
+    let to_step = |change| Step { change, state: StepState::Pending, guard: Guard::None };
     let mut steps: Vec<Step> = changes.into_iter().rev().map(to_step).collect();
 
     let mut by_key: Vec<&mut Step> = steps.iter_mut().collect();
@@ -211,15 +218,10 @@ pub(super) fn is_same_value(item: &Item, value: &OldValue) -> bool {
 /// lock has read the key, and will write it again.
 fn add_guard(client: &mut Client, step: &mut Step) -> Result<(), Failure> {
     let Some(lock) = guarding_lock(&step.change.key) else { return Ok(()) };
-    if !client.call().may_list(&lock)? {
-        warn(&format!(
-            "this token may not read {}, so the undo cannot see whether it is held",
-            quoted(&lock)
-        ));
-    } else if client.call().get(&lock)?.is_some() {
-        step.state = StepState::LeftAlone(Obstacle::Locked(lock));
-    } else {
-        step.guard = Some(lock);
+    match lock_state(client, &lock)? {
+        LockState::Free => step.guard = Guard::Free(lock),
+        LockState::Hidden => step.guard = Guard::Hidden(lock),
+        LockState::Held => step.state = StepState::LeftAlone(Obstacle::Locked(lock)),
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Writes the old values of an undo, each only if its key is still as the undone write left it.
 
 use crate::cli::failure::Failure;
-use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
+use crate::cli::history::undo_plan::{Guard, Obstacle, Step, StepState};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
 use crate::client::batch::{Batcher, Outcome, Write};
@@ -23,7 +23,11 @@ fn to_write(step: &Step) -> Write {
         // This cannot notice a key that is created and deleted again during the undo.
         Event::Delete => Condition::Absent,
     };
-    Write { operation: operation(step), condition: Some(condition), lock: step.guard.clone() }
+    let lock = match &step.guard {
+        Guard::Free(lock) => Some(lock.clone()),
+        Guard::None | Guard::Hidden(_) => None,
+    };
+    Write { operation: operation(step), condition: Some(condition), lock }
 }
 
 /// Writes the pending steps, and records the outcome in each. Adds the revision of each write to `revisions`, or `None`

@@ -39,7 +39,13 @@ pub(super) enum Doubt {
 }
 
 impl Doubt {
-    /// The text of the warning, which follows the list of the affected keys.
+    /// Whether the value may differ from what the file's own program reads. The other doubts only name a rule of the
+    /// format.
+    pub(super) fn may_be_misread(self) -> bool {
+        matches!(self, Doubt::ContinuedLine | Doubt::JavaEscape | Doubt::IniComment | Doubt::DashInReference)
+    }
+
+    /// The text of the message, which follows the list of the affected keys.
     pub(super) fn text(self) -> &'static str {
         match self {
             Doubt::ContinuedLine => {

@@ -8,7 +8,6 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::cli::import::entry::{Entry, Expiry, check_count};
-use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::NameList;
 
 /// A reply of version 2 of etcd's API, whose `node` is the top of the listed tree.
@@ -48,16 +47,20 @@ pub(super) fn is_listing(text: &str) -> bool {
     action == "get" && (node.dir == Some(true) || node.modified_index.is_some())
 }
 
-/// Parses a listing of etcd's version 2, and returns its keys in the order of the file.
-pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
+/// Parses a listing of etcd's version 2, and returns its keys in the order of the file. Adds to `suspicions` if the
+/// listing may lack the content of its folders.
+pub(super) fn read(text: &str, suspicions: &mut Vec<String>) -> Result<Vec<Entry>, String> {
     let reply: ReplyJson<NodeJson> = serde_json::from_str(text)
         .map_err(|error| format!("{error}; it must be one listing of version 2 of etcd's API"))?;
+    let is_recursive = reply.node.nodes.iter().any(|child| !child.nodes.is_empty());
     let mut entries = Vec::new();
     let mut empty_directories = NameList::default();
     add_node(reply.node, None, &mut entries, &mut empty_directories)?;
 
-    if let Some(directories) = empty_directories.describe("folder") {
-        warn(&format!(
+    if let Some(directories) = empty_directories.describe("folder")
+        && !is_recursive
+    {
+        suspicions.push(format!(
             "{directories} had no keys in this listing of etcd's version 2; if keys are missing, export \
              them with ?recursive=true"
         ));

@@ -38,8 +38,15 @@ pub(super) struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// Parses the file in the given or detected format, and returns its keys in order.
-    pub(super) fn read(&self, path: &Path, bytes: &[u8], overwrites: bool) -> Result<Vec<Entry>, String> {
+    /// Parses the file in the given or detected format, and returns its keys in order. Signs that the file lacks
+    /// keys, or has another format, are added to `suspicions`.
+    pub(super) fn read(
+        &self,
+        path: &Path,
+        bytes: &[u8],
+        overwrites: bool,
+        suspicions: &mut Vec<String>,
+    ) -> Result<Vec<Entry>, String> {
         let is_properties = match self.format {
             Some(format) => format == Format::Properties,
             None => path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("properties")),
@@ -49,20 +56,26 @@ impl ReadOptions {
         match self.format {
             Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
             Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
-            Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text),
+            Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions),
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
             Some(Format::Env) => self.read_env(&text, overwrites),
             Some(Format::Properties) => properties::read(&text, self.expand),
             Some(Format::Json) => json_object::read(&text),
             None => self
-                .read_any(&text, is_properties, overwrites)
+                .read_any(&text, is_properties, overwrites, suspicions)
                 .map_err(|problem| name_other_format(&text).unwrap_or(problem)),
         }
     }
 
-    fn read_any(&self, text: &str, is_properties: bool, overwrites: bool) -> Result<Vec<Entry>, String> {
+    fn read_any(
+        &self,
+        text: &str,
+        is_properties: bool,
+        overwrites: bool,
+        suspicions: &mut Vec<String>,
+    ) -> Result<Vec<Entry>, String> {
         if etcd_v2::is_listing(text) {
-            etcd_v2::read(text)
+            etcd_v2::read(text, suspicions)
         } else if json_object::is_settings(text) {
             json_object::read(text)
         } else if text.trim_start().starts_with(['{', '[']) {
@@ -72,10 +85,10 @@ impl ReadOptions {
         } else if text.lines().any(is_for_shell)
             && let Ok(entries) = dotenv::read(text, self.expand)
         {
-            warn(
-                "the file has quotes, export or a Windows path, so it is read as a .env file; --format \
-                 properties reads it as Java does",
-            );
+            suspicions.push(String::from(
+                "the file has quotes, export or a Windows path, so it would be read as a .env file; choose with \
+                 --format env or --format properties",
+            ));
             Ok(entries)
         } else {
             properties::read(&properties::trim_line_ends(text), self.expand)

@@ -27,13 +27,14 @@ use crate::cli::failure::Failure;
 use crate::cli::import::entry::Entry;
 use crate::cli::import::format::ReadOptions;
 use crate::cli::import::plan::{Plan, PlanOptions};
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::held::GuardedKeys;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::cli::terminal::table::{NameList, counted, quoted};
 use crate::client::keys::Put;
 use crate::client::transaction::Operation;
 use crate::client::{Client, Refusal};
-use crate::config::pattern_hint;
 use crate::config::units::show_bytes;
 
 /// The maximum size of an imported file. All its keys are in memory, because a pipe cannot be read a second time.
@@ -49,7 +50,8 @@ Examples:
   etcdctl get --prefix /app/ -w json | keva import - --strip-prefix /
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
-The whole file is checked before the first write. Even with --overwrite, these are skipped and named: \
+The whole file is checked before the first write. A value that may be misread, such as one with $NAME, needs \
+--force. Even with --overwrite, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
 overwritten and named.
 
@@ -86,23 +88,26 @@ pub struct Import {
 
     #[command(flatten)]
     reading: ReadOptions,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Import {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        if let Some(hint) = pattern_hint(&self.plan.prefix) {
-            warn(&hint);
-        }
-        let entries = self.read_entries()?;
+        let mut suspicions = Vec::new();
+        let entries = self.read_entries(&mut suspicions)?;
         self.refuse_empty(&entries)?;
         let plan = Plan::new(entries, &self.plan).map_err(|problem| self.refusal(problem))?;
         let total = plan.writes.len() as u64;
 
         let in_use = self.check_cluster(&mut client, &plan)?;
-        for warning in plan.warnings(&self.plan) {
-            warn(&warning);
+        suspicions.extend(plan.suspicions(&self.plan));
+        suspicions.extend(locked_state(&mut client, &plan)?);
+        self.force.refuse(suspicions)?;
+        for notice in plan.notices(&self.plan) {
+            warn(&notice);
         }
-        self.warn_of_missing_slash(&plan);
 
         let task = Task {
             name: "import",
@@ -110,8 +115,7 @@ impl Import {
             continuation: "--overwrite",
             may_have_old_locks: plan.has_exported_ttl,
             may_have_old_pings: false,
-            // A dry run shows what --overwrite would do.
-            may_overwrite: self.overwrite || self.dry_run,
+            may_overwrite: self.overwrite,
             shows_diff: self.diff,
         };
         let mut progress = ProgressMeter::start("importing keys");
@@ -134,18 +138,6 @@ impl Import {
         }
     }
 
-    /// Warns if `--prefix` lacks its final slash. `keva env` and `keva pull` add that slash to their prefix, so they
-    /// would not find these keys.
-    fn warn_of_missing_slash(&self, plan: &Plan) {
-        let prefix = &self.plan.prefix;
-        let folder = format!("{prefix}/");
-        if prefix.ends_with(char::is_alphanumeric)
-            && let Some(key) = plan.writes.keys().find(|key| !key.starts_with(&folder))
-        {
-            warn(&format!("the prefix has no slash at its end, so a key is named {}", quoted(key)));
-        }
-    }
-
     fn is_standard_input(&self) -> bool {
         self.file == Path::new("-")
     }
@@ -160,7 +152,7 @@ impl Import {
         Ok(bytes)
     }
 
-    fn read_entries(&self) -> Result<Vec<Entry>, Failure> {
+    fn read_entries(&self, suspicions: &mut Vec<String>) -> Result<Vec<Entry>, Failure> {
         let bytes = self.read_bytes().map_err(|error| self.refusal(error))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
             let limit = show_bytes(FILE_BYTES_MAX);
@@ -169,7 +161,9 @@ impl Import {
         if bytes.starts_with(b"\x1f\x8b") {
             return Err(self.refusal("it is compressed; unpack it first, with gunzip"));
         }
-        self.reading.read(&self.file, &bytes, self.overwrite).map_err(|problem| self.refusal(problem))
+        self.reading
+            .read(&self.file, &bytes, self.overwrite, suspicions)
+            .map_err(|problem| self.refusal(problem))
     }
 
     /// Refuses a file without keys, or with only empty values, unless `--allow-empty` is given. Such a file usually
@@ -233,14 +227,20 @@ impl Import {
         let verb = if found.len() == 1 { "exists" } else { "exist" };
         let Some(existing) = existing.describe("key") else { return Ok(()) };
 
-        let problem = format!("{existing} {verb} already");
-        if self.dry_run {
-            warn(&format!("dry run: {problem}; a real run needs --overwrite"));
-            return Ok(());
-        }
-        let alternative = if self.plan.prefix.is_empty() { ", or use --prefix" } else { "" };
-        Err(Failure::no(format!("nothing was imported: {problem}; add --overwrite{alternative}")))
+        let alternative = if self.plan.prefix().is_empty() { ", or use --prefix" } else { "" };
+        Err(Failure::no(format!(
+            "nothing was imported: {existing} {verb} already; add --overwrite{alternative}"
+        )))
     }
+}
+
+/// Describes a state of Terraform that the import would replace while its lock is held.
+fn locked_state(client: &mut Client, plan: &Plan) -> Result<Option<String>, Failure> {
+    let mut guarded = GuardedKeys::default();
+    for key in plan.writes.keys() {
+        guarded.add(key);
+    }
+    guarded.suspicion(client)
 }
 
 /// Asks whether a value of this size may be written to the key.

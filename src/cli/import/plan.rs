@@ -8,8 +8,9 @@ use clap::Args;
 
 use crate::cli::duration::ttl;
 use crate::cli::import::entry::{Doubt, Entry, Expiry};
-use crate::cli::mistakes::names::ends_in_word;
+use crate::cli::mistakes::names::{empty_prefix, ends_in_word};
 use crate::cli::terminal::table::{NameList, quoted};
+use crate::config::pattern_hint;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 
 /// How much of a key that is too long is shown.
@@ -19,20 +20,26 @@ const SHOWN_KEY_CHARS: usize = 60;
 #[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct PlanOptions {
     /// Put this before each key, for example app/
-    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    pub(super) prefix: String,
+    #[arg(long, value_name = "PREFIX")]
+    prefix: Option<String>,
 
     /// First remove this from the beginning of each key; all keys must have it
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
     strip_prefix: String,
 
-    /// Give this time to live to keys that had a lease in etcd, or were locks in Consul [default: none]
+    /// Give this time to live to keys that had a lease in etcd, or were locks in Consul
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     lease_ttl: Option<Duration>,
 
     /// Leave out keys that had a lease in etcd, or were locks in Consul
     #[arg(long, conflicts_with = "lease_ttl")]
     skip_leased: bool,
+}
+
+impl PlanOptions {
+    pub(super) fn prefix(&self) -> &str {
+        self.prefix.as_deref().unwrap_or_default()
+    }
 }
 
 /// What is written to a key.
@@ -81,7 +88,7 @@ impl Plan {
             return Ok(());
         }
 
-        let key = format!("{}{name}", options.prefix);
+        let key = format!("{}{name}", options.prefix());
         if entry.expiry == Expiry::Leased {
             self.leased.add(&key);
             if options.skip_leased {
@@ -119,7 +126,7 @@ impl Plan {
         let strips_word = ends_in_word(&options.strip_prefix);
         if name.starts_with('/') {
             let is_copy = options.strip_prefix.ends_with('/');
-            if (options.prefix.ends_with('/') && !is_copy) || (options.prefix.is_empty() && strips_word) {
+            if (options.prefix().ends_with('/') && !is_copy) || (options.prefix().is_empty() && strips_word) {
                 self.with_surplus_slash.add(key);
             }
         } else if strips_word && !name.is_empty() {
@@ -127,37 +134,75 @@ impl Plan {
         }
     }
 
-    /// The warnings about what the import loses or may have misread, one line for each kind.
-    pub(super) fn warnings(&self, options: &PlanOptions) -> Vec<String> {
-        let leased = if options.skip_leased {
-            "had a lease or a session: left out"
-        } else if options.lease_ttl.is_some() {
-            "had a lease or a session: each expires after --lease-ttl, unless a client renews it"
-        } else {
-            "had a lease or a session, which cannot be imported: such a key never expires. To avoid that, \
-             use --lease-ttl TIME or --skip-leased"
-        };
-        let kinds = [
-            (&self.leased, leased),
-            (&self.with_flags, "had flags in Consul: Keva has none, so only the value is imported"),
+    /// Describes what the import would lose or may have misread, one line for each kind.
+    pub(super) fn suspicions(&self, options: &PlanOptions) -> Vec<String> {
+        let mut kinds = vec![
+            (&self.with_flags, "had flags in Consul: Keva has none, so only the value would be imported"),
             (
                 &self.with_substitution,
-                "had $NAME, $(...) or `...` in the value: that stays as it is written; --expand replaces \
+                "had $NAME, $(...) or `...` in the value: that would stay as it is written; --expand replaces \
                  only variables of earlier lines",
             ),
-            (&self.with_surplus_slash, "got one slash too many: use a --strip-prefix that ends with a slash"),
-            (&self.with_cut_name, "lost a part of a name, because --strip-prefix has no slash at its end"),
-            (&self.duplicates, "had different values in the file: the last one counts"),
+            (
+                &self.with_surplus_slash,
+                "would get one slash too many: use a --strip-prefix that ends with a slash",
+            ),
+            (
+                &self.with_cut_name,
+                "would lose a part of a name, because --strip-prefix has no slash at its end",
+            ),
         ];
-
-        let mut warnings = Vec::new();
-        let doubts = self.doubtful.iter().map(|(doubt, keys)| (keys, doubt.text()));
-        for (keys, text) in kinds.into_iter().chain(doubts) {
-            if let Some(keys) = keys.describe("key") {
-                warnings.push(format!("{keys} {text}"));
+        if !options.skip_leased && options.lease_ttl.is_none() {
+            kinds.push((
+                &self.leased,
+                "had a lease or a session, which cannot be imported: such a key would never expire; use \
+                 --lease-ttl TIME or --skip-leased",
+            ));
+        }
+        for (doubt, keys) in &self.doubtful {
+            if doubt.may_be_misread() {
+                kinds.push((keys, doubt.text()));
             }
         }
-        warnings
+
+        let mut suspicions = describe(kinds);
+        suspicions.extend(options.prefix.as_deref().and_then(|prefix| self.mistaken_prefix(prefix)));
+        suspicions
+    }
+
+    /// Describes the mistake in `--prefix`, if any. `keva env` and `keva pull` add a slash to their prefix, so they
+    /// would not find keys that lack it.
+    fn mistaken_prefix(&self, prefix: &str) -> Option<String> {
+        let folder = format!("{prefix}/");
+        if ends_in_word(prefix)
+            && let Some(key) = self.writes.keys().find(|key| !key.starts_with(&folder))
+        {
+            return Some(format!(
+                "the prefix has no slash at its end, so a key would be named {}; write {}",
+                quoted(key),
+                quoted(&folder)
+            ));
+        }
+        empty_prefix(prefix).or_else(|| pattern_hint(prefix))
+    }
+
+    /// Names the keys that an option or a rule of the file's format has affected, one line for each kind.
+    pub(super) fn notices(&self, options: &PlanOptions) -> Vec<String> {
+        let mut kinds = vec![(&self.duplicates, "had different values in the file: the last one counts")];
+        if options.skip_leased {
+            kinds.push((&self.leased, "had a lease or a session: left out"));
+        } else if options.lease_ttl.is_some() {
+            kinds.push((
+                &self.leased,
+                "had a lease or a session: each expires after --lease-ttl, unless a client renews it",
+            ));
+        }
+        for (doubt, keys) in &self.doubtful {
+            if !doubt.may_be_misread() {
+                kinds.push((keys, doubt.text()));
+            }
+        }
+        describe(kinds)
     }
 
     /// The longest common prefix of all keys to write.
@@ -168,6 +213,17 @@ impl Plan {
         let length = shared.map(|(character, _)| character.len_utf8()).sum();
         &first[..length]
     }
+}
+
+/// One line for each list that has keys, followed by its text.
+fn describe(kinds: Vec<(&NameList, &str)>) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (keys, text) in kinds {
+        if let Some(keys) = keys.describe("key") {
+            lines.push(format!("{keys} {text}"));
+        }
+    }
+    lines
 }
 
 /// Checks that the key is not empty, and that the key and the value fit Keva's size limits. `key` is the name of the
@@ -203,7 +259,11 @@ mod tests {
     }
 
     fn moved(strip_prefix: &str, prefix: &str) -> PlanOptions {
-        PlanOptions { strip_prefix: strip_prefix.into(), prefix: prefix.into(), ..PlanOptions::default() }
+        PlanOptions {
+            strip_prefix: strip_prefix.into(),
+            prefix: Some(prefix.into()),
+            ..PlanOptions::default()
+        }
     }
 
     #[test]
@@ -238,7 +298,7 @@ mod tests {
         let plan = Plan::new(entries, &PlanOptions::default()).expect("short keys");
         assert_eq!(plan.writes["a"].value, b"2");
         let warning = "1 key (a) had different values in the file: the last one counts";
-        assert_eq!(plan.warnings(&PlanOptions::default()), [warning]);
+        assert_eq!(plan.notices(&PlanOptions::default()), [warning]);
     }
 
     #[test]

@@ -1,19 +1,21 @@
 //! `keva delete`.
 
-use std::io::{IsTerminal as _, stderr};
-
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::keys::delete_mistakes::{warn_of_other_keys, warn_of_remaining_keys, warn_unless_known};
+use crate::cli::keys::delete_mistakes::{folder_as_key, is_known, meant_name};
 use crate::cli::mistakes::dry_run::WriteCheck;
-use crate::cli::mistakes::names::{warn_of_empty_prefix, warn_of_pattern};
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::held::held_below;
+use crate::cli::mistakes::names::empty_prefix;
+use crate::cli::mistakes::slash::PrefixReach;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::Scope;
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
 use crate::client::{Client, Error, ErrorKind};
+use crate::config::pattern_hint;
 
 /// The arguments of `keva delete`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -38,6 +40,9 @@ pub struct Delete {
     /// Print the keys that would be deleted, and change nothing
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Delete {
@@ -51,18 +56,14 @@ impl Delete {
     }
 
     fn delete_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
-        if self.forget {
-            warn_unless_known(client, Scope::Key(key))?;
+        if !self.force.is_given() {
+            let suspicions = Vec::from_iter(folder_as_key(client, key)?);
+            self.refuse(client, Scope::Key(key), suspicions)?;
         }
         if self.dry_run {
-            self.show_key(client, key)?;
-        } else {
-            client.call().delete(key, self.if_rev, self.versions()).map_err(explain)?;
+            return self.show_key(client, key);
         }
-        // A script may well delete `user/1` and keep `user/1/name`. It gets no warning, and no second request.
-        if key.ends_with(['*', '/']) || self.dry_run || stderr().is_terminal() {
-            warn_of_remaining_keys(client, key);
-        }
+        client.call().delete(key, self.if_rev, self.versions()).map_err(explain)?;
         Ok(())
     }
 
@@ -72,14 +73,16 @@ impl Delete {
                 "the prefix is missing or empty; to delete every key use DELETE /v1/storage/keys?all",
             ));
         }
-        warn_of_empty_prefix(prefix);
-        warn_of_other_keys(client, prefix)?;
-        if self.forget {
-            warn_unless_known(client, Scope::Prefix(prefix))?;
+        if !self.force.is_given() {
+            let mut suspicions = Vec::new();
+            suspicions.extend(empty_prefix(prefix));
+            suspicions.extend(pattern_hint(prefix));
+            suspicions.extend(PrefixReach::in_cluster(client, prefix)?.suspicion("leave out --prefix"));
+            suspicions.extend(held_below(client, prefix)?);
+            self.refuse(client, Scope::Prefix(prefix), suspicions)?;
         }
-        warn_of_pattern(prefix);
         if self.dry_run {
-            return show_prefix(client, prefix);
+            return self.show_prefix(client, prefix);
         }
 
         let deleted = client.call().delete_prefix(prefix, self.versions()).map_err(explain)?;
@@ -88,6 +91,30 @@ impl Delete {
             return Ok(());
         };
         print_line(count)
+    }
+
+    /// Refuses the `suspicions`, and a typo after `--forget`: the user would believe that a secret is gone. An unknown
+    /// name without a similar one is no mistake, because each second run has one.
+    fn refuse(
+        &self,
+        client: &mut Client,
+        scope: Scope<'_>,
+        mut suspicions: Vec<String>,
+    ) -> Result<(), Failure> {
+        if let Scope::Key(name) | Scope::Prefix(name) = scope
+            && self.forget
+            && !is_known(client, scope)?
+        {
+            let problem = format!(
+                "neither the keys nor the history have {}, so there is nothing to forget",
+                quoted(name)
+            );
+            match meant_name(client, name)? {
+                Some(meant) => suspicions.push(format!("{problem}; did you mean {}?", quoted(&meant))),
+                None => warn(&problem),
+            }
+        }
+        self.force.refuse(suspicions)
     }
 
     /// Prints what the deletion of one key would do, for `--dry-run`.
@@ -99,10 +126,28 @@ impl Delete {
             return Err(Failure::no(format!("the key {} is not at revision {required}", quoted(key))));
         }
 
+        self.check_right(client, key)?;
         if revision.is_some() {
             print_line(format!("to delete  {}", quoted(key)))?;
         }
-        finish_dry_run(client, key, u64::from(revision.is_some()))
+        print_total(u64::from(revision.is_some()))
+    }
+
+    /// Prints the keys that the deletion of a prefix would remove, for `--dry-run`.
+    fn show_prefix(&self, client: &mut Client, prefix: &str) -> Result<(), Failure> {
+        self.check_right(client, prefix)?;
+        let mut count = 0;
+        client.call().each_key(Listing::of(prefix), |listed| {
+            count += 1;
+            print_line(format!("to delete  {}", quoted(&listed.key)))
+        })?;
+        print_total(count)
+    }
+
+    fn check_right(&self, client: &mut Client, key_or_prefix: &str) -> Result<(), Failure> {
+        let mut check = WriteCheck::new(client);
+        check.add(key_or_prefix, 0);
+        check.conclude(client, self.force)
     }
 
     fn versions(&self) -> Versions {
@@ -117,19 +162,6 @@ fn explain(error: Error) -> Failure {
     error.into()
 }
 
-/// Prints the keys that the deletion of a prefix would remove, for `--dry-run`.
-fn show_prefix(client: &mut Client, prefix: &str) -> Result<(), Failure> {
-    let mut count = 0;
-    client.call().each_key(Listing::of(prefix), |listed| {
-        count += 1;
-        print_line(format!("to delete  {}", quoted(&listed.key)))
-    })?;
-    finish_dry_run(client, prefix, count)
-}
-
-fn finish_dry_run(client: &mut Client, key_or_prefix: &str, count: u64) -> Result<(), Failure> {
-    let mut check = WriteCheck::new(client);
-    check.add(key_or_prefix, 0);
-    check.finish(client);
+fn print_total(count: u64) -> Result<(), Failure> {
     print_line(format!("{} to delete", counted(count, "key")))
 }

@@ -9,10 +9,11 @@ use crate::cli::duration::duration;
 use crate::cli::failure::Failure;
 use crate::cli::keys::listing::{Format, print_listing};
 use crate::cli::mistakes::folders::{folder_hint, warn_of_awaited_folder};
-use crate::cli::mistakes::names::warn_of_pattern;
+use crate::cli::mistakes::force::Force;
 use crate::cli::terminal::output::{is_attended, print, print_json, print_line};
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
+use crate::config::pattern_hint;
 use crate::util::text::for_terminal;
 
 /// The arguments of `keva get`.
@@ -47,6 +48,9 @@ pub struct Get {
     #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
     #[arg(conflicts_with_all = ["prefix", "default", "wait"])]
     at: Option<u64>,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Get {
@@ -85,7 +89,7 @@ impl Get {
     /// Prints all keys with the prefix, and their values.
     fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        warn_of_pattern(prefix);
+        self.force.refuse(pattern_hint(prefix))?;
         let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
         print_listing(client, listing, &mut JsonLines)
     }

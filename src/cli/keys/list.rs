@@ -6,11 +6,12 @@ use clap::Args;
 
 use crate::cli::failure::Failure;
 use crate::cli::keys::listing::{Format, print_listing};
-use crate::cli::mistakes::names::warn_of_pattern;
+use crate::cli::mistakes::force::Force;
 use crate::cli::terminal::output::{print, print_json};
 use crate::cli::terminal::table::UNKNOWN;
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
+use crate::config::pattern_hint;
 
 /// The arguments of `keva keys`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -42,6 +43,9 @@ pub struct Keys {
     /// Print the JSON from GET /v1/storage/keys, with all pages joined into one
     #[arg(long, conflicts_with_all = ["null", "long", "writers"])]
     json: bool,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 /// The output format that prints a line of text for each key.
@@ -66,7 +70,7 @@ impl Keys {
     /// Prints the keys with a prefix, or their number.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = self.same_prefix.as_ref().unwrap_or(&self.prefix);
-        warn_of_pattern(prefix);
+        self.force.refuse(pattern_hint(prefix))?;
         if self.count {
             return print(&client.call().count(prefix, self.json)?);
         }

@@ -1,5 +1,6 @@
 //! `keva put`.
 
+use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -9,9 +10,10 @@ use crate::api::keys::content_type::guessed_content_type;
 use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::files::CredentialFinder;
-use crate::cli::mistakes::names::warn_of_unfinished_key;
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::names::unfinished_key;
 use crate::cli::terminal::input::{has_piped_input, read_input, refuse_empty};
-use crate::cli::terminal::output::{print, print_line, warn};
+use crate::cli::terminal::output::{print, print_line};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::error::if_condition_met;
@@ -28,7 +30,7 @@ pub struct Put {
     /// The key
     key: String,
 
-    /// The value; - is a normal value here [default: read standard input]
+    /// The value [default: read standard input]
     #[arg(conflicts_with = "file", allow_negative_numbers = true)]
     value: Option<String>,
 
@@ -75,6 +77,9 @@ pub struct Put {
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero)]
     #[arg(requires = "turn", conflicts_with_all = ["if_rev", "add", "append"])]
     wait: Option<Duration>,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Put {
@@ -84,7 +89,7 @@ impl Put {
             Some(number) => NewValue::Add(number),
             None => {
                 let bytes = self.value()?;
-                self.warn_of_mistakes(&client, &bytes);
+                self.force.refuse(self.suspicions(&client, &bytes))?;
                 if self.if_changed {
                     let has_written = self.put_if_changed(&mut client, &bytes)?;
                     return print_line(if has_written { "written" } else { "unchanged" });
@@ -146,24 +151,26 @@ impl Put {
         )))
     }
 
-    fn warn_of_mistakes(&self, client: &Client, value: &[u8]) {
+    fn suspicions(&self, client: &Client, value: &[u8]) -> Vec<String> {
+        let mut suspicions = Vec::new();
         // Consul marks a folder with such a key and no value.
         if !value.is_empty() {
-            warn_of_unfinished_key(&self.key);
+            suspicions.extend(unfinished_key(&self.key));
         }
 
         if let Some(advice) = self.value.as_deref().and_then(advice_for_input) {
-            warn(advice);
+            suspicions.push(advice.to_owned());
         }
 
         let name = self.file.as_deref().unwrap_or(Path::new(&self.key));
         if let Some(credential) = CredentialFinder::new(client).recognize(name, value) {
-            let key = quoted(&self.key);
-            warn(&format!(
-                "the value is {}, and every reader of {key} gets it; to delete it: keva rm {key} --forget",
-                credential.text()
+            suspicions.push(format!(
+                "the value is {}, and every reader of {} would get it",
+                credential.text(),
+                quoted(&self.key)
             ));
         }
+        suspicions
     }
 
     /// The value from the command line, the file or standard input.
@@ -180,9 +187,9 @@ impl Put {
     }
 }
 
-/// Advice for a value of `-` or `@FILE`. Keva stores these literally, but other tools read standard input or the file.
+/// Advice for a value of `-` or `@FILE`. Keva takes these literally, but other tools read standard input or the file.
 fn advice_for_input(value: &str) -> Option<&'static str> {
-    if value == "-" && has_piped_input() {
+    if value == "-" && (has_piped_input() || stdin().is_terminal()) {
         return Some("the value is a dash; to store standard input, give no value");
     }
     if Path::new(value.strip_prefix('@')?).is_file() {

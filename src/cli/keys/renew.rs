@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::cli::duration::ttl;
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::warn_of_pattern;
+use crate::cli::mistakes::names::pattern_advice;
 use crate::cli::terminal::output::print_line;
 use crate::client::Client;
 
@@ -45,10 +45,12 @@ impl Renew {
         }
 
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        warn_of_pattern(prefix);
         let renewed = client.call().renew_prefix(prefix, self.ttl)?;
         if renewed == 0 {
-            return Err(Failure::no(format!("no key that begins with {prefix:?} has a time to live")));
+            let advice = pattern_advice(prefix);
+            return Err(Failure::no(format!(
+                "no key that begins with {prefix:?} has a time to live{advice}"
+            )));
         }
         print_line(renewed)
     }

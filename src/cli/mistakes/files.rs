@@ -1,14 +1,16 @@
 //! Recognizes the files and directories that a command must not destroy or publish by mistake.
 
-use std::env;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::{env, fs};
 
 use crate::client::Client;
 use crate::config::Config;
 use crate::os::files::{HOME_FOLDERS, ROOT_HOME, SYSTEM_DIRECTORIES};
 use crate::secrets::{AccessFile, Keyring, Secret, Token};
 use crate::storage::names::is_node_file;
-use crate::util::files::read_small;
+use crate::util::entropy::random_name;
+use crate::util::files::{create_private, read_small};
 use crate::util::text::decode;
 
 /// The maximum size of a file that is examined for being a secret or an access file.
@@ -19,6 +21,8 @@ const SECRET_NAME: &str = "keva.secret";
 const CONFIG_NAME: &str = "keva.toml";
 /// The bit of a mode that lets all users read.
 pub(crate) const READ_BY_OTHERS: u32 = 0o004;
+/// The bit of a mode that lets the group read.
+const READ_BY_GROUP: u32 = 0o040;
 
 /// Says what the directory is, if it belongs to the system or is a user's home, however its path is spelled.
 pub(crate) fn describe_special_directory(path: &Path) -> Option<&'static str> {
@@ -53,6 +57,29 @@ pub(crate) fn describe_needed_file(path: &Path) -> Option<&'static str> {
     } else {
         None
     }
+}
+
+/// Describes the mistake if other users could read a secret that is written to `path`. An existing file keeps its mode,
+/// and may be readable by its group, because the user may have chosen that.
+pub(crate) fn exposure(path: &Path) -> Option<String> {
+    let shown = path.display();
+    if let Ok(existing) = fs::metadata(path) {
+        if !existing.is_file() || existing.mode() & READ_BY_OTHERS == 0 {
+            return None;
+        }
+        return Some(format!("all users of this host can read {shown}; restrict it with chmod o-r"));
+    }
+
+    // Some file systems ignore modes. If no file can be created, the command's own write says why.
+    let probe = path.with_file_name(format!("keva-{}.tmp", random_name()));
+    let metadata = create_private(&probe).ok()?.metadata();
+    let _ = fs::remove_file(&probe);
+    if metadata.ok()?.mode() & (READ_BY_GROUP | READ_BY_OTHERS) == 0 {
+        return None;
+    }
+    Some(format!(
+        "other users could read {shown}, because a file cannot be made private there; name another place"
+    ))
 }
 
 /// A file that gives access to a cluster.

@@ -7,8 +7,9 @@ use clap::Args;
 use crate::cli::failure::Failure;
 
 // The option `--force`. This is no doc comment, because clap could use it as the description of a command.
+#[allow(missing_docs, reason = "see above")]
 #[derive(Args, Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Force {
+pub struct Force {
     /// Go on even if keva suspects a mistake
     #[arg(long)]
     force: bool,

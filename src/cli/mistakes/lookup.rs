@@ -1,4 +1,4 @@
-//! The extra reads with which a command finds out whether to warn of a likely mistake.
+//! The extra reads with which a command finds out whether it suspects a mistake.
 //!
 //! An error reply counts as no keys: the command's own request reports its cause.
 
@@ -8,7 +8,7 @@ use crate::client::{Call, Client, Error};
 /// The maximum number of keys that are searched for one that the user may have meant.
 pub(crate) const NEIGHBOURS_MAX: usize = 100;
 
-/// Lists one page of keys for a warning, before the command's write. Fails only if no node can answer, so that an
+/// Lists one page of keys, before the command's write. Fails only if no node can answer, so that an
 /// outage costs one timeout.
 pub(crate) fn look_before(call: &mut Call<'_>, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {
     match call.first_page(listing) {

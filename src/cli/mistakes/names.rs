@@ -94,10 +94,19 @@ pub(crate) fn warn_of_missing_slash(prefix: &str, other_key: &str) {
     ));
 }
 
-/// Warns if the key ends with a slash, as `jobs/$NAME` does if the variable is not set.
+/// Describes the mistake if the key ends with a slash, as `jobs/$NAME` does if the variable is not set.
+pub(crate) fn unfinished_key(key: &str) -> Option<String> {
+    if !key.ends_with('/') {
+        return None;
+    }
+    Some(format!("the key {} ends with a slash; is a variable empty?", quoted(key)))
+}
+
+/// Reports an [`unfinished_key`] at the start of a wrapper. A refusal could stop a service at its next boot, so only
+/// `keva service install` refuses it.
 pub(crate) fn warn_of_unfinished_key(key: &str) {
-    if key.ends_with('/') {
-        warn(&format!("the key {} ends with a slash; is a variable empty?", quoted(key)));
+    if let Some(suspicion) = unfinished_key(key) {
+        warn(&suspicion);
     }
 }
 
@@ -116,6 +125,14 @@ pub(crate) fn empty_prefix(prefix: &str) -> Option<String> {
 pub(crate) fn warn_of_empty_prefix(prefix: &str) {
     if let Some(suspicion) = empty_prefix(prefix) {
         warn(&suspicion);
+    }
+}
+
+/// The end of the message of a command that has found nothing, if its prefix looks like a pattern. Otherwise it is empty.
+pub(crate) fn pattern_advice(prefix: &str) -> String {
+    match pattern_hint(prefix) {
+        Some(hint) => format!("; {hint}"),
+        None => String::new(),
     }
 }
 
