@@ -14,7 +14,7 @@
 //! | `mixed_slots`, `slow_disks` | warnings about a lock's set-up |
 //! | `hold`, `once`, `deletion` | `keva hold` and `keva once`, and the deletion of their key |
 
-mod address;
+pub(in crate::cli) mod address;
 mod check;
 mod deletion;
 mod ending;

@@ -73,7 +73,7 @@ impl Services {
             None => client.call().services(&self.names),
         };
         let (overview, json) = answer.map_err(with_advice)?;
-        self.warn_of_mistyped_command(&overview);
+        self.refuse_mistyped_command(&overview)?;
         let printed =
             if self.json { print_json(&json) } else { print(for_terminal(&overview.table()).as_bytes()) };
 
@@ -87,14 +87,17 @@ impl Services {
         failure.map_or(printed, Err)
     }
 
-    /// Warns if the first name is probably meant as a command of `keva service`. A service may have such a name too.
-    fn warn_of_mistyped_command(&self, overview: &Overview) {
+    /// Fails if the first name is probably meant as a command of `keva service`. A service may have such a name too.
+    fn refuse_mistyped_command(&self, overview: &Overview) -> Result<(), Failure> {
         if let [action, _, ..] = self.names.as_slice()
             && matches!(action.as_str(), "install" | "uninstall" | "move")
             && overview.services.iter().any(|verdict| verdict.name == *action && verdict.hosts.is_empty())
         {
-            warn(&format!("keva services only shows services; did you mean keva service {action}?"));
+            return Err(Failure::usage(format!(
+                "keva services only shows services; did you mean keva service {action}?"
+            )));
         }
+        Ok(())
     }
 
     fn wait_for_pass(&self, client: &mut Client, deadline: BootTime) -> Result<(Overview, Vec<u8>), Error> {

@@ -17,15 +17,24 @@ pub(super) fn warn_later(client: &Client, addresses: Vec<IpAddr>) {
     let _ = start_thread(move || {
         // At boot, the nodes may start much later.
         let Ok(view) = client.call().endless().cluster() else { return };
-        for address in addresses {
-            if let Some(member) = view.members.iter().find(|member| is_at(member, address)) {
-                warn(&format!(
-                    "{address} is the address of the node {}, which may become unreachable; choose an unused address",
-                    member.identity
-                ));
-            }
+        for warning in nodes_at(&view.members, &addresses) {
+            warn(&warning);
         }
     });
+}
+
+/// Describes each of the `addresses` that belongs to one of the `members`.
+pub(in crate::cli) fn nodes_at(members: &[Member], addresses: &[IpAddr]) -> Vec<String> {
+    let mut descriptions = Vec::new();
+    for &address in addresses {
+        if let Some(member) = members.iter().find(|member| is_at(member, address)) {
+            descriptions.push(format!(
+                "{address} is the address of the node {}, which may become unreachable; choose an unused address",
+                member.identity
+            ));
+        }
+    }
+    descriptions
 }
 
 fn is_at(member: &Member, address: IpAddr) -> bool {

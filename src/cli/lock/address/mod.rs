@@ -2,5 +2,5 @@
 //! messages.
 
 pub(super) mod keeper;
-mod members;
+pub(in crate::cli) mod members;
 pub(super) mod options;

@@ -2,7 +2,7 @@
 
 use crate::cli::deliver::prefix::Source;
 use crate::cli::failure::Failure;
-use crate::cli::lock::Lock;
+use crate::cli::mistakes::names::ends_in_word;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::wrapper::Wrapper;
 use crate::cli::terminal::output::warn;
@@ -11,7 +11,6 @@ use crate::client::Client;
 use crate::client::rollout::Rollout;
 use crate::client::services::reported_name;
 use crate::services::{Fact, Report, address_checksum, folder_of, host_of};
-use crate::util::holder_name::is_same_host;
 
 pub(super) fn check_cluster(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
     check_write_rights(request, client)?;
@@ -38,7 +37,11 @@ fn check_write_rights(request: &InstallRequest, client: &mut Client) -> Result<(
     if needed.is_empty() {
         return Ok(());
     }
-    let options: Vec<String> = needed.iter().map(|key| format!("--write {}", shell_word(key))).collect();
+    let mut options: Vec<String> = needed.iter().map(|key| format!("--write {}", shell_word(key))).collect();
+    // `keva access` refuses a prefix without a slash.
+    if needed.iter().any(|key| ends_in_word(key)) {
+        options.push(String::from("--force"));
+    }
     Err(Failure::denied(format!(
         "the service needs a token with {}; see keva help access",
         options.join(" ")
@@ -59,28 +62,17 @@ fn check_prefix(source: &Source<'_>, client: &mut Client) -> Result<(), Failure>
 /// Refuses the installation if another host runs this service with a different `keva` command or a different lock. With
 /// two locks, both hosts would be active.
 ///
-/// Other addresses, or an unknown preferred host, only cause a warning, because hosts are installed one at a time.
+/// Other addresses only cause a warning, because hosts are installed one at a time.
 fn check_other_hosts(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
-    let InstallRequest { name, wrapper, .. } = request;
-    let folder = folder_of(name.as_str());
+    let folder = folder_of(request.name.as_str());
     let own_host = reported_name(client.host());
-    let mut hosts = vec![own_host.clone()];
     for (key, value) in &client.call().read_set(&folder)?.values {
         let host = host_of(&key[folder.len()..]);
-        hosts.push(host.to_owned());
         if let Some(Fact::Report(report)) = Fact::parse(key, value)
             && host != own_host
         {
             compare_with_report(request, host, &report)?;
         }
-    }
-
-    if let Some(preferred) = wrapper.lock().and_then(Lock::preferred_host)
-        && !hosts.iter().any(|host| is_same_host(host, preferred))
-    {
-        warn(&format!(
-            "no host named {preferred} has this service yet; install it there, or correct --prefer"
-        ));
     }
     Ok(())
 }

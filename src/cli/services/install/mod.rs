@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `options`, `wrapper`, `request` | the command line |
 //! | `names`, `unit_text`, `quoting` | the names and the text of the units |
-//! | `access_source`, `account`, `host_checks`, `cluster_checks` | the checks, which all run before the first write |
+//! | `access_source`, `account`, `host_checks`, `cluster_checks`, `doubts` | the checks, which all run before the first write |
 //! | `plan`, `files` | the changes to the host, in an order that can be interrupted and repeated |
 //! | `startup` | the wait until the service works |
 //! | `uninstall`, `guards` | the removal, and what it leaves |
@@ -12,6 +12,7 @@
 mod access_source;
 mod account;
 mod cluster_checks;
+mod doubts;
 mod files;
 mod guards;
 mod host_checks;
@@ -30,11 +31,13 @@ use std::ffi::OsString;
 use clap::Args;
 
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::force::Force;
 use crate::cli::options::ClientOptions;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::access_source::AccessSource;
 use crate::cli::services::install::account::Account;
 use crate::cli::services::install::cluster_checks::check_cluster;
+use crate::cli::services::install::doubts::{doubts_of_cluster, doubts_of_line};
 use crate::cli::services::install::files::{PlannedFile, Update};
 use crate::cli::services::install::host_checks::{check_host, require_root_and_systemd};
 use crate::cli::services::install::names::ServiceName;
@@ -67,7 +70,7 @@ a move by using a listed mount, keva kills it.
 Exit codes:
   0  this host is active or ready, or the job's timer runs
   1  a check or the start has failed
-  2  invalid usage; nothing was written
+  2  invalid usage, or a suspected mistake; nothing was written
 
 More help: keva help services, keva lock --help";
 
@@ -81,6 +84,9 @@ pub(super) struct Install {
 
     #[command(flatten)]
     options: InstallOptions,
+
+    #[command(flatten)]
+    force: Force,
 
     /// Options for keva lock NAME/lock; or one of lock, hold, once, pull and env with its arguments
     #[arg(value_name = "ARGUMENT", allow_hyphen_values = true)]
@@ -105,8 +111,9 @@ impl Install {
             words.extend_from_slice(&self.command);
         }
 
-        let request = InstallRequest::parse(&self.name, &self.options, &words)?;
+        let request = InstallRequest::parse(&self.name, &self.options, self.force, &words)?;
         if request.options.print {
+            request.force.refuse(doubts_of_line(&request))?;
             let plan =
                 InstallPlan::new(&request, AccessSource::find(&request).is_some(), Systemctl::new(signals))?;
             plan.warn_of_dangers();
@@ -128,6 +135,7 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
     let source = AccessSource::read(request, account.user_id)?;
     let mut plan = InstallPlan::new(request, source.is_some(), systemctl)?;
     let mut client = checked_client(request, source.as_ref())?;
+    request.force.refuse([doubts_of_line(request), doubts_of_cluster(request, &mut client)?].concat())?;
     if let Some(source) = source {
         let copy = PlannedFile::private(request.name.access_path(), source.content, account.user_id);
         if copy.needed_update() != Update::Nothing {

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use crate::cli::failure::Failure;
+use crate::cli::mistakes::force::Force;
 use crate::cli::services::install::names::ServiceName;
 use crate::cli::services::install::options::InstallOptions;
 use crate::cli::services::install::wrapper::Wrapper;
@@ -15,6 +16,7 @@ pub(super) struct InstallRequest {
     pub(super) name: ServiceName,
     pub(super) options: InstallOptions,
     pub(super) wrapper: Wrapper,
+    pub(super) force: Force,
     /// The path of this program, which the unit runs too.
     pub(super) keva: PathBuf,
 }
@@ -24,11 +26,13 @@ impl InstallRequest {
     pub(super) fn parse(
         name: &ServiceName,
         options: &InstallOptions,
+        force: Force,
         words: &[OsString],
     ) -> Result<InstallRequest, Failure> {
         let (wrapper, later_options) = Wrapper::parse(name.as_str(), words)?;
         let options = options.clone().join(later_options)?;
-        let request = InstallRequest { name: name.clone(), options, wrapper, keva: own_path()? };
+        let force = if force.is_given() { force } else { wrapper.force_of_install };
+        let request = InstallRequest { name: name.clone(), options, wrapper, force, keva: own_path()? };
         request.check_combination().map_err(Failure::usage)?;
         Ok(request)
     }

@@ -18,6 +18,7 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::hold::Hold;
 use crate::cli::lock::once::Once;
 use crate::cli::lock::{Lock, UNIT_ARGUMENT};
+use crate::cli::mistakes::force::Force;
 use crate::cli::options::TIMEOUT_DEFAULT;
 use crate::cli::services::install::options::InstallOptions;
 use crate::cli::terminal::parser_error::{describe_unexpected_value, one_line};
@@ -42,6 +43,8 @@ pub(super) struct Wrapper {
     matches: ArgMatches,
     /// The value of `--timeout`.
     pub(super) timeout: Duration,
+    /// The `--force` among the arguments of a wrapper that has no such option itself.
+    pub(super) force_of_install: Force,
 }
 
 impl Wrapper {
@@ -59,13 +62,22 @@ impl Wrapper {
             Failure::usage(format!("{text}; see keva service install --help, and keva {name} --help"))
         };
 
-        let parser = wrappers.mut_subcommands(InstallOptions::augment_args);
+        let has_own_force = definition.get_arguments().any(|argument| argument.get_long() == Some("force"));
+        let mut parser = wrappers.mut_subcommands(InstallOptions::augment_args);
+        if !has_own_force {
+            parser = parser.mut_subcommand(definition.get_name(), Force::augment_args);
+        }
         let mut all_matches = parser.try_get_matches_from(&line).map_err(refuse)?;
         let parsed = WrapperCommand::from_arg_matches(&all_matches).map_err(refuse)?;
         let (_, matches) = all_matches.remove_subcommand().expect("the line names a wrapper");
         let options = InstallOptions::from_arg_matches(&matches).map_err(refuse)?;
         let timeout = *matches.get_one(timeout.get_id().as_str()).expect("it has a default");
-        let wrapper = Wrapper { parsed, definition, matches, timeout };
+        let force_of_install = if has_own_force {
+            Force::default()
+        } else {
+            Force::from_arg_matches(&matches).map_err(refuse)?
+        };
+        let wrapper = Wrapper { parsed, definition, matches, timeout, force_of_install };
         wrapper.refuse_relative_paths()?;
         Ok((wrapper, options))
     }

@@ -1,0 +1,81 @@
+//! The likely mistakes that `install` refuses. The installed wrapper only reports them, so that it starts at each boot.
+
+use crate::cli::failure::Failure;
+use crate::cli::lock::address::members::nodes_at;
+use crate::cli::mistakes::lookup::{find_permanent, look_before};
+use crate::cli::mistakes::names::{most_similar, unfinished_key};
+use crate::cli::services::install::request::InstallRequest;
+use crate::cli::terminal::output::warn;
+use crate::cli::terminal::table::quoted;
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::client::services::reported_name;
+use crate::services::{Kind, folder_of, host_of};
+use crate::util::holder_name::is_same_host;
+
+/// Describes the mistakes that the command line alone shows.
+pub(super) fn doubts_of_line(request: &InstallRequest) -> Vec<String> {
+    let wrapper = &request.wrapper;
+    let mut doubts = Vec::new();
+    // Slots and periods have their keys in a folder.
+    if matches!(wrapper.kind(), Kind::Lock | Kind::Hold) && !wrapper.has_slots() {
+        doubts.extend(unfinished_key(wrapper.key()));
+    }
+    doubts
+}
+
+/// Describes the mistakes that the cluster shows.
+pub(super) fn doubts_of_cluster(
+    request: &InstallRequest,
+    client: &mut Client,
+) -> Result<Vec<String>, Failure> {
+    let wrapper = &request.wrapper;
+    let mut doubts = Vec::new();
+    if wrapper.kind() == Kind::Hold {
+        doubts.extend(permanent_key(client, wrapper.key())?);
+    }
+    if !wrapper.addresses().is_empty() {
+        doubts.extend(nodes_at(&client.call().cluster()?.members, wrapper.addresses()));
+    }
+    if let Some(lock) = wrapper.lock()
+        && let Some(preferred) = lock.preferred_host()
+    {
+        doubts.extend(mistyped_host(request, client, preferred)?);
+    }
+    Ok(doubts)
+}
+
+fn permanent_key(client: &mut Client, key: &str) -> Result<Option<String>, Failure> {
+    let listed = look_before(&mut client.call(), Listing::limited(key, 1))?;
+    if find_permanent(&listed, key).is_none() {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "{} is a permanent key, which keva hold would replace and then delete; name another key",
+        quoted(key)
+    )))
+}
+
+/// Describes a typo in `--prefer`. An unknown host without a similar one only gets a warning, because hosts are
+/// installed one at a time.
+fn mistyped_host(
+    request: &InstallRequest,
+    client: &mut Client,
+    preferred: &str,
+) -> Result<Option<String>, Failure> {
+    let folder = folder_of(request.name.as_str());
+    let mut hosts = vec![reported_name(client.host())];
+    for key in client.call().read_set(&folder)?.values.keys() {
+        hosts.push(host_of(&key[folder.len()..]).to_owned());
+    }
+    if hosts.iter().any(|host| is_same_host(host, preferred)) {
+        return Ok(None);
+    }
+
+    let problem = format!("no host named {preferred} has this service yet");
+    let Some(meant) = most_similar(preferred, hosts.iter().map(String::as_str)) else {
+        warn(&format!("{problem}; install it there, or correct --prefer"));
+        return Ok(None);
+    };
+    Ok(Some(format!("{problem}; did you mean --prefer {meant}?")))
+}
