@@ -1,6 +1,7 @@
 //! The view Access, and what the other views offer with root's token, a narrow token and none.
 
 use keva::secrets::{Secret, Token};
+use serde_json::json;
 
 use super::{Console, url};
 use crate::program::{append_config, keva, outcome, write};
@@ -64,6 +65,32 @@ fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
     console.sees("The token web was removed.");
     assert!(!console.offers("Remove the token root"));
     assert_eq!(run("get app/a --access-file web.access").0, 1);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_new_token_gets_no_rights_of_the_previous_one() {
+    let (cluster, root) = start("");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.use_token(root.as_str());
+    console.click("Log in");
+    console.click("root");
+
+    console.fill("Name", "admin");
+    console.fill("May read (one prefix on each line)", "other/");
+    console.click("May write and read: all keys");
+    console.click("Add token");
+    console.sees("The token admin is ready");
+    let values = "[control('Name').value, control('May read (one prefix on each line)').value]";
+    assert_eq!(console.browser.run(values), json!(["", ""]));
+
+    console.fill("Name", "web");
+    console.fill("May read (one prefix on each line)", "public/");
+    console.click("Add token");
+    console.sees("The token web is ready");
+    assert!(console.shows("The token web is ready It may read public/. Save"));
+    assert!(console.shows("The token admin is ready It may read other/, and write and read all keys."));
+    console.sees("web public/ cluster");
 }
 
 fn check_narrow_offers(console: &mut Console) {

@@ -7,7 +7,8 @@ import { keepCurrent } from "../base/live.js";
 import { act, confirmAction, tell } from "../base/notices.js";
 import { logIn, viewer } from "../base/session.js";
 
-/** @typedef {{name: string, read: string[], write: string[], source: string}} Token */
+/** @typedef {{read: string[], write: string[]}} Rights */
+/** @typedef {Rights & {name: string, source: string}} Token */
 
 const TOKEN_BYTES = 32;
 /** @type {[string, string][]} */
@@ -28,6 +29,20 @@ function rightsCell(prefixes) {
     prefix ? code(prefix) : make("span", { class: "badge" }, "all keys"),
   );
   return make("td", { class: "rights" }, ...parts);
+}
+
+/** Says what a token may do, as in "read app/, and write and read all keys". @param {Rights} rights */
+function describeRights({ read, write }) {
+  const named = (/** @type {string[]} */ prefixes) =>
+    prefixes.includes("") ? "all keys" : prefixes.join(", ");
+  const parts = [];
+  if (read.length > 0) {
+    parts.push(`read ${named(read)}`);
+  }
+  if (write.length > 0) {
+    parts.push(`write and read ${named(write)}`);
+  }
+  return parts.join(", and ") || "use no keys";
 }
 
 /** @param {string} name @param {() => void} refresh */
@@ -54,10 +69,11 @@ function changeRights(token, refresh) {
       return;
     }
 
-    const body = JSON.stringify({ read: read.prefixes(), write: write.prefixes() });
+    const rights = { read: read.prefixes(), write: write.prefixes() };
+    const body = JSON.stringify(rights);
     const path = `/v1/access/${encodeURIComponent(name)}`;
     await ask(path, { rights: "" }, { method: "PUT", body }).finally(refresh);
-    return `The token ${name} has its new rights.`;
+    return `The token ${name} has its new rights: it may ${describeRights(rights)}.`;
   });
 }
 
@@ -82,8 +98,8 @@ function tokenRow(token, refresh) {
   );
 }
 
-/** Stores a new token, and returns its access file. @param {string} name @param {string[]} read @param {string[]} write */
-async function createToken(name, read, write) {
+/** Stores a new token, and returns its access file. @param {string} name @param {Rights} rights */
+async function createToken(name, rights) {
   // This comes first, so that no token is stored whose file cannot be made.
   const rest = await (await ask("/v1/access", { file: "" })).text();
 
@@ -91,13 +107,13 @@ async function createToken(name, read, write) {
   const token = `keva_${random.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}`;
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token)));
   const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-  const body = JSON.stringify({ sha256, read, write });
+  const body = JSON.stringify({ sha256, ...rights });
   await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "PUT", body });
   return `${rest}header = "Authorization: Bearer ${token}"\n`;
 }
 
-/** @param {string} name @param {string} text */
-function accessFilePanel(name, text) {
+/** @param {string} name @param {Rights} rights @param {string} text */
+function accessFilePanel(name, rights, text) {
   const file = `${name}.access`;
   const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
   const close = () => {
@@ -112,6 +128,7 @@ function accessFilePanel(name, text) {
     "section",
     { class: "card good" },
     make("h2", {}, `The token ${name} is ready`),
+    make("p", {}, `It may ${describeRights(rights)}.`),
     make(
       "p",
       {},
@@ -185,19 +202,22 @@ function tokenForm(knownTokens, refresh) {
   form.addEventListener("submit", (event) => {
     event.preventDefault();
     act("added", async () => {
-      if (read.prefixes().length + write.prefixes().length === 0) {
+      const newName = name.value;
+      const rights = { read: read.prefixes(), write: write.prefixes() };
+      if (rights.read.length + rights.write.length === 0) {
         tell("Not added: give the token at least one prefix, such as app/.", "bad");
         return undefined;
       }
-      if (knownTokens().some((token) => token.name === name.value)) {
-        tell(`Not added: the token ${name.value} exists. Choose another name, or remove it first.`, "bad");
+      if (knownTokens().some((token) => token.name === newName)) {
+        tell(`Not added: the token ${newName} exists. Choose another name, or remove it first.`, "bad");
         return undefined;
       }
 
-      const text = await createToken(name.value, read.prefixes(), write.prefixes()).finally(refresh);
-      newFiles.prepend(accessFilePanel(name.value, text));
+      const text = await createToken(newName, rights).finally(refresh);
+      newFiles.prepend(accessFilePanel(newName, rights, text));
       newFiles.querySelector("a")?.focus();
-      name.value = "";
+      // In a new form, no field can pass its content on to the next token.
+      form.replaceWith(tokenForm(knownTokens, refresh));
       return undefined;
     });
   });
