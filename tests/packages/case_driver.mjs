@@ -304,6 +304,17 @@ const steps = {
     }
     return items;
   },
+  /** Runs the transaction after the first key of the listing. */
+  async list_while_writing({ prefix, operations }) {
+    const items = [];
+    for await (const item of keva.list(prefix)) {
+      items.push(item);
+      if (items.length === 1) {
+        await keva.transaction([], operations);
+      }
+    }
+    return items;
+  },
   transaction({ conditions, operations, otherwise = [], lock }) {
     const tests = lock ? [heldBy(lock).lock.condition] : withBytes(conditions);
     return keva.transaction(tests, withBytes(operations), withBytes(otherwise));

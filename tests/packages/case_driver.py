@@ -190,6 +190,13 @@ class Steps:
     def do_list(self, prefix: str) -> object:
         return list(self.keva.list(prefix))
 
+    def do_list_while_writing(self, prefix: str, operations: Any) -> object:
+        """Runs the transaction after the first key of the listing."""
+        items = self.keva.list(prefix)
+        first = next(items)
+        self.keva.transaction([], operations)
+        return [first, *items]
+
     def do_transaction(self, conditions: Any, operations: Any, otherwise: Any = (), lock: str = "") -> object:
         if lock:
             conditions = [self.locks[lock][0].condition]

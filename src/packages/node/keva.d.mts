@@ -70,7 +70,7 @@ export class Keva {
      */
     request(method: string, path: string, body?: Value | null, parameters?: RequestParameters): Promise<Answer>;
     /**
-     * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
+     * The keys that begin with `prefix`, sorted, as they were at one revision.
      * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
      */
     list(prefix?: string, { timeout }?: CallOptions): AsyncGenerator<Item, void, void>;

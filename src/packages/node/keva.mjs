@@ -132,7 +132,8 @@ const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key w
 const RELEASE_MS = 5000;
 const TTL_SECONDS_MIN = 1;
 
-const ANSWER_BYTES_MAX = 256 << 20; // Also for one event of a watch.
+const ANSWER_BYTES_MAX = 256 << 20; // Also for a whole listing, and for one event of a watch.
+const LISTING_ATTEMPTS_MAX = 3; // Behind a proxy, a listing that has ended early can look like a whole answer.
 const REASON_LENGTH_MAX = 4096;
 const ACCESS_FILE_BYTES_MAX = 1 << 20;
 const OWN_CA_NAME = /^CN=Keva cluster [0-9a-f]{8}$/;
@@ -277,7 +278,7 @@ export class Keva {
   }
 
   /**
-   * The keys that begin with `prefix`, sorted. Each page is read at its own revision.
+   * The keys that begin with `prefix`, sorted, as they were at one revision.
    * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
    */
   async *list(prefix = "", { timeout } = {}) {
@@ -286,14 +287,24 @@ export class Keva {
     if (timeout !== undefined) {
       query.timeout = timeout;
     }
-    do {
-      const answer = await this.request("GET", KEYS_PATH, "", query);
-      const page = JSON.parse(answer.value.toString());
-      for (const item of page.keys) {
-        yield { key: item.key, value: decodeValue(item), revision: item.revision };
+    const first = await this.request("GET", KEYS_PATH, "", query);
+    const page = JSON.parse(first.value.toString());
+    if (!page.next) {
+      yield* page.keys.map(decodeItem);
+      return;
+    }
+
+    // A further page would have its own revision, so a long listing is a stream.
+    for (let attempt = 0; attempt < LISTING_ATTEMPTS_MAX; attempt += 1) {
+      const answer = await this.request("GET", KEYS_PATH, "", { ...query, limit: "all" });
+      const items = decodeListing(answer.value);
+      if (items !== undefined) {
+        yield* items;
+        return;
       }
-      query.after = page.next;
-    } while (query.after);
+    }
+    const reason = `it ended early ${LISTING_ATTEMPTS_MAX} times; see keva status, and check any proxy`;
+    throw new KevaError(new Map([["the listing", reason]]), 0, false);
   }
 
   /**
@@ -1968,7 +1979,7 @@ class Pieces {
   add(piece) {
     this.length += piece.length;
     if (this.length > ANSWER_BYTES_MAX) {
-      throw new Error(`the answer has more than ${ANSWER_BYTES_MAX} bytes`);
+      throw new Error(`the answer has more than ${ANSWER_BYTES_MAX} bytes; read fewer keys at once`);
     }
     this.pieces.push(piece);
   }
@@ -2277,6 +2288,30 @@ function parseFields(body) {
   } catch {
     return {};
   }
+}
+
+/** @param {Record<string, any>} fields @returns {Item} */
+function decodeItem(fields) {
+  return { key: fields.key, value: decodeValue(fields), revision: fields.revision };
+}
+
+/**
+ * The keys of a streamed listing. Undefined if its last line, which has their number, is missing.
+ * @param {Buffer} body
+ */
+function decodeListing(body) {
+  /** @type {Item[]} */
+  const items = [];
+  let start = 0;
+  for (let end = body.indexOf("\n"); end !== -1; end = body.indexOf("\n", start)) {
+    const fields = parseFields(body.subarray(start, end));
+    if (!("key" in fields)) {
+      return fields.count === items.length ? items : undefined;
+    }
+    items.push(decodeItem(fields));
+    start = end + 1;
+  }
+  return undefined;
 }
 
 /** @param {number} status */

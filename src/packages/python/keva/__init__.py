@@ -144,7 +144,8 @@ TTL_SECONDS_MIN = 1
 LOCK_THREAD = "keva lock"
 REQUEST_THREAD = "keva request"
 
-ANSWER_BYTES_MAX = 256 << 20  # Also for one event of a watch.
+ANSWER_BYTES_MAX = 256 << 20  # Also for a whole listing, and for one event of a watch.
+LISTING_ATTEMPTS_MAX = 3  # Behind a proxy, a listing that has ended early can look like a whole answer.
 HEAD_BYTES_MAX = 1 << 20
 REASON_LENGTH_MAX = 4096
 READ_BYTES = 1 << 16
@@ -356,9 +357,8 @@ class Keva:
         return attempt.reply.answer
 
     def list(self, prefix: str = "", *, timeout: Parameter = None) -> Iterator[Item]:
-        """The keys that begin with `prefix`, sorted. Each page is read at its own revision."""
-        for page in self._pages(prefix, timeout):
-            yield from page
+        """The keys that begin with `prefix`, sorted, as they were at one revision."""
+        yield from self._listing(prefix, timeout)
 
     def transaction(
         self,
@@ -428,14 +428,19 @@ class Keva:
         call.has_own_timeout = seconds is not None
         call.timeout = self.timeout if seconds is None else seconds
 
-    def _pages(self, prefix: str, timeout: Parameter) -> Iterator[Sequence[Item]]:
+    def _listing(self, prefix: str, timeout: Parameter) -> Sequence[Item]:
+        """Reads a whole listing. A further page would have its own revision, so a long one is a stream."""
         query = {"prefix": prefix, "values": "", "timeout": timeout}
-        while True:
-            page = json.loads(self.request("GET", KEYS_PATH, b"", **query).value)
-            yield [Item(item["key"], _decode_value(item), item["revision"]) for item in page["keys"]]
-            if page.get("next") is None:
-                return
-            query["after"] = page["next"]
+        page = json.loads(self.request("GET", KEYS_PATH, b"", **query).value)
+        if page.get("next") is None:
+            return [_decode_item(fields) for fields in page["keys"]]
+
+        for _ in range(LISTING_ATTEMPTS_MAX):
+            items = _decode_listing(self.request("GET", KEYS_PATH, b"", limit="all", **query).value)
+            if items is not None:
+                return items
+        reason = f"it ended early {LISTING_ATTEMPTS_MAX} times; see keva status, and check any proxy"
+        raise KevaError({"the listing": reason}, 0, False)
 
     def _new_watch(self, key: str | None, prefix: str | None, since: int) -> Watch:
         if key is not None and prefix is None:
@@ -1918,7 +1923,7 @@ class _Connection:
             if is_transfer:
                 self.progress_at = _now()
             if len(body) > ANSWER_BYTES_MAX:
-                raise OSError(f"the answer has more than {ANSWER_BYTES_MAX} bytes")
+                raise OSError(f"the answer has more than {ANSWER_BYTES_MAX} bytes; read fewer keys at once")
         if self.response.length:
             raise OSError("the answer is incomplete")
         return bytes(body)
@@ -2375,6 +2380,21 @@ def _decode_value(fields: Mapping[str, Any]) -> bytes:
     if "value_base64" in fields:
         return base64.b64decode(fields["value_base64"])
     return str(fields.get("value", "")).encode()
+
+
+def _decode_item(fields: Mapping[str, Any]) -> Item:
+    return Item(fields["key"], _decode_value(fields), fields["revision"])
+
+
+def _decode_listing(body: bytes) -> list[Item] | None:
+    """The keys of a streamed listing. None if its last line, which has their number, is missing."""
+    items: list[Item] = []
+    for line in io.BytesIO(body):
+        fields = _fields(line)
+        if "key" not in fields:
+            return items if fields.get("count") == len(items) else None
+        items.append(_decode_item(fields))
+    return None
 
 
 def _is_refusal(status: int) -> bool:

@@ -105,10 +105,8 @@ class Keva:
         )
 
     async def list(self, prefix: str = "", *, timeout: Parameter = None) -> AsyncIterator[Item]:
-        pages = self.blocking._pages(prefix, timeout)
-        while (page := await self._call(lambda: next(pages, None), {"timeout": timeout})) is not None:
-            for item in page:
-                yield item
+        for item in await self._call(lambda: self.blocking._listing(prefix, timeout), {"timeout": timeout}):
+            yield item
 
     async def transaction(
         self,
