@@ -8,6 +8,9 @@
 //! BusyBox. A block marked `sh` that calls a script of the repository is executed as it is.
 
 #[cfg(feature = "tls")]
+mod busybox_tls;
+mod failures;
+#[cfg(feature = "tls")]
 mod secured;
 
 use std::cmp::Reverse;

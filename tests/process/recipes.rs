@@ -162,7 +162,7 @@ fn the_next_script_leads_when_the_leader_dies_or_steps_down() {
 
     // Without input, the round of work fails.
     drop(bert.0.stdin.take());
-    check_end(bert, 0, "bert leads\nbert steps down\n", "");
+    check_end(bert, 1, "bert leads\nbert steps down\n", "");
     assert_eq!(wait_log(&caller, 4), ["anna", "anna", "bert", "carl"]);
 
     // A leader that has lost the lock begins no further round.
@@ -170,7 +170,7 @@ fn the_next_script_leads_when_the_leader_dies_or_steps_down() {
     wait_until("the lock has expired", || value(&caller, "seat").is_empty());
     resume(&mut carl);
     drop(carl.0.stdin.take());
-    check_end(carl, 0, "carl leads\ncarl steps down\n", "");
+    check_end(carl, 1, "carl leads\ncarl steps down\n", "");
     assert_eq!(log(&caller).len(), 4);
 }
 
