@@ -99,7 +99,7 @@ group-off            src/help/groups.md        sh       disable --now keva-mqtt
 group-stop-by-hand   src/help/groups.md        sh       sudo rm /run/keva-mqtt/held
 group-on             src/help/groups.md        inline   enable --now keva-mqtt
 iscsi-target         src/help/iscsi.md         sh       /backstores/block create
-iscsi-existing       src/help/iscsi.md         sh       saveconfig
+iscsi-existing       src/help/iscsi.md         sh       chattr -R
 iscsi-retry          src/help/iscsi.md         sh       Restart=on-failure
 iscsi-name           src/help/iscsi.md         sh       InitiatorName=
 iscsi-login          src/help/iscsi.md         sh       iscsiadm -m discovery
