@@ -13,6 +13,7 @@ use crate::client::transport::request::Request;
 use crate::secrets::Token;
 
 const ACCESS_PATH: &str = "/v1/access";
+const WHOAMI_PATH: &str = "/v1/whoami";
 
 /// All tokens of the cluster.
 #[derive(Deserialize)]
@@ -51,10 +52,13 @@ pub(crate) struct NewToken<'a> {
     pub(crate) replaces: bool,
 }
 
-/// The reply to `/v1/whoami`: the prefixes that the caller may write.
+/// The reply to `/v1/whoami`: the caller's rights.
 #[derive(Deserialize)]
 struct CallerJson {
+    read: Vec<String>,
     write: Vec<String>,
+    root: bool,
+    checks_tokens: bool,
 }
 
 impl Call<'_> {
@@ -92,8 +96,22 @@ impl Call<'_> {
 
     /// The prefixes that this client may write.
     pub(crate) fn writable_prefixes(&mut self) -> Result<Vec<String>, Error> {
-        let CallerJson { write } = self.execute(Request::get("/v1/whoami"))?.parse()?;
+        let CallerJson { write, .. } = self.execute(Request::get(WHOAMI_PATH))?.parse()?;
         Ok(write)
+    }
+
+    /// The prefixes that a client without a token may read.
+    pub(crate) fn public_prefixes(&mut self) -> Result<Vec<String>, Error> {
+        let mut request = Request::get(WHOAMI_PATH);
+        request.is_anonymous = true;
+        let CallerJson { read, write, .. } = self.execute(request)?.parse()?;
+        Ok([read, write].concat())
+    }
+
+    /// Whether this client may do what needs the root token.
+    pub(crate) fn may_administer(&mut self) -> Result<bool, Error> {
+        let CallerJson { root, checks_tokens, .. } = self.execute(Request::get(WHOAMI_PATH))?.parse()?;
+        Ok(root || !checks_tokens)
     }
 
     /// Asks the current node whether a value of this size is too large. Only the request's headers are sent. So unlike

@@ -306,7 +306,9 @@ fn encode(endpoint: &Endpoint, request: &Request, target: &str) -> io::Result<Ve
     let mut bytes = Vec::with_capacity(512 + request.body.len());
 
     write!(bytes, "{} {target} HTTP/1.1\r\nHost: {endpoint}\r\n", request.method)?;
-    if let Some(AccessFile { token, .. }) = &endpoint.access {
+    if let Some(AccessFile { token, .. }) = &endpoint.access
+        && !request.is_anonymous
+    {
         write!(bytes, "Authorization: Bearer {}\r\n", token.as_str())?;
     }
     if let Some(silence) = request.silence_max

@@ -33,6 +33,8 @@ pub(crate) struct Request {
     pub(crate) wait: Duration,
     /// If set, asks the node to remove this write from a lock's queue when the client sends no heartbeat for this long.
     pub(crate) silence_max: Option<Duration>,
+    /// The request is sent without the client's token.
+    pub(crate) is_anonymous: bool,
     is_renewal: bool,
     needs_idempotency_key: bool,
     is_harmless_twice: bool,
