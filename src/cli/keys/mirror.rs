@@ -7,7 +7,6 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
@@ -60,7 +59,6 @@ impl Mirror {
         settle: Duration,
         signals: &Signals,
     ) -> Result<Mirror, Failure> {
-        warn_of_pattern(&prefix);
         let work = move |shared: &_| keep_current(client, &prefix, settle, shared);
         Ok(Mirror {
             worker: IdleWorker::start(signals.waker())?.run(MirrorState::default(), work),
@@ -70,11 +68,22 @@ impl Mirror {
 
     /// Waits until the keys have changed and settled, and returns them. The first listing is returned at once.
     pub(crate) fn next(&mut self, signals: &Signals) -> Result<KeySet, Failure> {
+        let set = self.next_before(BootTime::NEVER, signals)?;
+        Ok(set.expect("the wait has no end"))
+    }
+
+    /// Like [`Mirror::next`], but returns `None` at the deadline.
+    pub(crate) fn next_before(
+        &mut self,
+        deadline: BootTime,
+        signals: &Signals,
+    ) -> Result<Option<KeySet>, Failure> {
         loop {
-            if let Some(set) = self.take()? {
+            let set = self.take()?;
+            if set.is_some() || deadline.has_passed() {
                 return Ok(set);
             }
-            Job::new(signals).wait(self.due_at());
+            Job::new(signals).wait(self.due_at().min(deadline));
         }
     }
 

@@ -10,6 +10,7 @@
 //! | `forwarding`, `killing`, `witness`, `tree` | which processes still need a signal |
 //! | `guard` | the guard process, which kills the command if this process is killed |
 //! | `script`, `output_tail` | a check or a stop command, with its timeout and its output |
+//! | `retries` | when a failed command runs again |
 //! | `trial` | finds out whether a system call is fatal |
 
 pub(crate) mod boot_time;
@@ -23,6 +24,7 @@ pub(crate) mod job;
 mod killing;
 pub(crate) mod leftover;
 pub(crate) mod output_tail;
+pub(crate) mod retries;
 pub(crate) mod running_command;
 pub(crate) mod script;
 pub(crate) mod signals;

@@ -1,4 +1,4 @@
-//! The command of `keva pull --watch` fails or hangs.
+//! The command of `keva pull --watch` or `keva watch` fails or hangs.
 
 use super::{expect_warning, set, start, wait_text};
 use crate::program::write;
@@ -18,6 +18,53 @@ fn each_change_has_its_retries() {
     expect_warning(&mut pull, "trying again in 1 second");
     expect_warning(&mut pull, "has now succeeded");
     assert_eq!(caller.wait_file("log"), "1\n1\n2\n2\n");
+}
+
+/// A command that fails twice, and writes a line for each run.
+const FAILS_TWICE: [&str; 4] = ["--", "sh", "-c", "echo run >> log; [ $(wc -l < log) = 3 ]"];
+
+#[track_caller]
+fn assert_repeats(words: &[&str]) {
+    let (_cluster, caller) = start();
+    set(&caller, "app/n", "1");
+    let mut wrapper = caller.start(&[words, &FAILS_TWICE].concat());
+    expect_warning(&mut wrapper, "trying again in 1 second, and until it succeeds");
+    expect_warning(&mut wrapper, "trying again in 2 seconds");
+    expect_warning(&mut wrapper, "has now succeeded");
+    assert_eq!(caller.wait_file("log"), "run\nrun\nrun\n");
+}
+
+#[test]
+fn a_pull_repeats_its_command_until_it_succeeds() {
+    assert_repeats(&["pull", "app/", "out", "--watch"]);
+}
+
+#[test]
+fn a_watch_of_a_key_repeats_its_command_until_it_succeeds() {
+    assert_repeats(&["watch", "app/n"]);
+}
+
+#[test]
+fn a_watch_of_all_keys_repeats_its_command_until_it_succeeds() {
+    assert_repeats(&["watch", "--prefix", "app/", "--all"]);
+}
+
+#[test]
+fn a_new_value_ends_the_retries_of_the_old_one() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/n", "bad\n");
+    let mut watch = caller.start(&["watch", "app/n", "--", "sh", "-c", "grep good > loaded"]);
+    expect_warning(&mut watch, "trying again");
+    set(&caller, "app/n", "good\n");
+    wait_text(&caller, "loaded", "good\n");
+}
+
+#[test]
+fn a_single_event_of_a_prefix_is_not_repeated() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/n", "1");
+    let mut watch = caller.start(&["watch", "--prefix", "app/", "--", "false"]);
+    expect_warning(&mut watch, "(1); continuing");
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::process::output_tail::OutputTail;
+use crate::cli::process::retries::Retries;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
 use crate::cli::reporting::report;
@@ -28,9 +29,6 @@ use crate::util::systemd::NOTIFY_VARIABLE;
 const SLOW_AFTER: Duration = Duration::from_secs(10);
 /// The default of `--command-timeout` with trials. A change that makes the command hang must be rolled back too.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// The pause before a retry doubles between these limits.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct PullCommand {
@@ -39,9 +37,10 @@ pub(super) struct PullCommand {
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "command")]
     command_timeout: Option<Duration>,
 
-    /// Run a command that has failed again, up to N times for each change
-    #[arg(long, value_name = "N", default_value = "0", requires = "command")]
-    command_retries: u32,
+    /// Run a command that has failed again, at most N times for each change [default: until it succeeds; 0 with
+    /// --validate, --check or --rollout]
+    #[arg(long, value_name = "N", requires = "command")]
+    command_retries: Option<u32>,
 
     /// With --watch: a command to run after each change
     #[arg(last = true, value_name = "COMMAND", requires = "watch")]
@@ -52,7 +51,7 @@ pub(super) struct PullCommand {
 #[derive(Clone, Copy)]
 struct PendingRun {
     revision: u64,
-    failures: u32,
+    retries: Retries,
     due_at: BootTime,
 }
 
@@ -73,7 +72,12 @@ impl<'a> Reloader<'a> {
     }
 
     pub(super) fn schedule(&mut self, revision: u64) {
-        self.pending = Some(PendingRun { revision, failures: 0, due_at: BootTime::now() });
+        let limit = match self.command.command_retries {
+            // A trial must end, so that the old files come back.
+            None if self.has_trials => Some(0),
+            limit => limit,
+        };
+        self.pending = Some(PendingRun { revision, retries: Retries::new(limit), due_at: BootTime::now() });
     }
 
     pub(super) fn cancel(&mut self) {
@@ -87,7 +91,7 @@ impl<'a> Reloader<'a> {
     /// Runs the scheduled command, if any, and stops it as soon as `has_given_up` returns true. [`Setback::Exit`] means
     /// that the command cannot be started.
     pub(super) fn run_pending(&mut self, has_given_up: &dyn Fn() -> bool) -> Result<(), Setback> {
-        let Some(run @ PendingRun { revision, failures, .. }) = self.pending.take() else { return Ok(()) };
+        let Some(run @ PendingRun { revision, mut retries, .. }) = self.pending.take() else { return Ok(()) };
         if self.command.command.is_empty() {
             return Ok(());
         }
@@ -97,9 +101,7 @@ impl<'a> Reloader<'a> {
             None => String::from("stopped after --command-timeout"),
             Some(Err(failure)) => failure.code.to_string(),
             Some(Ok(())) => {
-                if failures > 0 {
-                    warn(&format!("the command has now succeeded at revision {revision}"));
-                }
+                retries.on_success(revision);
                 return Ok(());
             }
         };
@@ -107,16 +109,11 @@ impl<'a> Reloader<'a> {
         let failed = format!("the command failed at revision {revision} ({code})");
         if has_given_up() || self.signals.is_pending() {
             self.pending = Some(run);
-        } else if failures < self.command.command_retries {
-            let pause = RETRY_PAUSE_MAX.min(RETRY_PAUSE_MIN * 2_u32.saturating_pow(failures));
-            warn(&format!("{failed}; trying again in {}", rough_text(pause)));
-            self.pending =
-                Some(PendingRun { revision, failures: failures + 1, due_at: BootTime::now() + pause });
-        } else if self.has_trials {
+        } else if self.has_trials && retries.are_used_up() {
             let end = exit.map_or(format!("was {code}"), |exit| exit.describe());
             return Err(Setback::Fault(Fault { output, ..Fault::new(format!("the command {end}")) }));
-        } else {
-            warn(&format!("{failed}; continuing"));
+        } else if let Some(due_at) = retries.on_failure(&failed) {
+            self.pending = Some(PendingRun { revision, retries, due_at });
         }
         Ok(())
     }

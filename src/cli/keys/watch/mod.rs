@@ -1,5 +1,7 @@
 //! `keva watch`.
 
+mod key_feed;
+
 use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -9,16 +11,20 @@ use clap::Args;
 use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
+use crate::cli::keys::watch::key_feed::KeyFeed;
 use crate::cli::mistakes::folders::warn_of_awaited_folder;
-use crate::cli::mistakes::names::warn_of_pattern;
+use crate::cli::mistakes::force::Force;
+use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
+use crate::cli::process::retries::Retries;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::input::memory_file;
 use crate::cli::terminal::output::{exit_when_output_closes, print_json, warn};
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
-use crate::client::watch::{EventKind, WatchChange, Watched};
+use crate::client::watch::{EventKind, KeySet, WatchChange, Watched};
+use crate::config::pattern_hint;
 
 /// The arguments of `keva watch`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -32,7 +38,8 @@ If the access file stops working, keva reads it again, and waits for a new one f
 keva exits when its output is closed, or with code 1 when no node could continue the watch for --timeout.
 
 With a command, keva runs it for the current value and then for each new value, one at a time, so the latest \
-value is never missed. With --prefix, it runs for every change. keva keeps running until you stop it, and \
+value is never missed. A command that fails is repeated until it succeeds or the key changes. With --prefix, it \
+runs once for every change. keva keeps running until you stop it, and \
 warns when no node has answered for --timeout. The command gets the value on standard input, and these \
 environment variables:
   KEVA_EVENT     put; with --prefix also delete, expire, and reset (all current keys follow)
@@ -42,7 +49,8 @@ environment variables:
   keva watch app/config -- sh -c 'cat > /etc/app.conf && systemctl reload app'
 
 With --all, keva prints all keys with the prefix as one line of JSON, or gives that line to the command: at \
-the start, and once after each burst of changes, if a key or a value differs. It waits out every outage.
+the start, and once after each burst of changes, if a key or a value differs. It waits out every outage, and \
+repeats a command that fails.
 
   keva watch --prefix web/ --all -- jq -r '.keys[].value'")]
 pub struct Watch {
@@ -67,6 +75,14 @@ pub struct Watch {
     #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
     settle: Duration,
 
+    /// For one key or with --all: run a command that has failed again, at most N times for each change [default:
+    /// until it succeeds]
+    #[arg(long, value_name = "N", requires = "command")]
+    command_retries: Option<u32>,
+
+    #[command(flatten)]
+    force: Force,
+
     /// A command to run for each change, instead of printing the change
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -75,6 +91,13 @@ pub struct Watch {
 impl Watch {
     /// Prints each change, or runs the command for it.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        if self.command_retries.is_some() && self.key.is_none() && !self.all {
+            return Err(Failure::usage(
+                "--command-retries needs one key or --all, because a retry would hold back the changes of other keys",
+            ));
+        }
+        self.force.refuse(self.prefix.as_deref().and_then(pattern_hint))?;
+
         let has_command = !self.command.is_empty();
         if !has_command {
             // If the thread cannot start, a closed output ends the process only at the next change.
@@ -85,7 +108,6 @@ impl Watch {
         }
 
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        warn_of_pattern(prefix);
         if let Some(key) = &self.key {
             warn_of_awaited_folder(&client, "watch", key);
         }
@@ -98,11 +120,31 @@ impl Watch {
 
         // The command runs for the current value first.
         let since = self.since.unwrap_or(0);
-        let mut last_handled = 0;
+        if let Some(key) = &self.key {
+            return self.follow_key(&KeyFeed::start(client, key.clone(), since, signals)?, signals);
+        }
         client.call().endless().watch(watched, Some(since), |event| {
-            self.handle(event.decode()?, &mut last_handled, signals)?;
+            if let Some(failure) = self.run_for_change(&event.decode()?, signals)? {
+                warn(&format!("{failure}; continuing"));
+            }
             Ok(ControlFlow::Continue(()))
         })
+    }
+
+    /// Runs the command for each value of one key. Deletions are skipped, so that the command does not write an empty
+    /// file.
+    fn follow_key(&self, feed: &KeyFeed, signals: &Signals) -> Result<(), Failure> {
+        let mut next = None;
+        loop {
+            next = match next {
+                Some(change @ WatchChange { kind: EventKind::Put, .. }) => self.run_with_retries(
+                    change.revision,
+                    || self.run_for_change(&change, signals),
+                    |deadline| feed.next_before(deadline, signals),
+                )?,
+                _ => feed.next_before(BootTime::NEVER, signals)?,
+            };
+        }
     }
 
     /// Runs `keva watch --all`: after each burst of changes, prints all keys with the prefix, or runs the command for
@@ -116,55 +158,70 @@ impl Watch {
         }
 
         loop {
+            let mut newer = None;
             if self.command.is_empty() {
                 print_json(&set.to_json())?;
             } else {
-                run_for_set(&self.command, set.revision, &set.to_json(), signals)?;
+                newer = self.run_with_retries(
+                    set.revision,
+                    || self.run_for_set(&set, signals),
+                    |deadline| mirror.next_before(deadline, signals),
+                )?;
             }
-            set = mirror.next(signals)?;
+            set = match newer {
+                Some(newer) => newer,
+                None => mirror.next(signals)?,
+            };
         }
     }
 
-    /// Runs the command for a change. For a single key, deletions are skipped, so that the command does not write an
-    /// empty file. So is the value of the revision `last_handled`, which a node sends again if it cannot replay the
-    /// changes.
-    fn handle(&self, change: WatchChange, last_handled: &mut u64, signals: &Signals) -> Result<(), Failure> {
-        if change.kind == EventKind::Sync {
-            return Ok(());
+    /// Calls `run` until the command succeeds, or its retries are used up. Returns early with the change that
+    /// `await_change` finds during a pause.
+    fn run_with_retries<T>(
+        &self,
+        revision: u64,
+        run: impl Fn() -> Result<Option<String>, Failure>,
+        mut await_change: impl FnMut(BootTime) -> Result<Option<T>, Failure>,
+    ) -> Result<Option<T>, Failure> {
+        let mut retries = Retries::new(self.command_retries);
+        while let Some(failure) = run()? {
+            let Some(retry_at) = retries.on_failure(&failure) else { return Ok(None) };
+            if let Some(change) = await_change(retry_at)? {
+                return Ok(Some(change));
+            }
         }
-        let is_new_value = change.kind == EventKind::Put && change.revision != *last_handled;
-        if self.key.is_some() && !is_new_value {
-            return Ok(());
-        }
-        *last_handled = change.revision;
+        retries.on_success(revision);
+        Ok(None)
+    }
 
+    /// Runs the command for a change. Returns a message if the command has failed.
+    fn run_for_change(&self, change: &WatchChange, signals: &Signals) -> Result<Option<String>, Failure> {
+        if change.kind == EventKind::Sync {
+            return Ok(None);
+        }
         let key = change.key.as_deref().unwrap_or_default();
         if key.contains('\0') {
             warn(&format!("left out {key:?}: a key with a NUL byte cannot be passed to a command"));
-            return Ok(());
+            return Ok(None);
         }
 
-        let input = memory_file(&change.value.unwrap_or_default())?;
+        let input = memory_file(change.value.as_deref().unwrap_or_default())?;
         let revision = change.revision.to_string();
         let environment =
             [("KEVA_EVENT", change.kind.name()), ("KEVA_KEY", key), ("KEVA_REVISION", &revision)];
 
         let exit = Job::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
-        if let Err(Failure { code, .. }) = exit.result() {
-            warn(&format!("the command failed for \"{key}\" at revision {revision} ({code}); continuing"));
-        }
-        Ok(())
+        let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
+        Ok(Some(format!("the command failed for \"{key}\" at revision {revision} ({code})")))
     }
-}
 
-/// Runs a command for the keys of one revision. Its failure is only a warning.
-fn run_for_set(command: &[OsString], revision: u64, input: &[u8], signals: &Signals) -> Result<(), Failure> {
-    let input = memory_file(input)?;
-    let exit = Job::run(command, signals, |process| {
-        process.env("KEVA_REVISION", revision.to_string()).stdin(input)
-    })?;
-    if let Err(Failure { code, .. }) = exit.result() {
-        warn(&format!("the command failed at revision {revision} ({code}); continuing"));
+    /// Runs the command for the keys of one revision. Returns a message if the command has failed.
+    fn run_for_set(&self, set: &KeySet, signals: &Signals) -> Result<Option<String>, Failure> {
+        let input = memory_file(&set.to_json())?;
+        let revision = set.revision.to_string();
+        let exit =
+            Job::run(&self.command, signals, |process| process.env("KEVA_REVISION", &revision).stdin(input))?;
+        let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
+        Ok(Some(format!("the command failed at revision {revision} ({code})")))
     }
-    Ok(())
 }
