@@ -23,13 +23,37 @@ fn keys_become_variables_and_stay_text() {
     let pid = format!("{}\n", process.0.id());
     check_end(process, 7, &pid, "");
     caller.check(&["env", "app/", "--", "./missing"], 127, "", "cannot start ./missing");
+}
 
+#[test]
+fn a_key_replaces_a_variable_unless_it_is_excluded() {
+    let (_cluster, caller) = start();
+    change(&caller, &[("app/user", Some("shop")), ("app/n", Some("1"))]);
     let with_own_value = |options: &[&str]| {
-        let mut command = caller.keva(&[&["env", "app/"], options, &["--", "printenv", "EMPTY"]].concat());
-        Running(command.env("EMPTY", "mine").spawn().expect("it starts"))
+        let mut command = caller.keva(&[&["env", "app/"], options, &["--", "printenv", "USER"]].concat());
+        Running(command.env("USER", "login").spawn().expect("it starts"))
     };
-    check_end(with_own_value(&[]), 0, "mine\n", "EMPTY is set already");
-    check_end(with_own_value(&["--override"]), 0, "\n", "");
+    check_end(with_own_value(&[]), 0, "shop\n", "--exclude /user to keep the variable");
+    check_end(with_own_value(&["--override"]), 0, "shop\n", "");
+    check_end(with_own_value(&["--exclude", "/user"]), 0, "login\n", "");
+}
+
+#[test]
+fn an_excluded_key_restarts_nothing_in_a_rollout() {
+    let (_cluster, caller) = start();
+    change(&caller, &[("app/colour", Some("red")), ("app/n", Some("1"))]);
+    let options =
+        ["env", "app/", "--restart", "--rollout", "--cache=cache", "--check-for=0s", "--exclude=colour"];
+    let script = "echo $COLOUR $N >> log; exec sleep 600";
+    let mut command = caller.keva(&[&options[..], &["--", "sh", "-c", script]].concat());
+    let _env = Running(command.env("COLOUR", "own").spawn().expect("it starts"));
+
+    for (key, value) in [("app/colour", "blue"), ("app/n", "2")] {
+        set(&caller, key, value);
+        let (code, _, errors) = caller.start(&["rollout", "app/", "--wait=1m"]).end();
+        assert_eq!(code, Some(0), "{errors}");
+    }
+    wait_text(&caller, "log", "own 1\nown 2\n");
 }
 
 #[test]

@@ -25,7 +25,6 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::signals::Signals;
 use crate::cli::process::start::replace_process;
@@ -43,7 +42,7 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 #[command(group = ServiceOption::only_with("restart"))]
 #[command(after_help = "\
 Each key becomes one variable, all from the same revision: app/db/url under app/ becomes DB_URL. Values are \
-passed byte for byte, and no shell reads them. The command does not start if the prefix has no keys, or if a \
+passed byte for byte, and no shell reads them. A key replaces a variable that is set. The command does not start if the prefix has no keys, or if a \
 key cannot become a variable.
 
   keva env app/ -- ./server
@@ -237,7 +236,6 @@ impl Env {
         if self.stale || self.cache.is_some() {
             return self.read_or_fall_back(client, cached);
         }
-        warn_of_pattern(&self.prefix.0);
         let mut call = if self.restart { client.call().endless() } else { client.call() };
         Ok(Some(call.read_set(&self.prefix.0)?))
     }

@@ -77,7 +77,7 @@ const DANGEROUS_BEGINNINGS: [&str; 3] = ["KEVA_", "LD_", "PERL5"];
 /// How keys become variables.
 #[derive(Args, Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct VariableRules {
-    /// Replace variables that are set already
+    /// Do not say which variables were set already; a key replaces them in any case
     #[arg(long = "override")]
     overrides: bool,
 
@@ -93,8 +93,9 @@ pub(super) struct VariableRules {
     #[arg(long)]
     trim: bool,
 
-    /// Leave out these keys: a name such as '*.lock', or a path below the prefix such as deploy/lock; may be repeated
-    #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse, conflicts_with = "rollout")]
+    /// Leave out these keys, so that a variable that is set keeps its value: a name such as '*.lock', or a path below
+    /// the prefix such as deploy/lock; may be repeated
+    #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse)]
     exclude: Vec<Exclude>,
 }
 
@@ -127,9 +128,9 @@ impl VariableRules {
         }
 
         let mut warnings = Vec::from_iter(self.handle_line_ends(&mut entries));
-        let mut variables = to_variables(&entries, self)?;
+        let variables = to_variables(&entries, self)?;
         if !self.overrides {
-            warnings.extend(remove_inherited(&mut variables));
+            warnings.extend(entries.iter().filter_map(|entry| self.describe_replacement(entry)));
         }
         Ok(Environment { variables, warnings })
     }
@@ -140,6 +141,19 @@ impl VariableRules {
         let is_lock = str::from_utf8(entry.value).is_ok_and(is_holder_name);
         let is_excluded = self.exclude.iter().any(|pattern| pattern.matches(Path::new(entry.name)));
         is_excluded || (is_lock && variable_name(entry, self).is_err())
+    }
+
+    /// A note that the key replaces another value of a variable of this process, if it does.
+    fn describe_replacement(&self, entry: &Entry<'_>) -> Option<String> {
+        let name = variable_name(entry, self).ok()?;
+        if env::var_os(&name)?.as_bytes() == entry.value {
+            return None;
+        }
+        Some(format!(
+            "the key {} replaces the variable {name}; add --override to confirm, or --exclude /{} to keep the variable",
+            quoted(entry.key),
+            entry.name
+        ))
     }
 
     /// Removes the final newline of one-line values with `--trim`, or else may return a warning about it. Editors add
@@ -160,19 +174,6 @@ impl VariableRules {
         let keys = untrimmed.describe("key")?;
         Some(format!("the command gets a final newline in the value of {keys}; --trim removes it"))
     }
-}
-
-/// Drops the variables that are already set in this process. Returns a warning for each whose key has another value.
-fn remove_inherited(variables: &mut Variables) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for (name, own_value) in env::vars_os() {
-        let Some(name) = name.to_str() else { continue };
-        let key_value = variables.remove(name);
-        if key_value.is_some_and(|value| value != own_value) {
-            warnings.push(format!("{name} is set already, and keeps its value; --override replaces it"));
-        }
-    }
-    warnings
 }
 
 /// Converts each key to a variable. Fails for an invalid, dangerous or duplicate name, and for values that do not fit.
