@@ -4,6 +4,7 @@ mod env;
 mod files;
 mod interruptions;
 mod model;
+mod modes;
 mod outages;
 mod reloads;
 mod rollouts;
@@ -139,7 +140,7 @@ fn changes_during_a_command_are_collected() {
     set(&caller, "a/n", "0");
     let script =
         "sed 's/.*\"value\":\"\\([0-9]*\\)\".*/\\1/' >> runs; until [ -e go ]; do sleep 0.01; done; false";
-    let words = ["watch", "--prefix", "a/", "--all", "--", "sh", "-c", script];
+    let words = ["watch", "--prefix", "a/", "--all", "--command-retries=0", "--", "sh", "-c", script];
     let mut watch = caller.start(&words);
     wait_text(&caller, "runs", "0\n");
 
@@ -162,6 +163,12 @@ fn options_that_do_not_fit_are_refused() {
     caller.check(&["watch", "key", "--all"], 2, "", "--all");
     caller.check(&["watch", "--prefix", "a/", "--all", "--since", "1"], 2, "", "--since");
     caller.check(&["watch", "--prefix", "a/", "--settle", "1s"], 2, "", "--all");
+    caller.check(
+        &["watch", "--prefix", "a/", "--command-retries=1", "--", "true"],
+        2,
+        "",
+        "one key or --all",
+    );
     caller.check(&["pull", "a/", "out", "--", "true"], 2, "", "--watch");
     caller.check(&["watch", "--prefix", "a/", "--all", "cat"], 2, "", "put -- before");
     caller.check(&["pull", "--watch", "a/", "out", "true"], 2, "", "put -- before");
@@ -170,7 +177,6 @@ fn options_that_do_not_fit_are_refused() {
     caller.check(&["pull", "a/", "out", "--dry-run", "--validate=true"], 2, "", "--dry-run");
     caller.check(&["env", "a/", "--check=true", "--", "true"], 125, "", "need --restart");
     caller.check(&["env", "a/", "--restart", "--rollout", "--", "true"], 125, "", "needs --cache");
-    caller.check(&["env", "a/", "--rollout", "--exclude=b", "--", "true"], 125, "", "--exclude");
     caller.check(&["env", "a/", "true"], 125, "", "put -- before");
     caller.check(&["env", "--prefix", "a/", "--", "true"], 125, "", "give the prefix without an option");
 

@@ -15,6 +15,7 @@ use rustix::fs::{fchmod, linkat, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
+use crate::cli::deliver::readers::Readers;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
@@ -33,8 +34,7 @@ pub(super) const LOST_AND_FOUND: &str = "lost+found";
 const TEMP_NAME: &str = ".keva-pull";
 /// The most files and folders that a scan accepts. With more, the directory is probably the wrong one.
 const SCAN_ENTRIES_MAX: usize = 1_000_000;
-/// The mode of a new file, before the umask is applied.
-const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
+/// The mode of a new folder, before the umask is applied.
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
 /// The mode bits that a file keeps when its content is replaced. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
@@ -113,6 +113,8 @@ pub(super) struct NewFile<'a> {
     pub(super) replaces: bool,
     /// The mode that the user has asked for.
     pub(super) mode: Option<u32>,
+    /// Who may read a file that has no `mode` and replaces none, as far as the umask allows.
+    pub(super) readers: Readers,
 }
 
 /// An open directory. The paths of its methods are relative, and have no `.` or `..`.
@@ -214,6 +216,13 @@ impl Directory {
         Ok(metadata.map_err(|error| self.failure("read", path, &error))?.mode() & KEPT_MODE_BITS)
     }
 
+    /// Who may read a file.
+    pub(super) fn readers(&self, path: &Path) -> Result<Readers, Failure> {
+        let cannot_read = |error| self.failure("read", path, &error);
+        let file = self.full_path(path).symlink_metadata().map_err(cannot_read)?;
+        Ok(Readers::of(&file, &self.handle.metadata().map_err(cannot_read)?))
+    }
+
     /// Whether a file system, or a part of one, is mounted at this path.
     pub(super) fn is_mount(&self, path: &Path) -> bool {
         if let Some(is_mount) = is_mount_root(&self.handle, path) {
@@ -270,7 +279,8 @@ impl Directory {
         if content.len() > bytes_max {
             return Err(self.saving_failure(path, &ErrorKind::FileTooLarge.into()));
         }
-        self.write_aside(&NewFile { path, content: &content, replaces: true, mode: None }, saved)
+        let copy = NewFile { path, content: &content, replaces: true, mode: None, readers: Readers::Owner };
+        self.write_aside(&copy, saved)
     }
 
     pub(super) fn create_folder(&self, path: &Path) -> Result<(), Failure> {
@@ -373,7 +383,7 @@ fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
 
 /// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
 fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
-    let file = create_unnamed(folder, FILE_MODE)?;
+    let file = create_unnamed(folder, new.readers.creation_mode())?;
     fill(&file, new, old)?;
     give_name(&file, folder, name)
 }
@@ -381,8 +391,8 @@ fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&Fi
 fn write_named(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
     // It may be a secret, so no other user may open it first.
-    let mode = if old.is_some() || new.mode.is_some() { Mode::RUSR | Mode::WUSR } else { FILE_MODE };
-    fill(&File::from(openat(folder, name, flags, mode)?), new, old)
+    let readers = if old.is_some() || new.mode.is_some() { Readers::Owner } else { new.readers };
+    fill(&File::from(openat(folder, name, flags, readers.creation_mode())?), new, old)
 }
 
 fn fill(mut file: &File, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
@@ -427,7 +437,7 @@ mod tests {
     use super::*;
 
     fn replacement(path: &Path) -> NewFile<'_> {
-        NewFile { path, content: b"new", replaces: true, mode: None }
+        NewFile { path, content: b"new", replaces: true, mode: None, readers: Readers::All }
     }
 
     /// No operation may follow a symbolic link, even one that appears after the directory was scanned.

@@ -1,10 +1,10 @@
 //! A prefix that stands for a folder of keys.
 
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::names::warn_of_pattern;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::watch::KeySet;
+use crate::config::pattern_hint;
 
 /// A key prefix that always ends with a slash, so that `app` does not select `apple/`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,7 +30,6 @@ pub(super) struct Entry<'a> {
 impl Prefix {
     /// Reads the keys with this prefix, all at one revision.
     pub(super) fn read(&self, client: &mut Client) -> Result<KeySet, Failure> {
-        warn_of_pattern(&self.0);
         Ok(client.call().read_set(&self.0)?)
     }
 
@@ -61,10 +60,18 @@ impl Prefix {
     pub(super) fn required_entries<'a>(&self, set: &'a KeySet) -> Result<Vec<Entry<'a>>, Failure> {
         let entries = self.entries(set);
         if entries.is_empty() {
-            let prefix = quoted(&self.0);
-            return Err(Failure::no(format!("no key begins with {prefix}; check the prefix with keva keys")));
+            return Err(Failure::no(format!("{}; check the prefix with keva keys", self.describe_absence())));
         }
         Ok(entries)
+    }
+
+    /// Says that the prefix has no keys, and why if it looks like a pattern.
+    pub(super) fn describe_absence(&self) -> String {
+        let absence = format!("no key begins with {}", quoted(&self.0));
+        match pattern_hint(&self.0).or_else(|| pattern_hint(self.0.trim_end_matches('/'))) {
+            Some(hint) => format!("{absence}: {hint}"),
+            None => absence,
+        }
     }
 }
 

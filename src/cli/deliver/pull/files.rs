@@ -7,10 +7,11 @@ use crate::cli::deliver::directory::Directory;
 use crate::cli::deliver::prefix::Entry;
 use crate::cli::deliver::pull::command::Reloader;
 use crate::cli::deliver::pull::contents::Contents;
-use crate::cli::deliver::pull::guard::{check_directory, check_plan, warn_unless_writable};
+use crate::cli::deliver::pull::guard::{check_directory, check_plan, check_writable};
 use crate::cli::deliver::pull::options::FileOptions;
 use crate::cli::deliver::pull::plan::{PullError, PullPlan};
-use crate::cli::deliver::pull::revision::{Notes, pulled_revision};
+use crate::cli::deliver::pull::privacy::{announce_restriction, restrict_new_files};
+use crate::cli::deliver::pull::revision::{Notes, note_readers, pulled_revision};
 use crate::cli::deliver::pull::{undo, writer};
 use crate::cli::deliver::report::{ChangeSummary, Warnings};
 use crate::cli::deliver::target::{Activity, Setback, Target, Variables};
@@ -21,6 +22,7 @@ use crate::cli::process::job::Job;
 use crate::cli::process::signals::{Deferral, Signals};
 use crate::cli::terminal::output::{print_line, print_line_unless_stalled, warn};
 use crate::cli::terminal::table::{NameList, quoted};
+use crate::client::Client;
 use crate::client::rollout::Fault;
 use crate::client::watch::KeySet;
 use crate::services::{Reason, ReportedState};
@@ -31,6 +33,8 @@ pub(super) struct Files<'a> {
     contents: &'a Contents<'a>,
     reloader: Reloader<'a>,
     signals: &'a Signals,
+    /// Asks whether the keys need a token.
+    client: Client,
     finder: CredentialFinder,
     mount_warnings: Warnings,
     empty_warnings: Warnings,
@@ -92,7 +96,7 @@ impl<'a> Files<'a> {
         options: &'a FileOptions,
         contents: &'a Contents<'a>,
         reloader: Reloader<'a>,
-        finder: CredentialFinder,
+        client: &Client,
         signals: &'a Signals,
     ) -> Files<'a> {
         Files {
@@ -100,7 +104,8 @@ impl<'a> Files<'a> {
             contents,
             reloader,
             signals,
-            finder,
+            client: client.another(),
+            finder: CredentialFinder::new(client),
             mount_warnings: Warnings::default(),
             empty_warnings: Warnings::default(),
             spares_surplus: false,
@@ -178,10 +183,8 @@ impl<'a> Files<'a> {
     fn pull(&mut self, set: &KeySet, may_change: bool) -> Result<bool, Failure> {
         // The prefix may be mistyped.
         if self.options.allow_empty && set.values.is_empty() {
-            self.empty_warnings.warn(format!(
-                "no key begins with {}; going on without keys",
-                quoted(&self.options.prefix.0)
-            ));
+            self.empty_warnings
+                .warn(format!("{}; going on without keys", self.options.prefix.describe_absence()));
         }
 
         let result = self.lock_and_write(set, may_change);
@@ -208,6 +211,9 @@ impl<'a> Files<'a> {
             return Ok(false);
         }
         self.execute(&plan, revision).map_err(PullError::Io)?;
+        if plan.has_new_restriction {
+            announce_restriction(self.options);
+        }
         self.report = Some(plan.report);
         Ok(true)
     }
@@ -229,12 +235,13 @@ impl<'a> Files<'a> {
             check_directory(&options.directory, directory, &options.prefix, entries)
                 .map_err(PullError::Keys)?;
         }
-        let plan = PullPlan::new(entries, self.locked.as_ref(), self.deletes(), options.mode)?;
+        let mut plan = PullPlan::new(entries, self.locked.as_ref(), self.deletes(), options.mode)?;
         if let Some(directory) = &self.locked
             && !options.force
         {
-            check_plan(&plan, directory, &self.finder).map_err(PullError::Keys)?;
+            check_plan(&plan, directory, &options.prefix, &self.finder).map_err(PullError::Keys)?;
         }
+        restrict_new_files(&mut plan, options, self.locked.as_ref(), &self.client).map_err(PullError::Io)?;
 
         let mut mounts = NameList::default();
         for path in &plan.mounts {
@@ -248,11 +255,13 @@ impl<'a> Files<'a> {
 
     fn execute(&mut self, plan: &PullPlan<'_>, revision: u64) -> Result<(), Failure> {
         if self.options.dry_run {
-            warn_unless_writable(plan, &self.options.directory);
-            return Ok(());
+            return check_writable(plan, &self.options.directory);
         }
 
         let directory = self.locked.as_ref().expect("the plan has created it");
+        if let Some(readers) = plan.earlier_readers {
+            note_readers(&self.options.directory, &self.options.prefix, readers);
+        }
         let has_changes = !plan.report.actions.is_empty();
         self.is_incomplete |= has_changes;
         if self.reloader.has_trials && has_changes {

@@ -8,7 +8,7 @@ use rustix::fs::{Access, access};
 use crate::cli::deliver::directory::{Directory, Kind};
 use crate::cli::deliver::prefix::{Entry, Prefix};
 use crate::cli::deliver::pull::plan::PullPlan;
-use crate::cli::deliver::pull::revision::is_mirror;
+use crate::cli::deliver::pull::revision::{is_first_pull, is_mirror};
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::files::{
     CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
@@ -42,6 +42,7 @@ pub(super) fn check_directory(
 pub(super) fn check_plan(
     plan: &PullPlan<'_>,
     directory: &Directory,
+    prefix: &Prefix,
     finder: &CredentialFinder,
 ) -> Result<(), Failure> {
     let refuse = |verb: &str, path: &Path, description: &str| {
@@ -58,6 +59,9 @@ pub(super) fn check_plan(
             return refuse("delete", path, Credential::Secret.text());
         }
         if *kind == Kind::File && looks_like_secret(directory, path) {
+            if is_first_pull(&directory.full_path(Path::new("")), prefix) {
+                return refuse("delete", path, "private, and looks like the secret of a cluster");
+            }
             possible_secrets.add(&path.to_string_lossy());
         }
     }
@@ -76,8 +80,8 @@ pub(super) fn check_plan(
     Ok(())
 }
 
-/// Whether a file is private and has the format that `keva secret` writes. That causes only a warning, because an
-/// earlier pull may have written the secret of another program.
+/// Whether a file is private and has the format that `keva secret` writes. Only the first pull refuses to delete it,
+/// because an earlier pull may have written the secret of another program.
 fn looks_like_secret(directory: &Directory, path: &Path) -> bool {
     let is_private = directory.mode(path).is_ok_and(|mode| mode & READ_BY_OTHERS == 0);
     if !is_private {
@@ -96,8 +100,8 @@ fn is_secret(directory: &Directory, path: &Path, finder: &CredentialFinder) -> b
     }
 }
 
-/// Warns in a dry run about the first folder of the plan that this user cannot change.
-pub(super) fn warn_unless_writable(plan: &PullPlan<'_>, directory: &Path) {
+/// Lets a dry run fail as a real run would, at the first folder of the plan that this user cannot change.
+pub(super) fn check_writable(plan: &PullPlan<'_>, directory: &Path) -> Result<(), Failure> {
     let mut folders = BTreeSet::new();
     folders.extend(plan.writes.iter().filter_map(|file| file.path.parent()));
     folders.extend(plan.obstacles.keys().chain(plan.surplus.keys()).filter_map(|path| path.parent()));
@@ -106,8 +110,8 @@ pub(super) fn warn_unless_writable(plan: &PullPlan<'_>, directory: &Path) {
         let path = directory.join(folder);
         let existing = path.ancestors().find(|path| path.is_dir()).unwrap_or(Path::new("."));
         if let Err(error) = access(existing, Access::WRITE_OK) {
-            warn(&format!("a real run would fail: {}", Failure::cannot_write(existing, &error.into())));
-            return;
+            return Err(Failure::cannot_write(existing, &error.into()));
         }
     }
+    Ok(())
 }

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `options`, `contents` | which files the keys give |
 //! | `plan`, `guard` | what must change in the directory, and what must not |
+//! | `privacy` | who may read new files |
 //! | `writer`, `undo` | how the files are written, and rolled back |
 //! | `revision` | what is noted about the directory |
 //! | `files`, `command` | the order of these steps, and the reload |
@@ -14,6 +15,7 @@ mod files;
 mod guard;
 mod options;
 mod plan;
+mod privacy;
 mod revision;
 pub(in crate::cli) mod undo;
 mod writer;
@@ -33,6 +35,7 @@ use crate::cli::deliver::pull::command::{PullCommand, Reloader};
 use crate::cli::deliver::pull::contents::Contents;
 use crate::cli::deliver::pull::files::Files;
 use crate::cli::deliver::pull::options::FileOptions;
+use crate::cli::deliver::pull::privacy::announce_for_service;
 use crate::cli::deliver::pull::revision::pulled_revision;
 use crate::cli::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::cli::deliver::target::Setback;
@@ -40,7 +43,7 @@ use crate::cli::deliver::trial_options::TrialOptions;
 use crate::cli::duration::{duration, duration_or_zero};
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
-use crate::cli::mistakes::files::CredentialFinder;
+use crate::cli::mistakes::force::refusal;
 use crate::cli::process::signals::Signals;
 use crate::cli::reporting::ServiceOption;
 use crate::cli::terminal::output::warn;
@@ -61,10 +64,13 @@ alone.
 
   keva pull nginx/ /etc/nginx/conf.d --delete
 
-With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
-changed a file. If a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
+If the keys need a token, new files are private, unless other users can read all earlier ones. For a folder \
+without secrets, add --mode 644.
 
-  keva pull --watch nginx/ /etc/nginx/conf.d --command-timeout 30s --command-retries 5 -- nginx -s reload
+With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
+changed a file. If the command or a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
+
+  keva pull --watch nginx/ /etc/nginx/conf.d --command-timeout 30s -- nginx -s reload
 
 With --validate, --check or --rollout, each change is a trial: if the validation, the command or the check fails, \
 the old files come back. See keva help rollout.
@@ -104,10 +110,11 @@ impl Pull {
         self.service.run(Kind::Pull, &[], client, signals, |client| self.start(client, signals))
     }
 
-    /// Checks the options and the templates, and writes nothing.
+    /// Checks the options and the templates of a service, and says who can read its files. It writes nothing.
     pub(in crate::cli) fn check_setup(&self, client: &Client) -> Result<(), Failure> {
         self.check_options(client)?;
         Contents::new(&self.files, &client.host().name())?;
+        announce_for_service(&self.files, client);
         Ok(())
     }
 
@@ -136,9 +143,8 @@ impl Pull {
     fn start(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;
-        let finder = CredentialFinder::new(&client);
         let reloader = Reloader::new(&self.command, self.trial.are_given(), signals);
-        let files = Files::new(&self.files, &contents, reloader, finder, signals);
+        let files = Files::new(&self.files, &contents, reloader, &client, signals);
         let delivery = Delivery::new(files, &self.trial, signals);
 
         if self.files.watch {
@@ -164,8 +170,8 @@ impl Pull {
                 self.check_outside(template, "the template")?;
             }
         }
-        if !delete && !force && directory == Path::new("/") {
-            warn("the files go to the root directory; is a variable empty?");
+        if !delete && !force && directory == Path::new("/") && self.pulled_revision().is_none() {
+            return Err(refusal("the files would go to the root directory; is a variable empty?", "--force"));
         }
         Ok(())
     }

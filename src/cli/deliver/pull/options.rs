@@ -31,8 +31,8 @@ pub(super) struct FileOptions {
     #[arg(long = "template", value_name = "FILE")]
     pub(super) templates: Vec<PathBuf>,
 
-    /// Give all files of the keys this mode, such as 600 [default: a file keeps its own, and a new one
-    /// follows the umask]
+    /// Give all files of the keys this mode, such as 644 [default: a file keeps its own; a new one is
+    /// private if the keys need a token, and otherwise follows the umask]
     #[arg(long, value_name = "MODE", value_parser = file_mode)]
     pub(super) mode: Option<u32>,
 

@@ -7,6 +7,7 @@ use crate::cli::deliver::directory::{
     Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary,
 };
 use crate::cli::deliver::prefix::Entry;
+use crate::cli::deliver::readers::Readers;
 use crate::cli::deliver::report::{Action, ChangeSummary};
 use crate::cli::failure::Failure;
 
@@ -25,6 +26,12 @@ pub(super) struct PullPlan<'a> {
     /// The mount points in the directory. Nothing is deleted there.
     pub(super) mounts: BTreeSet<PathBuf>,
     pub(super) report: ChangeSummary,
+    /// The files of keys that exist already.
+    pub(super) existing: Vec<&'a Path>,
+    /// Who may read all files of earlier pulls, if that is known and decides about new files.
+    pub(super) earlier_readers: Option<Readers>,
+    /// The new files are private, and the user cannot know that from the earlier ones.
+    pub(super) has_new_restriction: bool,
     mode: Option<u32>,
 }
 
@@ -141,6 +148,7 @@ impl<'a> PullPlan<'a> {
 
     fn compare(&mut self, directory: &Directory, entry: Entry<'a>) -> Result<(), PullError> {
         let path = Path::new(entry.name);
+        self.existing.push(path);
         let has_mode = self.mode.is_none() || self.mode == Some(directory.mode(path).map_err(PullError::Io)?);
         if has_mode && directory.read(path, entry.value.len()).map_err(PullError::Io)? == entry.value {
             self.report.unchanged += 1;
@@ -164,6 +172,7 @@ impl<'a> PullPlan<'a> {
             content: entry.value,
             replaces,
             mode: self.mode,
+            readers: Readers::All,
         });
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::cli::deliver::directory::{Directory, Kind, NewFile, Tree, UNDO_FOLDER};
 use crate::cli::deliver::pull::plan::PullPlan;
 use crate::cli::deliver::pull::writer::{Renames, rename_all};
+use crate::cli::deliver::readers::Readers;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::client::watch::SET_BYTES_MAX;
@@ -124,7 +125,8 @@ fn write_list(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
     let content = rmp_serde::to_vec_named(list).expect("it has only bytes");
     let path = in_folder(LIST);
     let temp = in_folder(UNFINISHED_LIST);
-    directory.write_aside(&NewFile { path: &path, content: &content, replaces: false, mode: None }, &temp)?;
+    let file = NewFile { path: &path, content: &content, replaces: false, mode: None, readers: Readers::All };
+    directory.write_aside(&file, &temp)?;
     directory.rename(&temp, &path)?;
     directory.sync_folder(Path::new(UNDO_FOLDER))?;
     directory.sync_folder(Path::new(""))
