@@ -142,14 +142,15 @@ fn check_damage(directory: &Path, backup: &str) {
     let end = bytes.iter().rposition(|byte| *byte != 0).expect("it has entries");
     bytes[end] ^= 1;
     fs::write(&newest, &bytes).expect("there is space");
-    let (_, said) = save(directory, &[]).expect("the last write may not have been finished");
+    let (before_the_cut, said) = save(directory, &[]).expect("the last write may not have been finished");
     assert!(said.contains("no whole entry"), "{said}");
     bytes.resize(bytes.len() - 1, 0);
     fs::write(&newest, bytes).expect("there is space");
-    let refusal = save(directory, &[]).expect_err("writes are lost");
+    let refusal = save(directory, &[]).expect_err("writes may be lost");
     assert!(refusal.contains("is damaged") && refusal.contains("--stale"), "{refusal}");
-    let (saved, said) = save(directory, &["--stale"]).expect("there is a snapshot");
-    assert!(said.contains("newer writes are lost") && saved.contains("{\"put\":\"gone\""), "{said}");
+    let (saved, said) = save(directory, &["--stale"]).expect("the entries are there");
+    assert!(said.contains("seg-0000000002.log has only") && said.contains("no whole entry"), "{said}");
+    assert!(saved == before_the_cut, "the file has lost only a zero");
 }
 
 /// The way of an operator from an old directory to a new cluster of three nodes.

@@ -106,3 +106,25 @@ fn the_data_of_a_removed_node_is_stale() {
     assert_eq!(saved.doubts, ["the cluster has removed this node, or continued without this data"]);
     assert_eq!(contents(&saved.storage).len(), 3);
 }
+
+#[test]
+fn a_segment_that_has_lost_only_unused_space_gives_all_entries() {
+    let (disk, all) = sample();
+    let last = names_with(&disk, "seg-").pop().unwrap();
+    let bytes = disk.bytes(&last);
+    disk.put(&last, &bytes[..bytes.len() - 8]);
+    assert!(salvage(disk.directory(), false).is_err());
+
+    let saved = salvage(disk.directory(), true).unwrap();
+    assert_eq!(contents(&saved.storage), all);
+    assert!(saved.doubts[0].contains("has only"), "{:?}", saved.doubts);
+}
+
+#[test]
+fn a_segment_that_is_cut_in_an_entry_gives_the_entries_before_it() {
+    let (disk, all) = sample();
+    let bytes = disk.bytes(SECOND);
+    let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    disk.put(SECOND, &bytes[..end - 100]);
+    assert_eq!(entries_after_loss(&disk), all[..7]);
+}

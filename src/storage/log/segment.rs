@@ -126,6 +126,12 @@ impl SegmentHeader {
         block
     }
 
+    /// The size that the file had when it was written. `None` if its header is not intact.
+    pub(crate) fn written_size<D: Directory>(file: &OpenFile<D>, owner: NodeId) -> Option<usize> {
+        let block = read_header(file, SEGMENT_HEADER_BYTES, MAGIC, owner).ok()??;
+        Some(u32_at(block, 100) as usize)
+    }
+
     /// Reads the header of a whole segment file.
     ///
     /// # Errors

@@ -10,6 +10,7 @@
 //! | files of the previous format version | they are read: only stamps and the meaning of one field differ |
 //! | a damaged file that other files can replace | it is skipped |
 //! | the node knew that it had lost writes | only with `--stale`: the files are read as they are |
+//! | a segment that is too short | only with `--stale`: it is read as if it ended in zeros |
 //! | damage that loses writes, even at the end of the log | only with `--stale`: the data ends before the damage |
 
 use crate::limits::COUNTER_MAX;
@@ -78,9 +79,47 @@ pub fn salvage<D: Directory>(directory: D, allow_loss: bool) -> Result<Salvage<D
 
     slot.setting_aside = 0;
     dry_run.put(IDENTITY_NAME, render("saved").into_bytes());
-    let salvager =
-        Salvager { dry_run, files, slot, newest_seq, allow_loss, damage: Vec::new(), is_whole: true };
-    salvager.open(doubts)
+    let start = |dry_run: DryRun<D>, doubts: Vec<String>| {
+        let files = WriteBehind::new(dry_run.clone());
+        Salvager { dry_run, files, slot, newest_seq, allow_loss, damage: Vec::new(), is_whole: true }
+            .open(doubts)
+    };
+
+    // A short segment is first left as it is, because a snapshot may replace it.
+    let as_found = start(dry_run.fork(), doubts.clone());
+    if !allow_loss || as_found.as_ref().is_ok_and(|saved| saved.is_whole) {
+        return as_found;
+    }
+    let shortages = extend_short_segments(&dry_run, &names, slot.owner);
+    if shortages.is_empty() {
+        return as_found;
+    }
+    doubts.extend(shortages);
+    match (as_found, start(dry_run, doubts)) {
+        (Ok(as_found), Ok(extended)) if as_found.storage.last_index() >= extended.storage.last_index() => {
+            Ok(as_found)
+        }
+        (_, Ok(extended)) => Ok(extended),
+        (as_found, Err(_)) => as_found,
+    }
+}
+
+/// Fills each segment that is shorter than its header says with zeros, and describes those segments.
+fn extend_short_segments<D: Directory>(dry_run: &DryRun<D>, names: &[String], owner: NodeId) -> Vec<String> {
+    let files = WriteBehind::new(dry_run.clone());
+    let mut shortages = Vec::new();
+    for name in names.iter().filter(|name| segment_number(name).is_some()) {
+        if let Ok(file) = files.open(name)
+            && let Some(size) = SegmentHeader::written_size(&file, owner)
+            && file.size() < size
+        {
+            shortages.push(format!("{} has only {} of its {size} bytes", files.path(name), file.size()));
+            let mut bytes = file.read(0, file.size()).to_vec();
+            bytes.resize(size, 0);
+            dry_run.put(name, bytes);
+        }
+    }
+    shortages
 }
 
 /// Whether a name only resembles one of Keva's. Such a file is ignored: another program may have put it
