@@ -38,7 +38,9 @@ fn run_command(command: &AnyCommand, signals: &Signals) -> Result<(), Failure> {
         AnyCommand::Released(command) => match &**command {
             Command::Client(command) => command.run(signals, &stopped::Files),
             Command::Check { node, verbose } => stopped::check_files(&node.working_directory, *verbose),
-            Command::Recover { node, yes } => stopped::recover::recover_data(&node.working_directory, *yes),
+            Command::Recover { node, yes, force } => {
+                stopped::recover::recover_data(&node.working_directory, *yes, *force)
+            }
             Command::CheckConfig(arguments) => start::check_configuration(arguments),
             Command::Help { topic } => cli::print_help(topic.as_deref()),
             Command::Manual { command } => cli::print_manual(command.as_deref()),

@@ -16,7 +16,6 @@ use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group;
 use crate::cli::mistakes::force::Force;
-use crate::cli::mistakes::names::warn_of_empty_prefix;
 use crate::cli::options::ACCESS_OPTIONS;
 use crate::cli::usage_errors::{asks_for_help, parser_exit};
 use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
@@ -109,6 +108,10 @@ pub enum Command {
         /// Really do it; without this option, only show what data the node has
         #[arg(long)]
         yes: bool,
+
+        /// Go on even if the new cluster deletes files that the node has set aside
+        #[arg(long, requires = "yes")]
+        force: bool,
     },
 
     /// Show a page of the manual, or search it
@@ -268,13 +271,6 @@ impl ParsedLine {
         }
         if let Some(problem) = shell_error(&matches) {
             return Err(Failure::usage(problem));
-        }
-        // Only here does an empty --prefix differ from none.
-        if let Some(("restore", command)) = matches.subcommand()
-            && command.value_source("prefix") == Some(ValueSource::CommandLine)
-            && let Some(prefix) = command.get_one::<String>("prefix")
-        {
-            warn_of_empty_prefix(prefix);
         }
 
         Ok(ParsedLine { words, matches })

@@ -30,11 +30,12 @@ const SAVE_ADVICE: &str = "save the readable keys: see keva help 'Save damaged f
 /// Reports what the node has, or with `--yes` makes a new cluster from its data.
 ///
 /// # Errors
-/// When the files cannot be used, or the old cluster still has a majority.
-pub fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
+/// When the files cannot be used, or the old cluster still has a majority. Without `is_forced`, also when the new
+/// cluster would delete files that were set aside.
+pub fn recover_data(path: &Path, is_confirmed: bool, is_forced: bool) -> Result<(), Failure> {
     let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
     let (text, tokens) = if is_confirmed {
-        drop(directory);
+        check_before_writing(directory, is_forced)?;
         let (text, tokens) = make_new_cluster(path)?;
         (text, Some(tokens))
     } else {
@@ -46,12 +47,33 @@ pub fn recover_data(path: &Path, is_confirmed: bool) -> Result<(), Failure> {
     printed
 }
 
+/// Refuses a recovery that is needless or would lose writes. It only reads, while opening the files writes to them.
+fn check_before_writing(directory: DataDir, is_forced: bool) -> Result<(), Failure> {
+    let dry_run = DryRun::new(directory).map_err(Failure::usage)?;
+    let (storage, RemainingData { members, .. }) = open_remains(dry_run)?;
+    check_recovery_is_needed(storage.node_id(), &storage, &members)?;
+    if storage.has_set_aside() && !is_forced {
+        let files = describe_set_aside(&storage);
+        return Err(Failure::usage(format!(
+            "{files}. Nothing was changed; to lose those files, add --force"
+        )));
+    }
+    Ok(())
+}
+
+fn describe_set_aside(storage: &impl NodeStorage) -> String {
+    format!(
+        "these files were set aside, and may have newer writes: {}. The new cluster would delete them, so first move \
+         them to another directory, and {SAVE_ADVICE}",
+        storage.set_aside_files().join(", ")
+    )
+}
+
 /// Returns the message for the user, and the names of the stored tokens.
 fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let directory = DataDir::open(path).map_err(Failure::usage)?;
-    let (mut storage, RemainingData { members, .. }) = open_remains(directory)?;
+    let (mut storage, _) = open_remains(directory)?;
     let own_id = storage.node_id();
-    check_recovery_is_needed(own_id, &storage, &members)?;
 
     let cluster = random_cluster_id();
     let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
@@ -88,10 +110,7 @@ fn describe_remaining_data(directory: DataDir) -> Result<(String, Option<Vec<Str
     let state = read_state(&storage).ok();
     lines.push(describe_age(&storage, state.as_ref()));
     if storage.has_set_aside() {
-        lines.push(format!(
-            "these files were set aside, and may have newer writes: {}. The new cluster deletes them, so first {SAVE_ADVICE}",
-            storage.set_aside_files().join(", ")
-        ));
+        lines.push(describe_set_aside(&storage));
     }
     lines.push(String::from(if members.len() == 1 { ONLY_NODE_ADVICE } else { CHOICE_ADVICE }));
     Ok((lines.join("\n"), state.as_ref().map(token_names)))

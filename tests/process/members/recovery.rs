@@ -74,6 +74,26 @@ fn a_survivor_names_the_files_that_it_has_set_aside() {
     );
 }
 
+// The node was still catching up after it had set its log aside, so those files may have more than its new log.
+#[test]
+fn a_recovery_waits_until_the_files_that_were_set_aside_are_moved() {
+    let mut cluster = Cluster::start(3);
+    assert_eq!(put(&mut cluster.client(2), "k", "v").status, 200);
+    cluster.kill_at_once(&[0, 1, 2]);
+    let directory = cluster.node(2).working_directory().to_owned();
+    let set_aside = directory.join("damaged-1-seg-0000000001.log");
+    std::fs::write(&set_aside, "newer writes").expect("there is space");
+    let hard_state = || std::fs::read(directory.join("hard-state")).expect("it exists");
+    let before = hard_state();
+
+    let (code, text) = recover(&directory, &["--yes"]);
+    assert!(code == Some(2) && text.contains("first move them to another directory"), "{text}");
+    assert!(hard_state() == before, "a refusal writes nothing");
+
+    std::fs::rename(set_aside, cluster.directory().join("saved.log")).expect("it is still there");
+    assert_recovers(&mut cluster, 2);
+}
+
 // The survivor answers a read before its own disk has the value.
 #[test]
 fn a_survivor_with_a_slow_disk_has_what_it_has_synced() {
