@@ -62,7 +62,9 @@ pub use self::arguments::command_line;
 pub(crate) use self::arguments::{AnyCommand, Invocation};
 pub use self::arguments::{Arguments, Command};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
-pub use self::backup::stopped_node::{Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
+pub use self::backup::stopped_node::{
+    EarlierCluster, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys,
+};
 #[doc(hidden)]
 pub use self::command_groups::COMMAND_GROUPS;
 #[doc(hidden)]

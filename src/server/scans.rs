@@ -113,6 +113,7 @@ impl Scans {
             store.applied_index(),
             store.key_count(),
             cluster,
+            store.versions().keep_bytes(),
             store.tokens(),
             time,
             &mut piece,

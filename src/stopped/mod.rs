@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::api::keys::backup::BackupWriter;
-use crate::cli::{Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
+use crate::cli::{EarlierCluster, Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
 use crate::kv::command::{Attribution, Command, Condition, Write};
 use crate::kv::payload::Payload;
@@ -35,6 +35,9 @@ use crate::util::time::LogicalTime;
 
 /// The revision of the configuration with which a cluster begins.
 const FIRST_REVISION: Index = Index(1);
+/// The highest revision that a restore takes from the clock. JavaScript and `jq` round numbers above 2^53, and the
+/// cluster needs room to grow. A right clock stays below it until the year 2223.
+const CLOCK_REVISION_MAX: u64 = 8_000_000_000_000_000;
 
 /// `keva check`: the report goes to standard output, and the result is the exit code.
 pub(crate) fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
@@ -73,8 +76,7 @@ impl StoppedNodes for Files {
         &self,
         directory: &Path,
         identity: Option<&str>,
-        revision: u64,
-        tokens: &[SavedToken],
+        earlier: &EarlierCluster,
         keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     ) -> Result<Founded, Failure> {
         let identity = match identity {
@@ -83,14 +85,16 @@ impl StoppedNodes for Files {
         };
         check_identity(&identity)
             .map_err(|problem| Failure::usage(format!("{problem} (--node-identity)")))?;
+        let revision = earlier.revision;
         if revision > COUNTER_MAX / 2 {
             return Err(Failure::usage(format!(
                 "the file names revision {revision}, which no cluster can have reached; use another backup"
             )));
         }
 
-        let base_revision = if revision == 0 { FIRST_REVISION } else { leap_from(Index(revision)) };
-        let state = state_of(tokens, keys, base_revision)?;
+        let base_revision =
+            if revision == 0 { FIRST_REVISION } else { revision_after(Index(revision), SystemTime::now()) };
+        let state = state_of(earlier, keys, base_revision)?;
 
         let mut files = open_without_data(directory)?;
         match make_node(files.clone(), &identity, state) {
@@ -101,6 +105,20 @@ impl StoppedNodes for Files {
                 Err(Failure::failed(error))
             }
         }
+    }
+}
+
+/// The revision with which a cluster begins that is restored from a backup of the revision `saved`.
+///
+/// It is the time in microseconds. No cluster writes that fast, so this is also above the revisions of each earlier
+/// restore of the same backup. If the clock is wrong, or a recovery has leapt ahead of it, the revision leaps.
+fn revision_after(saved: Index, now: SystemTime) -> Index {
+    let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+    // A host without a battery begins in 1970, so it must get as far as the first leap.
+    let lowest = saved.max(leap_from(Index(0)));
+    match u64::try_from(micros) {
+        Ok(micros) if micros > lowest.0 && micros <= CLOCK_REVISION_MAX => Index(micros),
+        _ => leap_from(saved),
     }
 }
 
@@ -215,16 +233,19 @@ fn describe(storage: &impl Storage, votes_alone: bool) -> Result<String, Storage
 /// because token names have no spaces.
 const RESTORER: &str = "keva restore";
 
-/// Builds a state from these tokens and keys, with revisions after `revision`.
+/// Builds a state from these keys, with revisions after `revision`.
 fn state_of(
-    tokens: &[SavedToken],
+    earlier: &EarlierCluster,
     keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     revision: Index,
 ) -> Result<Store, Failure> {
     let mut state = Store::default();
     state.skip_to(revision);
 
-    for token in tokens {
+    if let Some(bytes) = earlier.history_keep {
+        apply(&mut state, Command::KeepVersions { bytes }.into())?;
+    }
+    for token in &earlier.tokens {
         let command = put_token(token.clone())?;
         apply(&mut state, command.into())?;
     }
@@ -280,8 +301,16 @@ impl Snapshot {
         store.begin_scan(ScanId::Backup, KeyRange::default());
         let revision = store.applied_index();
         let time = store.logical_time();
-        let writer =
-            BackupWriter::begin(revision, store.key_count(), cluster, store.tokens(), time, &mut piece);
+        let history_keep = store.versions().keep_bytes();
+        let writer = BackupWriter::begin(
+            revision,
+            store.key_count(),
+            cluster,
+            history_keep,
+            store.tokens(),
+            time,
+            &mut piece,
+        );
 
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();
@@ -310,5 +339,27 @@ impl Read for Snapshot {
         let len = unread.read(buffer)?;
         self.read += len;
         Ok(len)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn a_restore_continues_from_the_clock_unless_that_is_behind_or_absurd() {
+        const NOW: u64 = 1_800_000_123_456_789;
+        for (case, saved, micros, expected) in [
+            ("a first restore", 7, NOW, NOW),
+            ("a restored cluster", NOW - 1_000_000, NOW, NOW),
+            ("a clock that is behind", NOW, NOW - 1, 1_801_000_000_000_000),
+            ("a clock in 1970", 7, 60_000_000, 1_000_000_000_000),
+            ("a clock beyond 2^53", 7, 1 << 53, 1_000_000_000_000),
+        ] {
+            let now = UNIX_EPOCH + Duration::from_micros(micros);
+            assert_eq!(revision_after(Index(saved), now), Index(expected), "{case}");
+        }
     }
 }

@@ -141,7 +141,7 @@ fn backup_destinations(directory: &Path, node: SocketAddr, saved: &str) {
     assert_eq!(keva(directory, node, &["backup", "socket"]).0, 1);
     assert!(directory.join("socket").metadata().is_ok_and(|there| there.file_type().is_socket()));
 
-    write(directory.join("target"), "old");
+    write(directory.join("target"), "");
     symlink("target", directory.join("link")).expect("a name that is free");
     assert_eq!(keva(directory, node, &["backup", "link"]).0, 0);
     assert!(directory.join("link").is_symlink());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use keva::cli::{SavedToken, StoppedNodes as _};
+use keva::cli::{EarlierCluster, SavedToken, StoppedNodes as _};
 use keva::kv::command::{Attribution, Write};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
@@ -136,7 +136,8 @@ fn a_cluster_from_a_backup_has_the_newest_level() {
         };
         let tokens: Vec<SavedToken> = (0..count).map(token).collect();
         let directory = tempfile::tempdir().unwrap();
-        Files.found(directory.path(), Some("host1"), 1, &tokens, &mut std::iter::empty()).unwrap();
+        let earlier = EarlierCluster { revision: 1, tokens, history_keep: None };
+        Files.found(directory.path(), Some("host1"), &earlier, &mut std::iter::empty()).unwrap();
 
         let storage = open_single_node(directory.path()).unwrap();
         let entry = configuration_entry(&storage, storage.last_index()).unwrap().unwrap();

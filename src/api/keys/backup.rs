@@ -12,7 +12,8 @@
 //! is incomplete.
 //!
 //! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has
-//! `tokens`: their names, hashes and rights. Readers ignore fields that they do not know.
+//! `tokens`: their names, hashes and rights. `history_keep` is the size of the history in bytes, if that is not the
+//! default. Readers ignore fields that they do not know.
 //!
 //! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision,
 //! higher than the one in the first line.
@@ -26,7 +27,7 @@ use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
 use crate::http::response::JSON_LINES;
-use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
+use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION, VERSIONS_BYTES_DEFAULT};
 use crate::raft::types::{ClusterId, Index};
 use crate::replica::io::{Item, KeyRange, Request, StoredToken, Tokens};
 use crate::secrets::TokenHash;
@@ -53,13 +54,14 @@ pub struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line: the last applied revision, the number of keys, the cluster, and the stored
-    /// tokens.
+    /// Writes the first line: the last applied revision, the number of keys, the cluster, the size of its
+    /// history, and the stored tokens.
     #[must_use]
     pub fn begin(
         revision: Index,
         keys: u64,
         cluster: Option<ClusterId>,
+        history_keep: u64,
         tokens: &Tokens,
         time: LogicalTime,
         out: &mut Vec<u8>,
@@ -68,6 +70,9 @@ impl BackupWriter {
             .expect(WRITE_TO_MEMORY);
         if let Some(cluster) = cluster {
             write!(out, ",\"cluster\":\"{cluster}\"").expect(WRITE_TO_MEMORY);
+        }
+        if history_keep != VERSIONS_BYTES_DEFAULT {
+            write!(out, ",\"history_keep\":{history_keep}").expect(WRITE_TO_MEMORY);
         }
 
         let tokens: Vec<serde_json::Value> = tokens.iter().map(|(_, token)| token_json(token)).collect();
@@ -124,6 +129,7 @@ mod tests {
             Index(8421),
             3,
             Some(ClusterId(0xabc)),
+            VERSIONS_BYTES_DEFAULT,
             &Tokens::default(),
             LogicalTime(1_000),
             &mut out,

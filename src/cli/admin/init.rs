@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::backup::stopped_node::{Founded, StoppedNodes};
+use crate::cli::backup::stopped_node::{EarlierCluster, Founded, StoppedNodes};
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::print_line;
 use crate::config::{WORKING_DIRECTORY_DEFAULT, host_name};
@@ -41,7 +41,8 @@ impl Init {
     pub(crate) fn run(&self, stopped: &impl StoppedNodes) -> Result<(), Failure> {
         let directory = &self.working_directory;
         let identity = self.node_identity.as_deref();
-        let Founded { identity, .. } = stopped.found(directory, identity, 0, &[], &mut iter::empty())?;
+        let Founded { identity, .. } =
+            stopped.found(directory, identity, &EarlierCluster::default(), &mut iter::empty())?;
 
         print_line(format!(
             "created a cluster with the node {identity} in {}; start it with --join {} --secret-file FILE",

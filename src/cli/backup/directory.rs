@@ -5,21 +5,18 @@
 //! highest in the directory. The date is only for people, because clocks jump. Revisions give no order
 //! either: they start again in a new cluster.
 
-use std::fs::{self, File};
-use std::io::{self, BufReader, ErrorKind};
+use std::fs;
+use std::io::ErrorKind;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{DateTime, datetime};
 
-use crate::cli::backup::snapshot_file::SnapshotFile;
-use crate::cli::bulk::origin::Origin;
-use crate::cli::duration;
+use crate::cli::backup::summary::{Difference, Summary};
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::client::transaction::{Operation, PutFields};
 
 /// The name of the temporary file that becomes the next backup. With one name for all runs, killed runs leave at most
 /// one file, and its lock keeps two runs from choosing the same number.
@@ -27,148 +24,6 @@ pub(crate) const TEMP_NAME: &str = "keva-backup.part";
 /// The pattern of the date in a backup's file name. Each 0 stands for a digit.
 const DATE_SHAPE: &str = "0000-00-00T000000Z";
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-
-/// The least loss of keys, or of bytes, with which a backup counts as much smaller than an older one. It must also have
-/// shrunk to less than half. Without this minimum, a lock that comes and goes in a tiny cluster would cause warnings.
-const LOST_KEYS_MIN: u64 = 4;
-const LOST_BYTES_MIN: u64 = 64 << 10;
-/// A key that has more than this time left is expected in the next backup, like a permanent one.
-const LASTING_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// A key that has more than this time left still stands for a lasting key. The gap to [`LASTING_TTL`] lets keys age
-/// between two backups, and locks stay below it.
-const AGED_TTL: Duration = Duration::from_secs(24 * 60 * 60);
-
-/// Where a backup is from, and how much data it has. Keva's own keys are not counted.
-#[derive(Clone, Default, Debug)]
-struct Summary {
-    revision: u64,
-    cluster: Option<String>,
-    data: Amount,
-    /// The part of `data` that has no time to live.
-    permanent: Amount,
-    /// The part of `data` that outlives [`LASTING_TTL`].
-    lasting: Amount,
-    /// The part of `data` that outlives [`AGED_TTL`].
-    lasting_or_aged: Amount,
-}
-
-/// A number of keys, and the size of their lines in a backup.
-#[derive(Clone, Copy, Default, Debug)]
-struct Amount {
-    keys: u64,
-    bytes: u64,
-}
-
-impl Amount {
-    fn add(&mut self, line: &Operation) {
-        self.keys += 1;
-        self.bytes += line.json().len() as u64;
-    }
-
-    fn is_much_smaller_than(self, before: Amount) -> bool {
-        let has_shrunk =
-            |now: u64, before: u64, lost_min: u64| now < before.div_ceil(2) && before - now >= lost_min;
-        has_shrunk(self.keys, before.keys, LOST_KEYS_MIN)
-            || has_shrunk(self.bytes, before.bytes, LOST_BYTES_MIN)
-    }
-}
-
-/// Why a newer backup may not be a replacement for an older one.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Difference {
-    OtherCluster,
-    NoKeys,
-    OnlyExpiringKeys,
-    LowerRevision,
-    MuchSmaller,
-}
-
-impl Summary {
-    fn add(&mut self, line: &Operation) {
-        let time_left = time_left(line);
-        self.data.add(line);
-        if !line.has_ttl {
-            self.permanent.add(line);
-        }
-        if time_left > LASTING_TTL {
-            self.lasting.add(line);
-        }
-        if time_left > AGED_TTL {
-            self.lasting_or_aged.add(line);
-        }
-    }
-
-    /// Whether both backups are from the same cluster. A backup of an earlier release names no cluster, and counts for
-    /// every cluster.
-    fn has_same_cluster(&self, other: &Summary) -> bool {
-        self.cluster.is_none() || other.cluster.is_none() || self.cluster == other.cluster
-    }
-
-    /// Why this backup cannot replace the `older` one, or `None` if it can.
-    fn difference(&self, older: &Summary) -> Option<Difference> {
-        // Running programs take their locks again, and those must not hide the loss of all other keys.
-        let (now, before) = if older.permanent.keys > 0 {
-            (self.permanent, older.permanent)
-        } else {
-            (self.data, older.data)
-        };
-        if before.keys == 0 {
-            None
-        } else if self.data.keys == 0 {
-            Some(Difference::NoKeys)
-        } else if now.keys == 0 {
-            Some(Difference::OnlyExpiringKeys)
-        } else if !self.has_same_cluster(older) {
-            Some(Difference::OtherCluster)
-        } else if self.revision < older.revision {
-            Some(Difference::LowerRevision)
-        } else if now.is_much_smaller_than(before) || self.lasting_or_aged.is_much_smaller_than(older.lasting)
-        {
-            Some(Difference::MuchSmaller)
-        } else {
-            None
-        }
-    }
-}
-
-/// How long the key of a line still had to live. A key with an unreadable time counts as permanent.
-fn time_left(line: &Operation) -> Duration {
-    if line.has_ttl
-        && let Ok(PutFields { ttl: Some(text), .. }) = line.decode_put()
-        && let Ok(ttl) = duration::ttl(&text)
-    {
-        return ttl;
-    }
-    Duration::MAX
-}
-
-impl Difference {
-    /// The words between the names of the newer and the older backup in a warning.
-    fn comparison(self) -> &'static str {
-        match self {
-            Difference::OtherCluster => "is from another cluster than",
-            Difference::NoKeys => "has no keys, unlike",
-            Difference::OnlyExpiringKeys => "has only keys with a time to live, unlike",
-            Difference::LowerRevision => "has a lower revision than",
-            Difference::MuchSmaller => "is much smaller than",
-        }
-    }
-
-    /// The likely cause of the difference, as a question to the user.
-    fn question(self) -> &'static str {
-        match self {
-            Difference::OtherCluster => "Was the cluster replaced, or do two clusters share this directory?",
-            Difference::NoKeys => {
-                "Was the cluster emptied or replaced? Reports of services do not count as keys."
-            }
-            Difference::OnlyExpiringKeys => {
-                "Was the cluster replaced, or were its other keys deleted by mistake?"
-            }
-            Difference::LowerRevision => "Was the cluster emptied or replaced?",
-            Difference::MuchSmaller => "Were keys deleted by mistake?",
-        }
-    }
-}
 
 /// The path for a new backup. The caller holds the lock of [`TEMP_NAME`].
 pub(crate) fn next_path(directory: &Path) -> Result<PathBuf, Failure> {
@@ -187,31 +42,47 @@ pub(crate) fn is_first(path: &Path) -> bool {
     number_of(path) == Some(1)
 }
 
-/// Removes old backups after `new` was synced, and returns their paths. Backups after `new` belong to a later
-/// run, and are left to it.
-pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<Vec<PathBuf>, Failure> {
+/// What [`prune`] has done and found.
+#[derive(Default)]
+pub(crate) struct Pruned {
+    pub(crate) removed: Vec<PathBuf>,
+    /// Why the new backup is suspicious beside the previous one.
+    pub(crate) suspicion: Option<String>,
+}
+
+/// Removes old backups after `new` was synced. Backups after `new` belong to a later run, and are left to it.
+pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<Pruned, Failure> {
     let paths: Vec<PathBuf> = backups(directory)?.into_iter().skip_while(|path| path != new).collect();
     let summaries = verify_all(&paths);
     let Some(Some(newest)) = summaries.first() else {
         if highest_number(directory)? > number_of(new) {
             // A later run has finished meanwhile, and may have removed it.
-            return Ok(Vec::new());
+            return Ok(Pruned::default());
         }
         let problem = "cannot be read back, so no older backup was removed; check the disk";
         return Err(Failure::failed(format!("{} {problem}", new.display())));
     };
 
-    for (index, difference) in irreplaceable(&summaries) {
-        // Warn on the first run after the change, and again when the user has a file to remove.
-        let newer = count_newer(&summaries, index, newest);
-        if newer == 1 || newer >= keep.get() {
-            warn(&format!(
-                "the new backup {} {}. {} That file stays, whatever --keep says, until a newer backup of its \
-                 cluster has half as much data. Rename it to keep it longer, or remove it if you do not need it",
-                difference.comparison(),
-                paths[index].display(),
-                difference.question()
-            ));
+    let describe = |index: usize, difference: Difference| {
+        format!(
+            "the new backup {} {}. {} That file stays, whatever --keep says, until a newer backup of its \
+             cluster has half as much data. Rename it to keep it longer, or remove it if you do not need it",
+            difference.comparison(),
+            paths[index].display(),
+            difference.question()
+        )
+    };
+    let previous = (1..summaries.len()).find(|index| summaries[*index].is_some());
+    let mut suspicion = None;
+    for (index, difference) in irreplaceable(&summaries, Summary::difference) {
+        let older = summaries[index].as_ref().expect("a damaged backup can be replaced");
+        if Some(index) == previous
+            && let Some(difference) = newest.suspicious_difference(older)
+        {
+            suspicion = Some(describe(index, difference));
+        } else if count_newer(&summaries, index, newest) >= keep.get() {
+            // The user has a file to remove.
+            warn(&describe(index, difference));
         }
     }
 
@@ -222,62 +93,62 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
     for result in results {
         result?;
     }
-    Ok(surplus)
+    Ok(Pruned { removed: surplus, suspicion })
 }
 
-/// Finds the newest intact backup in the directory. Tells the user which one that is, and which ones were skipped.
-pub(crate) fn newest_intact(directory: &Path) -> Result<PathBuf, Failure> {
+/// Finds the newest intact backup in the directory, and warns of those that it skips. Also describes the older backups
+/// that the user may have meant instead.
+pub(crate) fn newest_intact(directory: &Path) -> Result<(PathBuf, Vec<String>), Failure> {
     let refusal =
         |path: &Path, reason| Failure::usage(format!("cannot restore {}: {reason}", path.display()));
-    let mut paths = backups(directory).map_err(Failure::usage)?.into_iter();
-    while let Some(path) = paths.next() {
-        let newest = match verify(&path, ProgressMeter::start("checking keys")) {
-            Ok(summary) => summary,
+    let paths = backups(directory).map_err(Failure::usage)?;
+    for (index, path) in paths.iter().enumerate() {
+        match Summary::read(path, ProgressMeter::start("checking keys")) {
+            Ok(newest) => return Ok((path.clone(), describe_alternatives(newest, &paths[index..]))),
             // The file is probably intact, so an older one would lose writes needlessly.
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                return Err(refusal(&path, format!("{error}; use sudo, or run as the file's owner")));
+                return Err(refusal(path, format!("{error}; use sudo, or run as the file's owner")));
             }
-            Err(error) => {
-                warn(&format!("skipping {}: {error}", path.display()));
-                continue;
-            }
-        };
-        warn(&format!("restoring {}", path.display()));
-        let older: Vec<PathBuf> = paths.collect();
-        warn_of_alternatives(newest, &older);
-        return Ok(path);
+            Err(error) => warn(&format!("skipping {}: {error}", path.display())),
+        }
     }
     let reason =
         "the directory has no intact backup from keva backup --keep; name a file, or another directory";
     Err(refusal(directory, reason.to_owned()))
 }
 
-/// Names the `older` backups that the user may have meant instead of `newest`.
-fn warn_of_alternatives(newest: Summary, older: &[PathBuf]) {
+/// Describes the backups that may be better than `newest`, which is the first of `paths`.
+fn describe_alternatives(newest: Summary, paths: &[PathBuf]) -> Vec<String> {
     let mut summaries = vec![Some(newest)];
-    for path in older {
-        summaries.push(verify(path, ProgressMeter::start("comparing keys")).ok());
+    for path in &paths[1..] {
+        summaries.push(Summary::read(path, ProgressMeter::start("comparing keys")).ok());
     }
 
-    for (index, difference) in irreplaceable(&summaries) {
-        warn(&format!(
-            "this backup {} {}. {} If you want the keys of that file, restore it instead",
+    let mut descriptions = Vec::new();
+    for (index, difference) in irreplaceable(&summaries, Summary::suspicious_difference) {
+        descriptions.push(format!(
+            "the newest backup, {}, {} {}. {} Name the file that you want instead of the directory",
+            paths[0].display(),
             difference.comparison(),
-            older[index - 1].display(),
+            paths[index].display(),
             difference.question()
         ));
     }
+    descriptions
 }
 
 /// The backups that no newer one can replace, each with its position and its difference from the newest.
 /// `summaries` has the newest backup first, and `None` for a damaged one.
-fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
+fn irreplaceable(
+    summaries: &[Option<Summary>],
+    compare: fn(&Summary, &Summary) -> Option<Difference>,
+) -> Vec<(usize, Difference)> {
     let Some(Some(newest)) = summaries.first() else { return Vec::new() };
     let mut found = Vec::new();
     for (index, older) in summaries.iter().enumerate() {
         let Some(older) = older else { continue };
-        let Some(difference) = newest.difference(older) else { continue };
-        let is_replaced = summaries[..index].iter().flatten().any(|newer| newer.difference(older).is_none());
+        let Some(difference) = compare(newest, older) else { continue };
+        let is_replaced = summaries[..index].iter().flatten().any(|newer| compare(newer, older).is_none());
         if !is_replaced {
             found.push((index, difference));
         }
@@ -288,7 +159,8 @@ fn irreplaceable(summaries: &[Option<Summary>]) -> Vec<(usize, Difference)> {
 /// The positions of the backups to remove: those that are old, unless they are [`irreplaceable`].
 fn surplus(summaries: &[Option<Summary>], keep: NonZeroUsize) -> Vec<usize> {
     let Some(Some(newest)) = summaries.first() else { return Vec::new() };
-    let spared: Vec<usize> = irreplaceable(summaries).into_iter().map(|(index, _)| index).collect();
+    let spared: Vec<usize> =
+        irreplaceable(summaries, Summary::difference).into_iter().map(|(index, _)| index).collect();
     let is_old = |index: usize| count_newer(summaries, index, newest) >= keep.get();
     (0..summaries.len()).filter(|index| is_old(*index) && !spared.contains(index)).collect()
 }
@@ -315,7 +187,7 @@ fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
     let mut summaries = Vec::new();
     for (done, path) in (0..).zip(paths) {
         progress.report(done, paths.len() as u64);
-        let result = verify(path, ProgressMeter::default());
+        let result = Summary::read(path, ProgressMeter::default());
         if let Err(error) = &result
             && error.kind() != ErrorKind::NotFound
         {
@@ -324,23 +196,6 @@ fn verify_all(paths: &[PathBuf]) -> Vec<Option<Summary>> {
         summaries.push(result.ok());
     }
     summaries
-}
-
-fn verify(path: &Path, progress: ProgressMeter) -> io::Result<Summary> {
-    let mut snapshot = SnapshotFile::new(BufReader::new(File::open(path)?));
-    snapshot.progress = progress;
-
-    let mut summary = Summary::default();
-    while let Some(line) = snapshot.next_key().map_err(io::Error::other)? {
-        if Origin::of_line(&line) == Origin::User {
-            summary.add(&line);
-        }
-    }
-
-    summary.revision = snapshot.revision;
-    summary.cluster.clone_from(&snapshot.cluster);
-    snapshot.check_end().map_err(io::Error::other)?;
-    Ok(summary)
 }
 
 /// Lists the backups in the directory, newest first. Links and directories are left out whatever their names, because
@@ -399,7 +254,10 @@ fn number_of(path: &Path) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::cli::backup::summary::Amount;
 
     const DAMAGED: Option<Summary> = None;
 
@@ -464,29 +322,6 @@ mod tests {
         for (case, keep, summaries, expected) in cases {
             let keep = NonZeroUsize::new(keep).expect("not 0");
             assert_eq!(surplus(summaries, keep), expected, "{case}");
-        }
-    }
-
-    /// A backup with one permanent key, and with `count` keys that have `hours` left.
-    fn with_expiring(count: usize, hours: u64) -> Summary {
-        let mut summary = Summary::default();
-        summary.add(&Operation::put("greeting", b"hello", None, None));
-        for _ in 0..count {
-            summary.add(&Operation::put("record", b"1", None, Some(Duration::from_secs(hours * 60 * 60))));
-        }
-        summary
-    }
-
-    #[test]
-    fn keys_with_a_long_time_to_live_count_beside_a_permanent_one() {
-        let lost = Some(Difference::MuchSmaller);
-        for (case, newer, older, expected) in [
-            ("deleted", with_expiring(0, 1), with_expiring(200, 365 * 24), lost),
-            ("locks hide nothing", with_expiring(200, 1), with_expiring(200, 365 * 24), lost),
-            ("aged", with_expiring(200, 25), with_expiring(200, 31 * 24), None),
-            ("expired", with_expiring(0, 1), with_expiring(200, 30 * 24), None),
-        ] {
-            assert_eq!(newer.difference(&older), expected, "{case}");
         }
     }
 

@@ -1,13 +1,16 @@
 //! `keva backup`. The module `restore` reads a backup back in.
 
 pub(crate) mod directory;
+mod replaced_file;
 pub(crate) mod restore;
 mod restore_input;
 pub(crate) mod restore_revisions;
+mod restore_selection;
 mod restore_services;
 pub(crate) mod restore_tokens;
 pub(crate) mod snapshot_file;
 pub(crate) mod stopped_node;
+mod summary;
 pub(crate) mod temp;
 
 use std::fs::{self, File};
@@ -18,21 +21,25 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use rustix::fs::{Access, access};
 
-use crate::cli::backup::directory::{TEMP_NAME, is_first, next_path, prune};
+use crate::cli::backup::directory::{Pruned, TEMP_NAME, is_first, next_path, prune};
+use crate::cli::backup::replaced_file::{SparedBackup, has_other_content};
 use crate::cli::backup::snapshot_file::{Line, SnapshotFile};
 use crate::cli::backup::stopped_node::{StoppedNodes, StoredKeys};
 use crate::cli::backup::temp::{busy, create_temp};
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::files::describe_needed_file;
+use crate::cli::mistakes::force::Force;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{escape_json, print_line, warn, warn_unless_private};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
-use crate::limits::BACKUP_BEGINNING;
 use crate::util::entropy::random_name;
 use crate::util::files::{has_name, replace, sync, with_suffix};
 
 const HELP: &str = "\
+If the new backup has lost most of the data of the previous one, keva saves it, keeps the previous one too, and \
+exits with 1.
+
 Regular backups (--keep), as a line of a crontab:
   17 3 * * * /usr/bin/keva backup --access-file /root/backup.access --keep 14 /var/backups/keva
 
@@ -70,6 +77,9 @@ pub struct Backup {
     /// Back up the stopped node in this directory instead of a running cluster
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) working_directory: Option<PathBuf>,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 fn count(text: &str) -> Result<NonZeroUsize, &'static str> {
@@ -127,7 +137,7 @@ impl Backup {
 
         let snapshot = open()?;
         match self.file.as_deref() {
-            Some(path) if path != Path::new("-") => write_to_path(snapshot, path, signals),
+            Some(path) if path != Path::new("-") => write_to_path(snapshot, path, self.force, signals),
             _ => write_to_output(snapshot),
         }
     }
@@ -156,23 +166,24 @@ impl Backup {
             let path = next_path(directory)?;
             Ok((snapshot, path))
         };
-        let (path, keys) = save(&directory.join(TEMP_NAME), begin, signals)?;
+        let (path, keys) = save(&directory.join(TEMP_NAME), begin, |_| Ok(()), signals)?;
         // Cron would mail the warning every night.
         if !self.is_quiet() || is_first(&path) {
             warn_unless_private(&path);
         }
 
-        let removed = prune(directory, &path, keep)?;
-        if self.is_quiet() {
-            return Ok(());
+        let Pruned { removed, suspicion } = prune(directory, &path, keep)?;
+        if !self.is_quiet() {
+            let noun = if keys == 1 { "key" } else { "keys" };
+            print_line(format!("saved {keys} {noun} in {}", path.display()))?;
+            for old in &removed {
+                print_line(format!("removed {}", old.display()))?;
+            }
         }
-
-        let noun = if keys == 1 { "key" } else { "keys" };
-        print_line(format!("saved {keys} {noun} in {}", path.display()))?;
-        for old in &removed {
-            print_line(format!("removed {}", old.display()))?;
+        match suspicion {
+            Some(suspicion) if !self.force.is_given() => Err(Failure::failed(suspicion)),
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
@@ -192,6 +203,7 @@ fn write_to_output<R: BufRead>(mut snapshot: SnapshotFile<R>) -> Result<(), Fail
 fn write_to_path<R: BufRead>(
     mut snapshot: SnapshotFile<R>,
     path: &Path,
+    force: Force,
     signals: &Signals,
 ) -> Result<(), Failure> {
     if path.is_dir() {
@@ -219,21 +231,27 @@ fn write_to_path<R: BufRead>(
         )));
     }
     if has_other_content(&target) {
-        warn(&format!("replacing {}, which is not a backup", path.display()));
+        force.refuse([format!(
+            "{} is not a backup, and would be replaced; name another file",
+            path.display()
+        )])?;
     }
 
     let temp = temp_path(&target);
-    let (path, keys) = save(&temp, || Ok((snapshot, target)), signals)?;
+    let mut spared = None;
+    let spare_better = |old: &Path| {
+        if !force.is_given() {
+            spared = SparedBackup::rename_if_better(old, &temp)?;
+        }
+        Ok(())
+    };
+    let (path, keys) = save(&temp, || Ok((snapshot, target)), spare_better, signals)?;
     warn_unless_private(&path);
-    print_line(keys)
-}
-
-/// Whether the file exists, and is neither empty nor the beginning of a backup.
-fn has_other_content(path: &Path) -> bool {
-    let Ok(file) = File::open(path) else { return false };
-    let mut beginning = Vec::new();
-    let read = file.take(BACKUP_BEGINNING.len() as u64).read_to_end(&mut beginning);
-    read.is_ok() && !BACKUP_BEGINNING.as_bytes().starts_with(&beginning)
+    let printed = print_line(keys);
+    match spared {
+        Some(spared) => Err(spared.failure()),
+        None => printed,
+    }
 }
 
 /// Where the backup for `path` is written first: beside it, unless this user may write the file but not its
@@ -248,10 +266,11 @@ fn temp_path(path: &Path) -> PathBuf {
 }
 
 /// Locks `temp`, and writes the snapshot from `begin` to it. Renames it to the path from `begin` once it is
-/// complete, verified and synced. Returns that path and the number of keys.
+/// complete, verified and synced, and `before_rename` has accepted that path. Returns the path and the number of keys.
 fn save<R: BufRead>(
     temp: &Path,
     begin: impl FnOnce() -> Result<(SnapshotFile<R>, PathBuf), Failure>,
+    before_rename: impl FnOnce(&Path) -> Result<(), Failure>,
     signals: &Signals,
 ) -> Result<(PathBuf, u64), Failure> {
     let failure = |error: io::Error| temp_failure(temp, &error);
@@ -266,7 +285,7 @@ fn save<R: BufRead>(
     let deferral = signals.defer();
     // After the rename, a file of this name belongs to another run, and must not be removed.
     signals.forget_temp();
-    let saved = keep_if_complete(&file, temp, written);
+    let saved = keep_if_complete(&file, temp, written, before_rename);
     if saved.is_err() {
         deferral.keep_until_exit();
     }
@@ -277,6 +296,7 @@ fn keep_if_complete(
     file: &File,
     temp: &Path,
     written: Result<(PathBuf, u64), Failure>,
+    before_rename: impl FnOnce(&Path) -> Result<(), Failure>,
 ) -> Result<(PathBuf, u64), Failure> {
     // On a file system without locks, a second run takes the name over.
     if !has_name(file, temp) {
@@ -288,6 +308,7 @@ fn keep_if_complete(
     }
     let (path, keys) = written?;
 
+    before_rename(&path)?;
     put_in_place(file, temp, &path)?;
     Ok((path, keys))
 }

@@ -8,10 +8,11 @@ use clap::Args;
 use crate::cli::backup::directory::newest_intact;
 use crate::cli::backup::restore_input::{Input, is_standard_input};
 use crate::cli::backup::restore_revisions::{GAP_MAX, advance_revision};
-use crate::cli::backup::restore_services::{SkippedJobs, has_data, is_restored};
+use crate::cli::backup::restore_selection::{Selection, SelectionCheck};
+use crate::cli::backup::restore_services::{SkippedJobs, is_restored};
 use crate::cli::backup::restore_tokens::SavedTokens;
 use crate::cli::backup::snapshot_file::SnapshotFile;
-use crate::cli::backup::stopped_node::{Founded, SavedKey, StoppedNodes};
+use crate::cli::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
 use crate::cli::bulk::in_use::{InUse, probe, skipped_tool_keys};
 use crate::cli::bulk::origin::Origin;
 use crate::cli::bulk::report::{RestoredPings, Task};
@@ -19,15 +20,15 @@ use crate::cli::bulk::writer::write_keys;
 use crate::cli::duration;
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::dry_run::WriteCheck;
-use crate::cli::mistakes::names::{
-    ends_in_word, is_in_other_folder, is_similar, suggestion, warn_of_missing_slash,
-};
+use crate::cli::mistakes::force::Force;
+use crate::cli::mistakes::held::GuardedKeys;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
+use crate::client::cluster::{ClusterView, HistorySupport};
 use crate::client::listing::Probe;
 use crate::client::transaction::{Operation, PutFields};
-use crate::config::pattern_hint;
+use crate::limits::VERSIONS_BYTES_DEFAULT;
 use crate::raft::types::Index;
 use crate::replica::recover::leap_from;
 
@@ -48,6 +49,7 @@ fn help() -> String {
 Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ --dry-run FILE
   keva restore --merge --prefix app/ FILE
+  keva restore --merge --key app/config FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
@@ -76,13 +78,16 @@ pub struct Restore {
     #[arg(skip)]
     input: Option<Input>,
 
+    /// If `file` was chosen from a directory: the reasons why another backup there may be meant.
+    #[arg(skip)]
+    alternatives: Option<Vec<String>>,
+
     /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
     #[arg(long)]
     merge: bool,
 
-    /// Restore only the keys that begin with this prefix; --merge is needed only if the cluster has such keys
-    #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    prefix: String,
+    #[command(flatten)]
+    selection: Selection,
 
     /// Write nothing; print create, overwrite or skip for each key
     #[arg(long, conflicts_with = "working_directory")]
@@ -101,14 +106,22 @@ pub struct Restore {
     /// The identity of that node [default: the name of this host]
     #[arg(long, value_name = "IDENTITY", requires = "working_directory")]
     node_identity: Option<String>,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 /// What a verified backup contains.
 struct Contents {
     revision: u64,
     cluster: Option<String>,
-    /// The number of keys to restore, among those that match `--prefix`.
+    history_keep: Option<u64>,
+    /// The number of keys to restore, among the selected ones.
     selected: u64,
+    skipped_jobs: SkippedJobs,
+    guarded: GuardedKeys,
+    /// Why the selection may be a mistake.
+    suspicion: Option<String>,
 }
 
 impl Contents {
@@ -134,13 +147,29 @@ impl Restore {
         let saved = self.saved_tokens()?;
 
         let reached = self.check_cluster(&mut client)?;
-        // The ID decides only about warnings.
-        let running = client.call().cluster().ok().and_then(|view| view.cluster);
+        // A token may lack the right to see the status, and can still restore its keys.
+        let view = client.call().cluster().ok();
+        let history_keep = self.history_to_set(&mut client, view.as_ref(), &contents)?;
+        let running = view.and_then(|view| view.cluster);
+
+        let mut suspicions = Vec::from_iter(contents.guarded.suspicion(&mut client)?);
+        let may_set_history = history_keep.is_some() && client.call().may_administer()?;
+        if history_keep.is_some() && !may_set_history {
+            suspicions.push(String::from(
+                "the backup has a setting of keva history --keep, which only root can restore; use root's access file",
+            ));
+        }
+        self.refuse_mistakes(&contents, suspicions)?;
+        if self.dry_run {
+            self.check_writes(&mut client)?;
+        } else if may_set_history && let Some(bytes) = history_keep {
+            client.call().set_history_size(&format!("{bytes}B"))?;
+        }
         self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
         // Raising the revision may have taken seconds, in which programs may have begun to use a new cluster.
-        let in_use =
-            InUse::find(&mut client, &self.prefix).map_err(|reason| RESTORE.interrupted_by(&reason))?;
+        let in_use = InUse::find(&mut client, self.selection.beginning())
+            .map_err(|reason| RESTORE.interrupted_by(&reason))?;
         let mut may_lack_tokens = true;
         if in_use.is_some() {
             may_lack_tokens = warn_of_other_cluster(running.as_deref(), contents.cluster.as_deref());
@@ -149,7 +178,6 @@ impl Restore {
         let written = write_keys(&mut client, self.key_lines(), in_use.as_ref(), self.dry_run, RESTORE)?;
 
         if self.dry_run {
-            self.check_writes(&mut client)?;
             warn(&format!(
                 "dry run: would restore {written} of {} keys; nothing was written",
                 contents.selected
@@ -162,7 +190,7 @@ impl Restore {
         if self.tokens {
             saved.store(&mut client)?;
             saved.report_restored();
-        } else if may_lack_tokens && self.prefix.is_empty() {
+        } else if may_lack_tokens && self.selection.is_everything() {
             // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
             saved.report_not_restored();
         }
@@ -177,6 +205,7 @@ impl Restore {
 
         let contents = self.verify()?;
         let saved = self.saved_tokens()?;
+        self.refuse_mistakes(&contents, Vec::new())?;
 
         let mut pings = RestoredPings::default();
         let lines = self.key_lines();
@@ -186,18 +215,20 @@ impl Restore {
             saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
-        // Every backup comes from an earlier cluster, whatever its revision.
-        let last_revision = contents.revision.max(1);
-        let Founded { identity, revision } =
-            stopped.found(directory, identity, last_revision, &saved.tokens, &mut keys)?;
+        let earlier = EarlierCluster {
+            // Every backup comes from an earlier cluster, whatever its revision.
+            revision: contents.revision.max(1),
+            tokens: saved.tokens.clone(),
+            history_keep: contents.history_keep,
+        };
+        let Founded { identity, revision } = stopped.found(directory, identity, &earlier, &mut keys)?;
 
         pings.finish();
         saved.report_restored();
         warn(&format!(
             "{} is now the node \"{identity}\", and revisions continue after {revision}. Start this node as \
              usual; if its configuration has another name, restore again with --node-identity. Once it runs, \
-             start the other nodes with empty directories, and they join it. Make a new backup \
-             at once, because a second restore of this one would repeat revisions",
+             start the other nodes with empty directories, and they join it",
             directory.display()
         ));
         print_count(contents.selected)
@@ -208,7 +239,9 @@ impl Restore {
     fn with_input(&self) -> Result<Restore, Failure> {
         let mut restore = self.clone();
         if !is_standard_input(&self.file) && self.file.is_dir() {
-            restore.file = newest_intact(&self.file)?;
+            let (file, alternatives) = newest_intact(&self.file)?;
+            restore.file = file;
+            restore.alternatives = Some(alternatives);
         }
 
         let input = Input::open(&restore.file).map_err(|error| restore.refusal(error))?;
@@ -221,66 +254,71 @@ impl Restore {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("checking keys");
         let mut selected = 0;
-        let mut skipped = 0;
-        let mut jobs = SkippedJobs::default();
+        let mut skipped_jobs = SkippedJobs::default();
+        let mut guarded = GuardedKeys::default();
+        let mut check = SelectionCheck::new(&self.selection);
         while let Some(line) = snapshot.next_key().map_err(|reason| self.refusal(reason))? {
-            if !line.key.starts_with(&self.prefix) {
+            check.add(&line.key);
+            if !self.selection.contains(&line.key) {
                 continue;
             }
             let origin = Origin::of_line(&line);
-            jobs.add(&line.key, origin);
+            skipped_jobs.add(&line.key, origin);
             if is_restored(origin) {
                 selected += 1;
-            } else {
-                skipped += 1;
+                guarded.add(&line.key);
             }
         }
 
-        let contents = Contents { revision: snapshot.revision, cluster: snapshot.cluster.clone(), selected };
+        let contents = Contents {
+            revision: snapshot.revision,
+            cluster: snapshot.cluster.clone(),
+            history_keep: snapshot.history_keep,
+            selected,
+            skipped_jobs,
+            guarded,
+            suspicion: check.suspicion(),
+        };
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
-
-        jobs.warn();
-        if selected + skipped == 0 && !self.prefix.is_empty() {
-            self.warn_of_unknown_prefix()?;
-        } else if ends_in_word(&self.prefix)
-            && let Some(key) = self.find_key(|key| is_in_other_folder(key, &self.prefix))?
-        {
-            warn_of_missing_slash(&self.prefix, &key);
-        }
         Ok(contents)
     }
 
-    fn warn_of_unknown_prefix(&self) -> Result<(), Failure> {
-        let prefix = &self.prefix;
-        if let Some(hint) = pattern_hint(prefix) {
-            warn(&hint);
-            return Ok(());
-        }
+    /// Refuses if the backup or the selection is suspect, or if there are `others`. Otherwise says what is restored.
+    fn refuse_mistakes(&self, contents: &Contents, others: Vec<String>) -> Result<(), Failure> {
+        let mut suspicions = self.alternatives.clone().unwrap_or_default();
+        suspicions.extend(contents.suspicion.clone());
+        suspicions.extend(others);
+        self.force.refuse(suspicions)?;
 
-        let depth = prefix.split_inclusive('/').count();
-        let beginning = |key: &str| key.split_inclusive('/').take(depth).collect::<String>();
-        let similar_key = self.find_key(|key| is_similar(prefix, &beginning(key)))?;
-        let meant = similar_key.as_deref().map(beginning);
-        warn(&format!(
-            "the backup has no key that begins with {prefix}{}",
-            suggestion(prefix, meant.as_deref())
-        ));
+        if self.alternatives.is_some() {
+            warn(&format!("restoring {}", self.file.display()));
+        }
+        contents.skipped_jobs.warn();
         Ok(())
     }
 
-    /// Finds the first key of the backup that `is_wanted` accepts, regardless of `--prefix`.
-    fn find_key(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Option<String>, Failure> {
-        let whole = Restore { prefix: String::new(), ..self.clone() };
-        let mut snapshot = self.reader();
-        while let Some(line) = whole.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
-            if is_wanted(&line.key) {
-                return Ok(Some(line.key));
-            }
+    /// The size of the history that this cluster takes from the backup. A cluster that has keys or a size of its own
+    /// keeps its setting.
+    fn history_to_set(
+        &self,
+        client: &mut Client,
+        view: Option<&ClusterView>,
+        contents: &Contents,
+    ) -> Result<Option<u64>, Failure> {
+        let Some(ClusterView { cluster, history: HistorySupport::Supported(history), .. }) = view else {
+            return Ok(None);
+        };
+        let is_new = *cluster != contents.cluster && history.keep == VERSIONS_BYTES_DEFAULT;
+        if contents.history_keep.is_none() || !is_new || !self.selection.is_everything() {
+            return Ok(None);
         }
-        Ok(None)
+        if self.selection.has_data_in(client)? {
+            return Ok(None);
+        }
+        Ok(contents.history_keep)
     }
 
-    /// Warns of a key that the nodes would refuse.
+    /// Fails for a key that the nodes would refuse.
     fn check_writes(&self, client: &mut Client) -> Result<(), Failure> {
         let mut check = WriteCheck::new(client);
         let mut snapshot = self.reader();
@@ -288,8 +326,7 @@ impl Restore {
             let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
         }
-        check.finish(client);
-        Ok(())
+        check.conclude(client, self.force)
     }
 
     /// Iterates over the keys of the backup that are to be restored.
@@ -309,7 +346,7 @@ impl Restore {
     ) -> Result<Option<Operation>, String> {
         loop {
             let Some(line) = snapshot.next_key()? else { return Ok(None) };
-            if line.key.starts_with(&self.prefix) && is_restored(Origin::of_line(&line)) {
+            if self.selection.contains(&line.key) && is_restored(Origin::of_line(&line)) {
                 return Ok(Some(line));
             }
         }
@@ -333,18 +370,15 @@ impl Restore {
 
     /// Checks that the cluster may take the keys. Returns its revision.
     fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
-        let Probe { has_keys, revision } = match probe(client, &self.prefix) {
+        let Probe { has_keys, revision } = match probe(client, self.selection.beginning()) {
             Ok(found) => found,
             Err(reason) if self.merge => return Err(RESTORE.interrupted_by(&reason)),
             Err(reason) => return Err(reason),
         };
 
-        if has_keys && !self.merge && has_data(client, &self.prefix)? {
+        if has_keys && !self.merge && self.selection.has_data_in(client)? {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
-            if !self.dry_run {
-                return Err(Failure::no(format!("the cluster has keys already; {advice}")));
-            }
-            warn(&format!("dry run: the cluster has keys already; for a real run, {advice}"));
+            return Err(Failure::no(format!("the cluster has keys already; {advice}")));
         }
         Ok(revision)
     }

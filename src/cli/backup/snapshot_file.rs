@@ -10,7 +10,7 @@ use crate::client::transaction::Operation;
 use crate::client::value_json::LINE_BYTES_MAX;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The kind of a line in a backup file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -29,6 +29,7 @@ struct FirstJson {
     revision: u64,
     keys: u64,
     cluster: Option<String>,
+    history_keep: Option<u64>,
 }
 
 /// A reader for a snapshot.
@@ -43,6 +44,8 @@ pub(crate) struct SnapshotFile<R> {
     pub(crate) revision: u64,
     /// The ID of the cluster. Backups of earlier releases have none.
     pub(crate) cluster: Option<String>,
+    /// The value of `keva history --keep` in bytes, if the backup has one that is not the default.
+    pub(crate) history_keep: Option<u64>,
     /// Keys read so far.
     read: u64,
     /// Checksum of the lines read so far.
@@ -59,6 +62,7 @@ impl<R: BufRead> SnapshotFile<R> {
             keys: None,
             revision: 0,
             cluster: None,
+            history_keep: None,
             read: 0,
             checksum: 0,
             lines: 0,
@@ -170,6 +174,7 @@ impl<R: BufRead> SnapshotFile<R> {
         self.keys = Some(first.keys);
         self.revision = first.revision;
         self.cluster = first.cluster;
+        self.history_keep = first.history_keep;
         self.checksum = crc32c::crc32c(line);
         Ok(())
     }

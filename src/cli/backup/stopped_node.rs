@@ -14,8 +14,7 @@ pub trait StoppedNodes {
     /// The data cannot be read, or a node is running in the directory.
     fn read(&self, directory: &Path, may_lack: bool) -> Result<StoredKeys, Failure>;
 
-    /// Creates a single-node cluster with these tokens and keys in a directory without data. Its revisions
-    /// continue after `revision`, which is 0 if there was no earlier cluster. The default identity is the host
+    /// Creates a single-node cluster with these keys in a directory without data. The default identity is the host
     /// name.
     ///
     /// # Errors
@@ -24,8 +23,7 @@ pub trait StoppedNodes {
         &self,
         directory: &Path,
         identity: Option<&str>,
-        revision: u64,
-        tokens: &[SavedToken],
+        earlier: &EarlierCluster,
         keys: &mut dyn Iterator<Item = Result<SavedKey, Failure>>,
     ) -> Result<Founded, Failure>;
 }
@@ -36,6 +34,17 @@ pub struct StoredKeys {
     pub snapshot: Box<dyn Read>,
     /// Messages for the user, one line each. The first says how new the data is; any others are warnings.
     pub notes: Vec<String>,
+}
+
+/// What a new cluster takes over from the cluster of a backup, besides the keys. The default stands for no cluster.
+#[derive(Default, Debug)]
+pub struct EarlierCluster {
+    /// A revision that it has reached. The new cluster continues above all that it can have used.
+    pub revision: u64,
+    /// Its stored tokens.
+    pub tokens: Vec<SavedToken>,
+    /// The size of its history in bytes, if that is not the default.
+    pub history_keep: Option<u64>,
 }
 
 /// A key of a backup.

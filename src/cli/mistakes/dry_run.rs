@@ -2,7 +2,6 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::force::Force;
-use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::config::Rights;
@@ -50,16 +49,6 @@ impl WriteCheck {
             return Err(Failure::not_served(too_large(&self.largest_key)));
         }
         Ok(())
-    }
-
-    /// Warns if a real run would fail.
-    pub(crate) fn finish(self, client: &mut Client) {
-        if let Some(key) = &self.first_forbidden {
-            let key = quoted(key);
-            warn(&format!("a real run would fail: this client may not write {key}; use another access file"));
-        } else if client.call().is_too_large(&self.largest_key, self.largest_bytes) {
-            warn(&format!("a real run would fail: {}", too_large(&self.largest_key)));
-        }
     }
 }
 

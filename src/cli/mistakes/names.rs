@@ -85,15 +85,6 @@ fn continues_date(prefix: &str, rest: &str) -> bool {
     prefix.ends_with(char::is_numeric) && next.starts_with(char::is_numeric)
 }
 
-pub(crate) fn warn_of_missing_slash(prefix: &str, other_key: &str) {
-    warn(&format!(
-        "the prefix {} has no slash at its end, so it also selects {}; for the folder alone, write {}",
-        quoted(prefix),
-        quoted(other_key),
-        quoted(&format!("{prefix}/"))
-    ));
-}
-
 /// Describes the mistake if the key ends with a slash, as `jobs/$NAME` does if the variable is not set.
 pub(crate) fn unfinished_key(key: &str) -> Option<String> {
     if !key.ends_with('/') {
@@ -121,25 +112,11 @@ pub(crate) fn empty_prefix(prefix: &str) -> Option<String> {
     }
 }
 
-/// Warns if the prefix is empty or only a slash, as `$NAME` and `$NAME/` are if the variable is not set.
-pub(crate) fn warn_of_empty_prefix(prefix: &str) {
-    if let Some(suspicion) = empty_prefix(prefix) {
-        warn(&suspicion);
-    }
-}
-
 /// The end of the message of a command that has found nothing, if its prefix looks like a pattern. Otherwise it is empty.
 pub(crate) fn pattern_advice(prefix: &str) -> String {
     match pattern_hint(prefix) {
         Some(hint) => format!("; {hint}"),
         None => String::new(),
-    }
-}
-
-/// Warns if the prefix looks like a pattern, as in `--prefix 'app/*'`. Prefixes are taken literally.
-pub(crate) fn warn_of_pattern(prefix: &str) {
-    if let Some(hint) = pattern_hint(prefix) {
-        warn(&hint);
     }
 }
 

@@ -12,7 +12,7 @@ use crate::disks::SmallDisk;
 use crate::program::{keva, outcome, read, save_directory, write};
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, report, wait_for, wait_until};
-use support::disks::{put, stop};
+use support::disks::{empty_directory, put, stop};
 use support::launch;
 
 const TEMP: &str = "keva-backup.part";
@@ -51,6 +51,17 @@ impl Host {
         let (code, _, stderr) = self.run("restore backups");
         assert_eq!(code, 0, "{stderr}");
         (self.run("get k").1.trim_end().to_owned(), stderr)
+    }
+
+    /// The backup fails on the first night after a loss only, the first backup stays, and a restore does not choose.
+    #[track_caller]
+    fn assert_loss_is_noticed(&self, message: &str) {
+        let backup = "backup --keep 1 backups";
+        for (line, expected) in [(backup, 1), (backup, 0), ("restore --merge backups", 2)] {
+            let (code, _, stderr) = self.run(line);
+            assert!(code == expected && stderr.contains(message), "{line}: {code} {stderr}");
+        }
+        assert_eq!(self.listing(), "1 3");
     }
 
     fn names(&self) -> Vec<String> {
@@ -194,11 +205,7 @@ fn the_last_backup_with_keys_stays(age: Age) {
     let host = Host::start(age);
     host.save("precious", 1);
     assert_eq!(host.run("delete k").0, 0);
-    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore backups"] {
-        let (code, _, stderr) = host.run(line);
-        assert!(code == 0 && stderr.contains("has no keys, unlike backups/keva-000001"), "{line}: {stderr}");
-    }
-    assert_eq!(host.listing(), "1 3");
+    host.assert_loss_is_noticed("has no keys, unlike backups/keva-000001");
 }
 
 fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data(age: Age) {
@@ -210,12 +217,7 @@ fn locks_pings_and_reports_do_not_hide_the_loss_of_all_data(age: Age) {
     }
     host.save("precious", 1);
     assert_eq!(host.run("delete k").0, 0);
-    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore --merge backups"] {
-        let (code, _, stderr) = host.run(line);
-        let warning = "has only keys with a time to live, unlike backups/keva-000001";
-        assert!(code == 0 && stderr.contains(warning), "{line}: {stderr}");
-    }
-    assert_eq!(host.listing(), "1 3");
+    host.assert_loss_is_noticed("has only keys with a time to live, unlike backups/keva-000001");
 }
 
 fn the_last_large_backup_stays(age: Age) {
@@ -225,12 +227,7 @@ fn the_last_large_backup_stays(age: Age) {
     }
     host.save("precious", 1);
     assert_eq!(host.run("delete --prefix many/").0, 0);
-
-    for line in ["backup --keep 1 backups", "backup --keep 1 backups", "restore --merge backups"] {
-        let (code, _, stderr) = host.run(line);
-        assert!(code == 0 && stderr.contains("much smaller than backups/keva-000001"), "{line}: {stderr}");
-    }
-    assert_eq!(host.listing(), "1 3");
+    host.assert_loss_is_noticed("much smaller than backups/keva-000001");
 }
 
 fn two_clusters_in_one_directory_are_told_apart(age: Age) {
@@ -243,12 +240,30 @@ fn two_clusters_in_one_directory_are_told_apart(age: Age) {
     assert_eq!(other.run("put k foreign").0, 0);
     let endpoint = other.cluster.client_address(0);
     let (code, _, stderr) = host.run(&format!("backup --keep 1 backups --endpoint {endpoint}"));
-    assert!(code == 0 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
+    assert!(code == 1 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
     assert_eq!(host.listing(), "1 2");
 
     let (code, _, stderr) = host.run("restore --merge backups");
-    assert!(code == 0 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
-    assert!(stderr.contains("and this cluster is"), "{stderr}");
+    assert!(code == 2 && stderr.contains("another cluster than backups/keva-000001"), "{stderr}");
+    let (code, _, stderr) = host.run("restore --merge backups --force");
+    assert!(code == 0 && stderr.contains("and this cluster is"), "{stderr}");
+}
+
+#[test]
+fn a_restored_cluster_continues_its_directory_without_a_failure() {
+    let mut host = Host::start(Age::New);
+    host.save("old", 14);
+    let directory = host.cluster.node(0).working_directory().to_owned();
+    for value in ["first", "second"] {
+        host.cluster.node(0).kill();
+        empty_directory(&directory);
+        let line =
+            format!("restore backups --node-identity host1 --working-directory {}", directory.display());
+        let (code, _, stderr) = host.run(&line);
+        assert_eq!(code, 0, "{stderr}");
+        host.cluster.start_all();
+        host.save(value, 14);
+    }
 }
 
 fn stopped_nodes_and_mistakes(age: Age) {
@@ -309,7 +324,7 @@ fn a_backup_with_a_higher_revision_stays() {
     put_back();
     host.cluster.start_all();
     let (code, _, errors) = host.run("backup --keep 1 backups");
-    assert!(code == 0 && errors.contains("has a lower revision than"), "{errors}");
+    assert!(code == 1 && errors.contains("has a lower revision than"), "{errors}");
     assert_eq!(host.listing(), "11 12");
 }
 

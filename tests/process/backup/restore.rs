@@ -7,7 +7,7 @@ use std::process::Stdio;
 use crate::program::{keva, outcome, read_request, write};
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions};
-use support::disks::put;
+use support::disks::{empty_directory, put};
 use support::http_client::Connection;
 use support::launch;
 
@@ -112,7 +112,7 @@ fn many_batches_are_restored_and_reported_in_order() {
     lines.push(r#"{"put":"10","value":"last"}"#.to_owned());
     write_backup(&cluster, 1, &lines.iter().map(String::as_str).collect::<Vec<&str>>());
 
-    let (plan, _) = run(&cluster, "restore --dry-run saved");
+    let (plan, _) = run(&cluster, "restore --merge --dry-run saved");
     let keys: Vec<&str> = plan.lines().map(|line| &line[line.len() - 2..]).collect();
     assert_eq!(keys.join(" "), "10 11 12 13 14 15 16 17 18 19 20 21 10");
 
@@ -216,7 +216,6 @@ fn a_dry_run_tells_what_a_restore_with_a_prefix_does(age: Age) {
     let values = ["terraform/a/state", "app/deleted", "app/config"].map(|key| value(&cluster, key));
     assert_eq!(values, ["old", "old", "new"]);
 
-    assert!(run(&cluster, "restore --prefix none/ saved").1.contains("no key that begins with none/"));
     assert_eq!(
         run(&cluster, "restore --prefix app/ --working-directory new --node-identity a saved").0,
         "6\n"
@@ -235,17 +234,17 @@ fn a_key_after_many_pings_is_not_overwritten_without_merge() {
     assert_eq!(value(&cluster, "colour"), "new");
 }
 
-fn a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live(age: Age) {
+fn a_dry_run_names_some_keys_that_return_with_a_time_to_live(age: Age) {
     let cluster = age.start(1);
     assert_eq!(put(&mut cluster.client(0), "other", "1").status, 200);
     let lines: Vec<String> =
         (100..203).map(|key| format!(r#"{{"put":"{key}","value":"","ttl":"1h"}}"#)).collect();
     write_backup(&cluster, 1, &lines.iter().map(String::as_str).collect::<Vec<&str>>());
 
-    let (plan, errors) = run(&cluster, "restore --dry-run saved");
+    let (plan, errors) = run(&cluster, "restore --merge --dry-run saved");
     assert_eq!(plan.matches("create ").count(), 103);
     assert_eq!(errors.matches("would create ").count(), 100, "{errors}");
-    assert!(errors.contains(" 3 more keys") && errors.contains("add --merge"), "{errors}");
+    assert!(errors.contains(" 3 more keys"), "{errors}");
     assert_eq!(value(&cluster, "100"), "");
 }
 
@@ -325,7 +324,7 @@ fn a_dry_run_makes_no_revoked_token_valid() {
 test_on_both_ages!(
     locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty,
     a_dry_run_tells_what_a_restore_with_a_prefix_does,
-    a_dry_run_needs_no_merge_and_names_some_keys_that_return_with_a_time_to_live,
+    a_dry_run_names_some_keys_that_return_with_a_time_to_live,
 );
 
 #[test]
@@ -338,5 +337,59 @@ fn many_pings_are_counted_and_not_all_named() {
         let (_, errors) = run(&cluster, line);
         assert_eq!(errors.matches("_services/job").count(), 100, "{errors}");
         assert!(errors.contains("50 more keys"), "{errors}");
+    }
+}
+
+/// Replaces the stopped node's data with the backup `saved`, and starts the node.
+fn restore_node(cluster: &mut Cluster) {
+    cluster.node(0).kill();
+    let directory = cluster.node(0).working_directory().to_owned();
+    empty_directory(&directory);
+    run(cluster, &format!("restore saved --node-identity host1 --working-directory {}", directory.display()));
+    cluster.start_all();
+}
+
+/// Whether the history has the value of a key that was just deleted.
+fn keeps_deleted_values(cluster: &Cluster) -> bool {
+    let revision = put(&mut cluster.client(0), "password", "secret").revision().expect("a revision");
+    run(cluster, "rm password");
+    let words = ["get", "password", "--at", &revision.to_string()];
+    super::keva(cluster.directory(), cluster.client_address(0), &words).1.contains("secret")
+}
+
+#[test]
+fn a_second_restore_of_one_backup_repeats_no_revision() {
+    let mut cluster = Cluster::start(1);
+    run(&cluster, "backup saved");
+    restore_node(&mut cluster);
+    let first = fencing_number(&cluster);
+    restore_node(&mut cluster);
+    let second = fencing_number(&cluster);
+    assert!(first < second && second < 1 << 53, "{first} {second}");
+}
+
+#[test]
+fn a_restored_node_keeps_its_history_off() {
+    let mut cluster = Cluster::start(1);
+    assert!(keeps_deleted_values(&cluster));
+    run(&cluster, "history --keep 0");
+    run(&cluster, "backup saved");
+    restore_node(&mut cluster);
+    assert!(!keeps_deleted_values(&cluster));
+}
+
+#[test]
+fn only_a_running_cluster_without_keys_takes_the_size_of_the_history() {
+    let lost = Cluster::start(1);
+    run(&lost, "put a 1");
+    run(&lost, "history --keep 0");
+    run(&lost, "backup saved");
+    for has_keys in [false, true] {
+        let cluster = Cluster::start(1);
+        if has_keys {
+            run(&cluster, "put own 1");
+        }
+        run(&cluster, &format!("restore --merge {}", lost.directory().join("saved").display()));
+        assert_eq!(keeps_deleted_values(&cluster), has_keys);
     }
 }
