@@ -22,7 +22,7 @@ case_a_test_that_skips_itself_fails_on_the_build_machine() {
 case_the_build_machine_may_lack_what_is_listed() {
     commit_tier_is doors
     mkdir tests/doors
-    for program in prometheus caddy upstreams dnsmasq certbot ansible backups proxies monitor; do ln -s /bin/true "tests/doors/$program.sh"; done
+    for program in prometheus caddy upstreams traefik dnsmasq certbot ansible backups proxies monitor; do ln -s /bin/true "tests/doors/$program.sh"; done
     echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
     MISSING='terraform tofu micromamba' ends_with 0 .ci/run
     said 'Debian has neither Terraform nor OpenTofu'

@@ -30,7 +30,7 @@ backup-token         src/help/backup.md        inline   keva access add backup
 backup-crontab       src/help/backup.md        text     put _services/backup/nightly
 backup-check-line    src/help/backup.md        text     services --strict backup
 retire-host          src/help/services.md      inline   keva rm _services/
-restore-keys         src/help/backup.md        line     $ keva restore --merge --prefix greeting backups 2>/dev/null
+restore-keys         src/help/backup.md        line     $ keva restore --merge --key greeting backups 2>/dev/null
 cargo-install        src/help/install.md       line     cargo install --locked --git URL
 trial-nodes          src/help/install.md       console  apt install ./target/package/keva_VERSION_amd64.deb
 production-secret    src/help/cluster.md       sh       scp -p keva.secret
@@ -126,6 +126,9 @@ caddy-configuration  src/help/integrations.md  console  keva access add caddy
 caddy-loader         src/help/integrations.md  json     /caddy/config
 dnsmasq-server       src/help/integrations.md  sh       keva hold dns/host1
 dnsmasq-names        src/help/integrations.md  sh       keva pull dns/
+traefik-route        src/help/integrations.md  yaml     loadBalancer
+traefik-service      src/help/integrations.md  sh       keva hold traefik/
+traefik-pull         src/help/integrations.md  sh       keva pull traefik/
 certbot-hook         src/help/integrations.md  sh       certbot certonly
 certbot-pull         src/help/integrations.md  sh       keva pull tls/
 ansible-token        src/help/integrations.md  sh       ansible.access

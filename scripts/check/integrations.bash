@@ -72,7 +72,7 @@ check_alerts() {
 }
 
 stage doors tier=commit waiting=30 \
-    help='Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, dnsmasq, certbot, Ansible, age and restic,
+    help='Terraform, OpenTofu, Prometheus, Caddy, nginx, HAProxy, Traefik, dnsmasq, certbot, Ansible, age and restic,
           set up as the help says (tests/doors)' \
     inputs=". except .github $RUST_TESTS"
 check_doors() {
@@ -81,7 +81,7 @@ check_doors() {
     # A script in tests/doors, and the programs that it needs.
     for row in 'terraform.sh terraform:terraform' 'terraform.sh tofu:tofu' prometheus.sh:prometheus caddy.sh:caddy \
         'upstreams.sh:nginx haproxy python3' 'dnsmasq.sh:dnsmasq busybox' 'certbot.sh:certbot pebble openssl' \
-        ansible.sh:ansible-playbook 'backups.sh:age age-keygen restic' \
+        'traefik.sh:traefik busybox' ansible.sh:ansible-playbook 'backups.sh:age age-keygen restic' \
         'proxies.sh:network-namespace nginx haproxy nft openssl' monitor.sh:dash; do
         script=tests/doors/${row%:*}
         # shellcheck disable=SC2086 # words

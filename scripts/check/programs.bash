@@ -6,7 +6,7 @@ readonly FETCHED=$TARGET/programs
 # The programs that Debian does not have, and their packages at conda-forge.
 declare -rA CONDA_PACKAGES=(
     [actionlint]=actionlint [coredns]=coredns [docker-compose]=docker-compose [etcd]=etcd [kubelet]=kubernetes
-    [terraform]=terraform [tofu]=opentofu
+    [terraform]=terraform [tofu]=opentofu [traefik]=traefik
 )
 
 # can_check SUBJECT NEED...: fetches what is missing. If that fails, it reports the check as skipped, and fails.

@@ -15,7 +15,7 @@ readonly LAST_LINES=30
 readonly LOG_DAYS=7
 # What a machine may lack even with --strict, and why.
 declare -rA MAY_LACK=(
-    [micromamba]='Debian has neither Terraform nor OpenTofu nor actionlint nor a kubelet nor Rust for macOS, nor the micromamba that installs them'
+    [micromamba]='Debian has neither Terraform nor OpenTofu nor Traefik nor actionlint nor a kubelet nor Rust for macOS, nor the micromamba that installs them'
     [container-host]='the tests change no setting of the machine'
     [systemd-boot]='that needs root, namespaces, overlayfs, and the control groups of Linux 5.14'
 )

@@ -28,7 +28,7 @@ is_deployed() {
 
 readonly LIVE=letsencrypt/live/example.org
 install_keva
-printf '#!/bin/sh\ncat example.org/fullchain.pem example.org/privkey.pem >loaded\n' >bin/nginx
+printf '#!/bin/sh\n! rm refuses 2>/dev/null && cat example.org/fullchain.pem example.org/privkey.pem >loaded\n' >bin/nginx
 chmod +x bin/nginx
 mkdir html web1 web2
 start_cluster
@@ -44,14 +44,21 @@ done
 wait_until is_deployed
 [[ $(stat -c %a web{1,2}/example.org/privkey.pem | xargs) == '600 600' ]]
 
-cp web1/loaded first
-certbot renew --force-renewal --no-random-sleep-on-renew >>certbot.log 2>&1
-wait_until is_deployed
-fails cmp first web1/loaded
+# At the second renewal, the first reload on one host fails.
+for renewal in 1 2; do
+    cp web1/loaded earlier
+    if ((renewal == 2)); then touch web2/refuses; fi
+    certbot renew --force-renewal --no-random-sleep-on-renew >>certbot.log 2>&1
+    wait_until is_deployed
+    fails cmp earlier web1/loaded
+done
+[[ ! -e web2/refuses ]]
 
-# What the two options are for.
+# What --follow-links is for.
 fails keva push "$LIVE" tls/other/ --access-file certbot.access
 grep -q -e --follow-links failed.log
+
+# The key is private without --mode too.
 (umask 022 && keva pull tls/example.org/ open --access-file web.access >>commands.log 2>&1)
-[[ $(stat -c %a open/privkey.pem) == 644 ]]
-echo 'certbot: a certificate and its renewal reach both hosts, with a private key that stays private'
+[[ $(stat -c %a open/privkey.pem) == 600 ]]
+echo 'certbot: a certificate and its renewals reach both hosts, with a private key that stays private'

@@ -40,7 +40,7 @@ holders=()
 commands=$(excerpt dnsmasq-names | sed "s|/var/lib/|$SCRATCH/|g")
 # It asks no other name server, and reads no file of this machine.
 options="--no-daemon --conf-file=/dev/null --no-resolv --no-hosts --bind-interfaces --listen-address=$NETWORK.9 --port=5300"
-sh -c "$(sed -n "s|&& dnsmasq|\\&\\& exec dnsmasq $options|p" <<<"$commands")" >dnsmasq.log 2>&1 &
+(umask 022 && eval "$(sed -n "s|&& dnsmasq|\\&\\& as_daemon dnsmasq $options|p" <<<"$commands")") >dnsmasq.log 2>&1 &
 wait_until is_unknown
 pull=$(grep '^keva pull' <<<"$commands")
 follow "$pull"
@@ -51,6 +51,14 @@ wait_until resolves_to '11 12'
 stop_server 1
 wait_until resolves_to 12
 stop_server 2
+wait_until is_unknown
+
+# The directory is empty, and the pull starts again, as after a reboot.
+crash "$puller"
+follow "$pull"
+start_server 1
+wait_until resolves_to 11
+stop_server 1
 wait_until is_unknown
 
 # Without --allow-empty, the last address stays.

@@ -42,3 +42,13 @@ start_cluster() {
     start_secured_nodes "cluster = 'tools'" '[anonymous]'
     if $has_own_network; then unset KEVA_ENDPOINT; fi
 }
+
+# as_daemon PROGRAM ARGUMENT...: replaces this shell with the program. If root runs the test, the program gets another user than
+# keva has, as on a real host. It may read what all users may.
+as_daemon() {
+    ((EUID == 0)) || exec "$@"
+    chmod a+x "$SCRATCH"
+    # The program's own path may lead through a private directory.
+    cp -- "$(command -v "$1")" "$SCRATCH/$1.copy"
+    exec setpriv --reuid 65534 --regid 65534 --clear-groups "$SCRATCH/$1.copy" "${@:2}"
+}
