@@ -77,6 +77,16 @@ fn each_kind_is_verified_started_and_removed() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn the_user_learns_that_pulled_files_will_be_private() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva put web/title Hello");
+    let (code, _, errors) = host.outcome("keva service install web pull web/ /srv/web --watch");
+    assert!(code == 0 && errors.contains("add --mode 644"), "{errors}");
+    assert_eq!(host.run("stat -c %a /srv/web/title"), "600\n");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn only_a_change_restarts_the_service() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva service install web pull web/ /srv --watch --allow-empty");

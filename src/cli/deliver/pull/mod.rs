@@ -110,12 +110,16 @@ impl Pull {
         self.service.run(Kind::Pull, &[], client, signals, |client| self.start(client, signals))
     }
 
-    /// Checks the options and the templates of a service, and says who can read its files. It writes nothing.
+    /// Checks the options and the templates, and writes nothing.
     pub(in crate::cli) fn check_setup(&self, client: &Client) -> Result<(), Failure> {
         self.check_options(client)?;
         Contents::new(&self.files, &client.host().name())?;
-        announce_for_service(&self.files, client);
         Ok(())
+    }
+
+    /// Tells the user who installs this command as a service if its files will be private.
+    pub(in crate::cli) fn announce_privacy(&self, client: &Client) {
+        announce_for_service(&self.files, client);
     }
 
     pub(in crate::cli) fn source(&self) -> Source<'_> {

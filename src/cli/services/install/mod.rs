@@ -146,6 +146,11 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
 
     plan.warn_of_dangers();
     let update = plan.needed_update();
+    if update != Update::Nothing
+        && let Some(pull) = request.wrapper.pull()
+    {
+        pull.announce_privacy(&client);
+    }
     let is_unchanged = update == Update::Nothing && plan.is_in_effect(systemctl)?;
     plan.apply(update, systemctl)?;
     if let Err(error) = client.call().record_installation(request.name.as_str(), update == Update::Restart) {

@@ -200,6 +200,11 @@ impl Wrapper {
         }
     }
 
+    /// The arguments of `keva pull`. `None` for the other wrappers.
+    pub(super) fn pull(&self) -> Option<&Pull> {
+        if let WrapperCommand::Pull(pull) = &self.parsed { Some(pull) } else { None }
+    }
+
     /// The directory that `pull` writes.
     pub(super) fn directory(&self) -> Option<&Path> {
         if let WrapperCommand::Pull(pull) = &self.parsed { Some(pull.directory()) } else { None }
