@@ -94,6 +94,11 @@ impl InUse {
         find_usage(client, &self.prefix, keys)
     }
 
+    /// A directory in which a tool such as Patroni has a running member.
+    pub(crate) fn first_live_directory(&self) -> Option<&str> {
+        self.live_directories.keys().next().map(String::as_str)
+    }
+
     /// The reason never to write this key, if there is one. It applies whether or not the key exists now.
     pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
         if let Some(reason) = lock_reason(key) {

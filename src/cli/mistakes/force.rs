@@ -36,5 +36,5 @@ impl Force {
 
 /// The refusal of a suspected mistake that `option` overrules, such as `--include-secrets`.
 pub(crate) fn refusal(suspicion: impl Display, option: &str) -> Failure {
-    Failure::usage(format!("{suspicion}\nkeva: nothing was changed; to go on anyway, add {option}"))
+    Failure::usage(format!("{suspicion} (nothing was changed; to go on anyway, add {option})"))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cli::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_state};
+use crate::cli::bulk::in_use::{InUse, LockState, guarding_lock, lock_state};
 use crate::cli::bulk::usage::{Usage, usage_of};
 use crate::cli::failure::Failure;
 use crate::cli::terminal::table::quoted;
@@ -43,7 +43,7 @@ impl GuardedKeys {
 pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<String>, Failure> {
     let mut held = None;
     let mut guarded = GuardedKeys::default();
-    let mut expiring = Vec::new();
+    let mut has_expiring = false;
     client.call().each_preview(Listing::limited(prefix, PAGE_KEYS_MAX), |preview| {
         let usage = usage_of(&preview);
         let key = preview.listed.key;
@@ -54,7 +54,7 @@ pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<Str
             Usage::Awaited | Usage::Renewed | Usage::Locked => {
                 held.get_or_insert((key, usage));
             }
-            Usage::Expiring(_) => expiring.push(key),
+            Usage::Expiring(_) => has_expiring = true,
             Usage::Permanent => {}
         }
     })?;
@@ -69,22 +69,11 @@ pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<Str
     if let Some(suspicion) = guarded.suspicion(client)? {
         return Ok(Some(suspicion));
     }
-    live_directory(client, prefix, &expiring)
-}
-
-/// Describes the directory of a running tool, such as Patroni, that has one of these keys with a time to live.
-fn live_directory(client: &mut Client, prefix: &str, expiring: &[String]) -> Result<Option<String>, Failure> {
-    if expiring.is_empty() {
-        return Ok(None);
-    }
-    let in_use = InUse::below(client, prefix)?;
-    for key in expiring {
-        if let Some(Skip::LiveDirectory { directory, .. }) = in_use.reason_to_skip(key) {
-            return Ok(Some(format!(
-                "a running Patroni uses the keys in {}; stop Patroni on all hosts first",
-                quoted(&directory)
-            )));
-        }
+    if has_expiring && let Some(directory) = InUse::below(client, prefix)?.first_live_directory() {
+        return Ok(Some(format!(
+            "a running Patroni uses the keys in {}; stop Patroni on all hosts first",
+            quoted(directory)
+        )));
     }
     Ok(None)
 }
