@@ -184,7 +184,7 @@ def expect(output: Path, text: str) -> None:
 
 
 def check_examples(project: Project, cluster: SecuredCluster) -> None:
-    cluster.keva("delete", "--prefix", "app/")
+    cluster.keva("delete", "--prefix", "app/", "--force")
     assert project.run("example") == "1\n"
     assert project.run("first_example") == "2\n"
     assert project.run("fenced") == "saved\n"
@@ -197,7 +197,7 @@ def check_examples(project: Project, cluster: SecuredCluster) -> None:
 
 
 def check_election(first: Project, second: Project, cluster: SecuredCluster) -> None:
-    cluster.keva("delete", "--prefix", "app/")
+    cluster.keva("delete", "--prefix", "app/", "--force")
     with first.start("leader") as leader:
         expect(leader, "\n")
         with second.start("leader") as standby:

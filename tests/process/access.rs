@@ -101,9 +101,7 @@ fn the_log_has_each_change_of_a_token_once_and_the_address_of_a_refused_client()
     let mut cluster = start(ClusterOptions::new(1));
     succeed(&cluster, "access add web --write app/");
     let token = bearer(&cluster, "web.access");
-    for words in
-        ["access change web --write app", "access add web --write app --replace", "access remove web"]
-    {
+    for words in ["access change web --write=", "access add web --write= --replace", "access remove web"] {
         assert_eq!(outcome(&mut command(&cluster, words)).0, 0, "{words}");
     }
     stop(&mut cluster, 0);
@@ -299,7 +297,7 @@ fn a_refusal_changes_no_file() {
     }
     let files = || ["web.access", "gone.access", "keva.secret"].map(|it| read(cluster.directory().join(it)));
     let (before, tokens) = (files(), succeed(&cluster, "access list --json"));
-    let too_long = format!("access add web --replace --read {}", "x".repeat(10_000));
+    let too_long = format!("access add web --replace --force --read {}", "x".repeat(10_000));
     for (words, code, reason) in [
         ("access add web other.access", 1, "has a token web, but the file other.access is missing"),
         ("access add gone", 1, "does not know as gone"),
@@ -329,11 +327,11 @@ fn a_refusal_changes_no_file() {
 }
 
 #[test]
-fn lost_rights_are_named() {
+fn rights_that_would_be_lost_are_named() {
     let cluster = start(ClusterOptions::new(1));
     succeed(&cluster, "access add web --read app/ --read shop/a/ --write logs/");
     let (code, _, errors) = outcome(&mut command(&cluster, "access add web --read logs/ --write shop/"));
-    assert!(code == 0 && errors.contains("loses its right to read app/ and write logs/;"), "{errors}");
+    assert!(code == 2 && errors.contains("would lose its right to read app/ and write logs/;"), "{errors}");
 }
 
 /// How a run of `keva access add` ends.
@@ -417,7 +415,8 @@ fn a_file_for_an_own_certificate_has_no_pins() {
         "[access]\ncertificate_file = 'own.pem'\nkey_file = 'own.key'",
     );
     cluster.start_node(0);
-    for words in ["access add web --write a --config-file changed0.toml", "put a 1 --access-file web.access"]
+    for words in
+        ["access add web --write a --force --config-file changed0.toml", "put a 1 --access-file web.access"]
     {
         let (code, _, errors) = outcome(command(&cluster, words).env("SSL_CERT_FILE", "ca.pem"));
         assert_eq!(code, 0, "{words}: {errors}");
@@ -442,7 +441,7 @@ fn a_cluster_without_a_secret_is_managed_with_a_token_from_its_file() {
     stop(&mut cluster, 0);
     cluster.start_node(0);
     for words in [
-        "access add web --write a --config-file keva.toml --access-file admin",
+        "access add web --write a --force --config-file keva.toml --access-file admin",
         "put a 1 --access-file web.access",
     ] {
         let (code, _, errors) = run(&cluster, words);

@@ -214,7 +214,7 @@ fn defaults(shell: &Shell) {
 fn patterns(shell: &Shell) {
     shell.run(&["put", "app/a", "1"]);
     for words in [&["keys", "app/*"][..], &["get", "--prefix", "app/*"], &["delete", "--prefix", "app/*"]] {
-        shell.fail(words, 0, "write 'app/' for all keys that begin with it");
+        shell.fail(words, 2, "write 'app/' for all keys that begin with it");
     }
     assert_eq!(shell.run(&["keys", "app/"]), "app/a\n");
 }
@@ -271,7 +271,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     keys.sort_unstable();
     for key in keys {
         if key.ends_with('/') {
-            shell.fail(&["put", key, key], 0, "ends with a slash");
+            shell.run(&["put", key, key, "--force"]);
         } else {
             shell.run(&["put", key, key]);
         }
@@ -281,7 +281,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     for key in keys {
         assert_eq!(shell.run(&["get", key]), key);
     }
-    shell.fail(&["put", "odd/line\nodd/", "x", "--ttl", "1h"], 0, "ends with a slash");
+    shell.run(&["put", "odd/line\nodd/", "x", "--ttl", "1h", "--force"]);
     assert_eq!(shell.fail(&["keys", "odd/"], 1, "left out 1 keys that have a newline"), lines(&keys));
     let listed = shell.run(&["keys", "-0", "odd/l"]);
     assert_eq!(listed, "odd/line\nodd/\0");
@@ -301,7 +301,7 @@ fn odd_keys(shell: &Shell, cluster: &Cluster) {
     assert!(shell.in_terminal("keys --json escape/", &[]).contains(r#""escape/\u009b2J""#));
     control_characters(shell, cluster);
     // The time to live may pass between two listings.
-    shell.fail(&["put", "odd/line\nodd/", "x"], 0, "ends with a slash");
+    shell.run(&["put", "odd/line\nodd/", "x", "--force"]);
     let json: Value = serde_json::from_str(&shell.run(&["keys", "--json", "odd/"])).expect("JSON");
     let listing =
         cluster.client(0).ask("GET", "/v1/storage/keys?prefix=odd/", &[("Accept", "application/json")], b"");

@@ -30,7 +30,7 @@ fn a_link_becomes_a_key_with_the_content_of_its_file() {
     caller.check(&["push", "live", "tls/"], 1, "", "--follow-links");
 
     let (code, _, errors) = outcome(&mut caller.keva(&["push", "live", "tls/", "--follow-links"]));
-    assert!(code == 0 && errors.contains("lose their permissions in 1 key (tls/privkey.pem)"), "{errors}");
+    assert!(code == 0 && errors.contains("private files are in 1 key (tls/privkey.pem)"), "{errors}");
     caller.check(&["keys"], 0, "tls/cert.pem\ntls/privkey.pem\n", "");
     caller.check(&["get", "tls/privkey.pem"], 0, "privkey", "");
 }

@@ -58,14 +58,15 @@ fn consul_and_etcd_arrive_with_a_word_about_what_is_lost(age: Age) {
     let empty = |key: &str| (key.to_owned(), json!(""), false);
 
     let (code, output, errors) = import(&caller, CONSUL, "");
-    assert_eq!((code, output.as_str(), errors.lines().count()), (0, "3\n", 2), "{errors}");
+    assert_eq!((code, output.as_str(), errors.lines().count()), (2, "", 2), "{errors}");
     assert!(errors.contains("1 key (app/lock) had a lease or a session, which cannot be"), "{errors}");
     assert!(errors.contains("1 key (app/logo) had flags"), "{errors}");
+    assert_eq!(import(&caller, CONSUL, "--force"), (0, "3\n".into(), String::new()));
     assert_eq!(keys(&caller, "app/"), [empty(""), empty("lock"), logo.clone()]);
 
-    // The user follows the warning, and imports again.
+    // The user follows the advice, and imports again.
     assert!(import(&caller, ETCD, "").2.contains("--lease-ttl TIME"));
-    let (code, output, errors) = import(&caller, ETCD, "--lease-ttl 1h --overwrite");
+    let (code, output, errors) = import(&caller, ETCD, "--lease-ttl 1h");
     assert!(code == 0 && output == "3\n" && errors.contains("(/app/lock) had a lease"), "{errors}");
     assert_eq!(keys(&caller, "/app/"), [empty("empty"), ("lock".into(), json!("me"), true), logo.clone()]);
 
@@ -93,7 +94,9 @@ fn a_listing_of_version_2_of_etcd_gives_its_keys() {
 
     let shallow = listing(json!({"dir": true, "nodes": [colour, {"key": "/db", "dir": true}]}));
     let (code, output, errors) = import(&caller, shallow, "");
-    assert!(code == 0 && output == "1\n" && errors.contains("1 folder (/db) had no keys"), "{errors}");
+    assert!(code == 2 && output.is_empty() && errors.contains("1 folder (/db) had no keys"), "{errors}");
+    let recursive = listing(json!({"dir": true, "nodes": [hosts, {"key": "/db", "dir": true}]}));
+    assert_eq!(import(&caller, recursive, "--prefix d --allow-empty").1, "1\n", "that folder is empty");
     let error = r#"{"errorCode":100,"message":"Key not found","cause":"/ap","index":4}"#;
     assert_eq!(import(&caller, error, "").0, 2);
 
@@ -164,12 +167,8 @@ fn an_env_file_gives_the_same_keys_however_it_was_saved() {
         assert_eq!(keys(&caller, prefix), expected, "{prefix}");
     }
 
-    let (code, _, errors) = import(&caller, "A=$(touch ran)", "--prefix d/");
-    assert!(code == 0 && errors.contains("(d/A) had $NAME"), "{errors}");
+    assert_eq!(import(&caller, "A=$(touch ran)", "--prefix d/ --force").0, 0);
     assert_eq!(keys(&caller, "d/"), [("A".into(), json!("$(touch ran)"), false)]);
-
-    let (code, _, errors) = import(&caller, "A=1", "--prefix e");
-    assert!(code == 0 && errors.contains("no slash at its end, so a key is named eA"), "{errors}");
 }
 
 fn a_refused_file_changes_no_key(age: Age) {
@@ -202,8 +201,8 @@ fn a_refused_file_changes_no_key(age: Age) {
     }
     assert_eq!(import(&caller, "", "--allow-empty"), (0, "0\n".into(), String::new()));
 
-    let (code, output, errors) = import(&caller, "Z=new\nA=1", "--dry-run");
-    assert!(code == 0 && errors.contains("a real run needs --overwrite"), "{errors}");
+    let (code, output, errors) = import(&caller, "Z=new\nA=1", "--overwrite --dry-run");
+    assert_eq!(code, 0, "{errors}");
     assert_eq!(output, "create A\noverwrite Z\n");
     assert_eq!(export(&caller, ""), before);
 }
@@ -262,8 +261,11 @@ fn a_named_format_gives_the_keys_of_the_detected_one() {
     for (format, content) in
         [("consul", CONSUL), ("etcd", ETCD), ("env", "A='b c'"), ("json", r#"{"a": "b"}"#)]
     {
-        assert_eq!(import(&caller, content, &format!("--prefix detected/{format}/")).0, 0);
-        assert_eq!(import(&caller, content, &format!("--prefix named/{format}/ --format {format}")).0, 0);
+        assert_eq!(import(&caller, content, &format!("--prefix detected/{format}/ --force")).0, 0);
+        assert_eq!(
+            import(&caller, content, &format!("--prefix named/{format}/ --format {format} --force")).0,
+            0
+        );
     }
     let named = keys(&caller, "named/");
     assert_eq!(named.len(), 8, "{named:?}");

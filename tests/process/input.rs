@@ -117,7 +117,7 @@ fn patterns_in_rights_get_a_hint() {
     let scratch = scratch();
     let (directory, hint) = (scratch.path(), "write 'app/' for all keys that begin with it");
     // The hint goes to standard error.
-    let script = "keva token --config-file keva.toml web web.access --read 'app/*' 2>&1";
+    let script = "keva token --config-file keva.toml web web.access --read 'app/*' 2>&1; test $? = 2";
     let said = run(launch::command("sh").args(["-c", script]), directory);
     assert!(said.as_ref().is_ok_and(|text| text.contains(hint)), "{said:?}");
     write(directory.join("keva.toml"), format!("{CONFIG}[anonymous]\nread = ['app/*']\n"));

@@ -65,7 +65,7 @@ create p/NEW
 overwrite p/SAME
 (the value is the same)
 ";
-    let words = ["import", "file", "--prefix", "p/", "--dry-run", "--diff"];
+    let words = ["import", "file", "--prefix", "p/", "--overwrite", "--dry-run", "--diff"];
     let (code, output, errors) = outcome(&mut caller.keva(&words));
     assert_eq!((code, output.as_str()), (0, expected), "{errors}");
     caller.check(&["keys"], 0, "p/CHANGED\np/HELD\np/SAME\n", "");

@@ -97,7 +97,7 @@ fn clients_outlive_a_secret() {
     let words = ["token", "--secret-file", "keva.secret", "root", "root.access"];
     assert!(keva(&cluster, &words).status.success());
     assert!(keva(&cluster, &["ca", "--secret-file", "keva.secret"]).stdout.starts_with(b"-----BEGIN"));
-    let table = make(&cluster, &["web", "web.access", "--write", "a"]);
+    let table = make(&cluster, &["web", "web.access", "--write", "a", "--force"]);
     crate::program::append_config(&cluster, &String::from_utf8_lossy(&table));
     let put = |cluster: &Cluster, file: &str| {
         keva(cluster, &["put", "a", "1", "--endpoint", &endpoint, "--access-file", file]).status.success()

@@ -65,10 +65,11 @@ fn a_service_that_cannot_work_is_refused() {
         ("web --address 192.0.2.100 --ttl 1s", "--ttl must be at least"),
         ("web --access-file missing -- true", "cannot use the access file missing"),
         ("web --access-file /etc/group -- true", "/etc/group: "),
-        ("web lock other/lock -- true", "a token with --write other/lock;"),
+        ("web lock other/lock -- true", "a token with --write other/lock --force;"),
         ("web pull web/ /srv --watch --rollout", "a token with --write rollout/web/;"),
         ("web pull other/ /srv --watch", "may not read other/"),
         ("web pull web/ /srv --watch", "no key begins with web/"),
+        ("web lock web/ -- true", "is a variable empty?"),
         ("web pull web/ /srv --watch --template /missing.j2", "/missing.j2"),
         ("web env web/ --restart --rollout -- true", "--rollout needs --cache"),
         ("web --at 03:00 once web/runs --every 1d -- true", "uninstall web first"),
@@ -85,6 +86,15 @@ fn a_service_that_cannot_work_is_refused() {
     for name in ["root", "rollout", "_services"] {
         assert_refused(&host, &format!("keva access add {name} --for lock"), "rights to all services");
     }
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_hold_of_a_permanent_key_is_refused() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva put web/config precious");
+    assert_refused(&host, "keva service install web hold web/config a -- true", "is a permanent key");
+    assert_eq!(host.run("keva get web/config"), "precious");
 }
 
 #[test]
@@ -149,9 +159,11 @@ fn a_mistyped_address_or_preferred_host_is_noticed() {
     wait_until("the other host is active", || {
         host.outcome("keva services web | grep 'host10 *active'").0 == 0
     });
+    let mistyped = "keva service install web --address 192.0.2.100 --prefer hots10";
+    assert_refused(&host, mistyped, "did you mean --prefer host10?");
     for (options, warnings) in [
         ("--address 192.0.2.101 --address 192.0.2.100 --prefer HOST10", [false, false]),
-        ("--address 192.0.2.100 --prefer hots10", [true, true]),
+        ("--address 192.0.2.100 --prefer host11", [true, true]),
         ("--address 192.0.2.100 --address 192.0.2.102 --prefer host1", [true, false]),
     ] {
         let output = host.run(&format!("keva service install web --ttl 1h {options} 2>&1"));

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# The functions that the rows of table.toml use.
+# The functions that the rows of the tables use.
 
 umask 022
 PATH=$PATH:/usr/sbin
