@@ -102,7 +102,7 @@ fn the_leftover_of_a_mapped_owner_is_replaced_and_not_written_to() {
 /// the words that it is given.
 const SMALL_SHARE: &str = r#"
     mkdir share temp && mount -t tmpfs -o size=64k,uid=65534,mode=755 none share && echo old >share/saved || exit 9
-    backup() { TMPDIR=temp "$@" setpriv --bounding-set=-all --inh-caps=-all "$0" backup share/saved --timeout 4m; }
+    backup() { TMPDIR=temp "$@" setpriv --bounding-set=-all --inh-caps=-all "$0" backup share/saved --force --timeout 4m; }
 "#;
 
 /// Runs the script after [`SMALL_SHARE`], for a node with one value. Returns standard output and standard error.
