@@ -29,9 +29,9 @@ fn get_looks_for_a_folder_only_at_a_terminal() {
 }
 
 #[test]
-fn a_watch_of_a_folder_warns_and_goes_on() {
+fn a_forced_watch_of_a_folder_warns_and_goes_on() {
     let (cluster, shell) = start();
-    let mut watch = shell.spawn(&["watch", "flags/", "--", "sh", "-c", "cat; echo"]);
+    let mut watch = shell.spawn(&["watch", "flags/", "--force", "--", "sh", "-c", "cat; echo"]);
     let warning = first_line(watch.stderr.take());
     assert_eq!(cluster.client(0).ask("PUT", "/v1/storage/key/flags/", &[], b"a key").status, 200);
     let value = first_line(watch.stdout.take());

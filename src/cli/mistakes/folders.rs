@@ -13,7 +13,7 @@ use crate::client::listing::Listing;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The folder that the key is spelled like, if any: `app/` for both `app/` and `app/*`.
-fn written_folder(key: &str) -> Option<&str> {
+pub(crate) fn written_folder(key: &str) -> Option<&str> {
     let folder = key.strip_suffix('*').unwrap_or(key);
     if folder.ends_with('/') { Some(folder) } else { None }
 }

@@ -12,7 +12,7 @@ use crate::cli::duration::duration_or_zero;
 use crate::cli::failure::Failure;
 use crate::cli::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::cli::keys::watch::key_feed::KeyFeed;
-use crate::cli::mistakes::folders::warn_of_awaited_folder;
+use crate::cli::mistakes::folders::{warn_of_awaited_folder, written_folder};
 use crate::cli::mistakes::force::Force;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
@@ -96,7 +96,7 @@ impl Watch {
                 "--command-retries needs one key or --all, because a retry would hold back the changes of other keys",
             ));
         }
-        self.force.refuse(self.prefix.as_deref().and_then(pattern_hint))?;
+        self.force.refuse(self.suspicion())?;
 
         let has_command = !self.command.is_empty();
         if !has_command {
@@ -129,6 +129,14 @@ impl Watch {
             }
             Ok(ControlFlow::Continue(()))
         })
+    }
+
+    /// Describes a key or a prefix with which the watch would miss all changes. Only the spelling counts, so that a
+    /// watch which has started once starts at each boot.
+    fn suspicion(&self) -> Option<String> {
+        let Some(key) = &self.key else { return pattern_hint(self.prefix.as_deref()?) };
+        let folder = quoted(written_folder(key)?);
+        Some(format!("{} names one key; for the keys in that folder, use --prefix {folder}", quoted(key)))
     }
 
     /// Runs the command for each value of one key. Deletions are skipped, so that the command does not write an empty
