@@ -1,16 +1,54 @@
 //! Writes keys and values as JSON without building a document, because a response may have many of them.
 
+use std::io;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use memchr::memchr2_iter;
+use serde::Serialize as _;
+use serde_json::ser::{Formatter, Serializer};
 
 use crate::http::time::write_time;
 
 /// The `expect` message for a `write!` into a response buffer, which cannot fail.
 pub(crate) const WRITE_TO_MEMORY: &str = "writing to memory cannot fail";
 
+/// The characters that JSON allows in a string, but at which Python's `splitlines` and other readers end a line.
+const LINE_SEPARATORS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
+/// The length of an escape such as `\u2028`.
+const LONG_ESCAPE_BYTES: usize = 6;
+
+/// Formats compact JSON that is one line for every reader: it also escapes the [`LINE_SEPARATORS`].
+struct OneLine;
+
+impl Formatter for OneLine {
+    fn write_string_fragment<W: ?Sized + io::Write>(
+        &mut self,
+        out: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
+        let mut written = 0;
+        for (position, separator) in line_separators(fragment) {
+            out.write_all(&fragment.as_bytes()[written..position])?;
+            write!(out, "\\u{:04x}", u32::from(separator))?;
+            written = position + separator.len_utf8();
+        }
+        out.write_all(&fragment.as_bytes()[written..])
+    }
+}
+
+/// The [`LINE_SEPARATORS`] in a text, each with its offset.
+fn line_separators(text: &str) -> impl Iterator<Item = (usize, char)> {
+    // In UTF-8, each of them begins with one of these two bytes.
+    memchr2_iter(0xc2, 0xe2, text.as_bytes()).filter_map(|position| {
+        let separator = text[position..].chars().next()?;
+        if LINE_SEPARATORS.contains(&separator) { Some((position, separator)) } else { None }
+    })
+}
+
 /// Writes a string with its quotes.
 pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
-    serde_json::to_writer(out, text).expect("a string can be written to memory");
+    text.serialize(&mut Serializer::with_formatter(out, OneLine)).expect(WRITE_TO_MEMORY);
 }
 
 /// Writes a comma and a field that holds a list.
@@ -64,15 +102,15 @@ fn base64_len(value: &[u8]) -> usize {
 
 /// The length of a value in JSON, without its quotes and the name of its field.
 pub(crate) fn value_len(value: &[u8]) -> usize {
-    if as_text(value).is_none() {
-        return base64_len(value);
-    }
+    let Some(text) = as_text(value) else { return base64_len(value) };
     let escaped_len = |byte: &u8| match *byte {
-        byte if has_long_escape(byte) => 6,
+        byte if has_long_escape(byte) => LONG_ESCAPE_BYTES,
         ..b' ' | b'"' | b'\\' => 2,
         _ => 1,
     };
-    value.iter().map(escaped_len).sum()
+    let escaped_bytes: usize = value.iter().map(escaped_len).sum();
+    let growth = line_separators(text).map(|(_, separator)| LONG_ESCAPE_BYTES - separator.len_utf8());
+    escaped_bytes + growth.sum::<usize>()
 }
 
 /// Writes a comma and the field `value`, or `value_base64` if the value is not text.
@@ -104,6 +142,15 @@ pub(crate) fn write_attribution(writer: Option<&str>, time_s: u64, out: &mut Vec
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_line_separators_are_escaped() {
+        let text = "\u{2028}a\u{85}\u{a0}\u{20ac}\n\u{2029}";
+        let mut out = Vec::new();
+        write_string(text, &mut out);
+        assert_eq!(str::from_utf8(&out).unwrap(), "\"\\u2028a\\u0085\u{a0}\u{20ac}\\n\\u2029\"");
+        assert_eq!(value_len(text.as_bytes()), out.len() - 2);
+    }
 
     /// The JSON of any value is at most a small multiple of its size.
     #[test]
