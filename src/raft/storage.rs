@@ -114,7 +114,7 @@ pub struct DiskSpace {
 ///                       log_start                                       last_index
 /// ```
 ///
-/// There is never a gap between snapshot and log: `log_start.index <= snapshot.last.index <= last_index`.
+/// Snapshot and log meet: `log_start.index <= snapshot.last.index <= last_index`. [`has_gap`] has the one exception.
 ///
 /// Writes are visible to the read methods at once, but are durable only after [`Storage::sync`]. Every error
 /// is fatal: after a failed write or sync, the contents of the disk are unknown, so the process stops and
@@ -365,6 +365,9 @@ pub trait NodeStorage: Storage {
     #[doc(hidden)]
     fn hint_committed(&mut self, _index: Index) {}
 
+    /// Reports that the entries up to `index` are applied, so that the node does not read them again: see [`has_gap`].
+    fn set_applied(&mut self, index: Index);
+
     /// The access rights that the directly preceding process stored with [`NodeStorage::hint_rights`], unless
     /// that record was lost.
     #[doc(hidden)]
@@ -479,6 +482,13 @@ pub trait NodeStorage: Storage {
 /// The last entry that the newest snapshot covers, `0@0` without a snapshot.
 pub fn snapshot_id(storage: &impl Storage) -> EntryId {
     storage.snapshot().map_or(EntryId::default(), |snapshot| snapshot.last)
+}
+
+/// Whether the log begins after the end of the snapshot. A follower's storage may drop applied entries, if the leader's
+/// snapshot fits on its disk only without them. It then [reserves](Storage::reserve) no space for entries until it has a
+/// new snapshot, so the node cannot lead.
+pub fn has_gap(storage: &impl Storage) -> bool {
+    storage.log_start().index > snapshot_id(storage).index
 }
 
 /// The [hinted entry](Storage::hinted_commit), for as long as the log is less up to date than it. A crash cannot cause

@@ -16,7 +16,7 @@ use crate::limits::{
     SNAPSHOT_DELAY_EIGHTHS, SNAPSHOT_LOG_BYTES_MIN, SNAPSHOT_PART_BYTES_MAX, SNAPSHOT_SLICE_BYTES,
 };
 use crate::raft::members::configuration_entry;
-use crate::raft::storage::{NodeStorage, Purpose, SnapshotDraft, SnapshotProgress, StorageError};
+use crate::raft::storage::{NodeStorage, Purpose, SnapshotDraft, SnapshotProgress, StorageError, has_gap};
 use crate::raft::types::EntryId;
 use crate::replica::io::MemberStatus;
 use crate::replica::replica::Replica;
@@ -230,6 +230,9 @@ impl<S: NodeStorage> Replica<S> {
         // With a hint beyond the durable log, an ordinary power cut would look like damage.
         let committed = self.raft.commit_index().min(self.raft.synced_index());
         self.raft.storage_mut().hint_committed(committed);
+        if self.store.is_settled() {
+            self.raft.storage_mut().set_applied(self.store.applied_index());
+        }
 
         let is_caught_up = match self.member_status() {
             MemberStatus::Voter => true,
@@ -279,6 +282,10 @@ impl<S: NodeStorage> Replica<S> {
     fn is_snapshot_due(&mut self) -> Result<bool, StorageError> {
         // A failed snapshot stays due until it succeeds. If it found no space, growth is refused until then.
         if self.snapshots.failure.is_some() {
+            return Ok(true);
+        }
+        // The leader's snapshot, for which the log was dropped, has not come.
+        if has_gap(self.raft.storage()) {
             return Ok(true);
         }
 

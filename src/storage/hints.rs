@@ -12,12 +12,15 @@
 //!   that from a torn write.
 //!
 //! The other fields are the [`FileRights`] of one process, or zeros. The file is overwritten in place and never synced,
-//! so it may be old, torn or missing. An old hint is still true, and a torn or missing file is ignored.
+//! so after a power cut it may be old, missing, empty or all zeros. An old hint is still true. A disk writes one sector
+//! as a whole, so any other content is damage. The node then starts without a hint, and reports that.
+
+use std::io::{self, ErrorKind};
 
 use crate::raft::storage::{FileRights, StorageError};
 use crate::raft::types::{ClusterId, EntryId, Index, Term};
 use crate::storage::disk::directory::Directory;
-use crate::storage::disk::stamp::{put, read_header, stamp};
+use crate::storage::disk::stamp::{put, read_header, read_stamp, stamp};
 use crate::storage::disk::write_behind::OpenFile;
 use crate::storage::hard_state::Slot;
 use crate::storage::log::Log;
@@ -38,6 +41,8 @@ const WRITE_BACK_ROUNDS: u32 = 25;
 #[derive(Debug)]
 pub(crate) struct Hints<D: Directory> {
     file: Option<OpenFile<D>>,
+    /// Whether the file was damaged at the start, and has not been written since.
+    is_damaged: bool,
     /// The committed entry that the file names, unless the snapshot covered it at the start. It never decreases. After
     /// damage, the log may lack it.
     pub(crate) commit: EntryId,
@@ -57,7 +62,9 @@ impl<D: Directory> Hints<D> {
     /// Reads the hints file. `slot` is the hard state record as it was before this start. `covered` is the last
     /// index of the snapshot.
     pub(crate) fn open(log: &Log<D>, covered: Index, slot: &Slot) -> Hints<D> {
-        let file = log.spare.background.try_open(HINTS_NAME).ok().filter(|file| file.size() == FILE_BYTES);
+        let opened = log.spare.background.try_open(HINTS_NAME);
+        let is_damaged = is_damaged(&opened);
+        let file = opened.ok().filter(|file| file.size() == FILE_BYTES);
         let mut commit = EntryId::default();
         let mut previous_rights = None;
         if let Some(file) = &file
@@ -79,6 +86,7 @@ impl<D: Directory> Hints<D> {
         }
         Hints {
             file,
+            is_damaged,
             commit,
             next_commit: committed_index(log, commit),
             previous_rights,
@@ -87,6 +95,18 @@ impl<D: Directory> Hints<D> {
             pause: 0,
             cached_rounds: None,
         }
+    }
+
+    /// The message for the operator, if the file is damaged.
+    pub(crate) fn damage(&self, log: &Log<D>) -> Option<String> {
+        if !self.is_damaged {
+            return None;
+        }
+        Some(format!(
+            "{} is damaged, so the node cannot tell whether its log has lost the last writes. Check the disk; see keva \
+             help disks",
+            log.spare.directory.path(HINTS_NAME)
+        ))
     }
 
     /// The damage, if the log ends before the hinted entry.
@@ -111,7 +131,7 @@ impl<D: Directory> Hints<D> {
         let term = log.term(self.next_commit).unwrap_or_default();
         let next = EntryId::new(term, self.next_commit);
         let is_known = next <= self.commit || next.index <= slot.state.commit_index;
-        if self.pause == 0 && !is_known {
+        if self.is_damaged || (self.pause == 0 && !is_known) {
             return self.write(next, log, slot);
         }
         self.write_new_rights(log, slot)
@@ -152,12 +172,27 @@ impl<D: Directory> Hints<D> {
                 }
             },
         };
+        self.is_damaged = false;
         self.commit = commit;
         self.written_rights = self.rights;
         self.pause = PAUSE_ROUNDS;
         self.cached_rounds.get_or_insert(0);
         file.write_at(0, &block)
     }
+}
+
+/// Whether the hints file is unreadable, or has a content that no power cut leaves. An intact file of another node ID
+/// is not damaged: it remains after the log was set aside.
+fn is_damaged<D: Directory>(opened: &io::Result<OpenFile<D>>) -> bool {
+    let file = match opened {
+        Ok(file) => file,
+        Err(error) => return error.kind() != ErrorKind::NotFound,
+    };
+    let content = file.read(0, file.size());
+    if content.iter().all(|byte| *byte == 0) {
+        return false;
+    }
+    content.len() != FILE_BYTES || matches!(read_stamp(content, MAGIC, file), Ok(None))
 }
 
 /// The index up to which `hinted` shows the log to be committed. If the log ends before that entry but in its term, all

@@ -49,8 +49,9 @@
 //!   [`begin_sync`](crate::raft::storage::Storage::begin_sync).
 //! - After the first failed write or sync, nothing more is written: the process stops, and recovers at its
 //!   next start.
-//! - A snapshot has its name before any segment that it covers is removed. When a snapshot replaces the log,
-//!   the first segment of the new log invalidates the old one.
+//! - A snapshot has its name before any segment that it covers is removed, except on a follower whose log fills its
+//!   disk: see `log_storage/gap.rs`. When a snapshot replaces the log, the first segment of the new log invalidates
+//!   the old one.
 //! - A reused file has its new name durably before it is overwritten, and its old content never passes as
 //!   valid.
 //! - A full disk is detected before anything is promised: see

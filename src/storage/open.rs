@@ -138,6 +138,9 @@ impl<D: Directory> LogStorage<D> {
         let mut log = Log::new(maker, segments, term_index, spare);
         let hints = Hints::open(&log, snapshots.last().index, &slot);
         if will_run {
+            if let Some(damage) = hints.damage(&log) {
+                log::warn!("{damage}");
+            }
             refuse_lone_loss(&log, &snapshots, &hints, slot.owner)?;
         }
 

@@ -61,6 +61,18 @@ fn assert_works_without_the_page(cluster: &Cluster, node: usize, written: &[Ackn
 }
 
 #[test]
+fn a_node_and_a_check_name_damaged_hints() {
+    let (mut cluster, _) = after_a_power_cut(1);
+    lose_last_page(&mut cluster, 0);
+    fs::write(cluster.node(0).working_directory().join("keva.hints"), [0xff; 120]).expect("a writable file");
+
+    let (code, text) = check(cluster.node(0).working_directory());
+    assert!(code == Some(1) && text.contains("keva.hints is damaged"), "{text}");
+    cluster.node(0).start();
+    wait_said(&mut cluster, 0, 0, &["WARN", "keva.hints is damaged"]);
+}
+
+#[test]
 fn two_damaged_nodes_wait_for_the_third() {
     let (mut cluster, written) = after_a_power_cut(3);
     let missing = format!("writes up to entry {}", written[19].revision);

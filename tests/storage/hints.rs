@@ -191,3 +191,37 @@ fn a_lost_tail_is_damage_for_a_check_and_a_backup() {
     assert!(!saved.is_whole);
     assert_eq!(saved.damage, report.problems);
 }
+
+#[test]
+fn a_check_names_a_damaged_hints_file() {
+    let intact = hinted_disk(1, 1).bytes(NAME);
+    let mut flipped = intact.clone();
+    flipped[48] ^= 1;
+    for content in [&flipped[..], &[0xff; 120], &intact[..60]] {
+        let disk = damaged_disk(1);
+        disk.put(NAME, content);
+        let report = check_files(disk.directory(), false).unwrap();
+        assert!(report.problems[0].contains("keva.hints is damaged"), "{report}");
+    }
+}
+
+#[test]
+fn what_a_power_cut_leaves_of_the_hints_is_no_damage() {
+    for content in [&[][..], &[0; 120], &hinted_disk(9, 1).bytes(NAME)] {
+        let disk = hinted_disk(1, 1);
+        disk.put(NAME, content);
+        let report = check_files(disk.directory(), false).unwrap();
+        assert!(report.is_sound(), "{report}");
+    }
+}
+
+#[test]
+fn an_idle_node_replaces_a_damaged_hints_file() {
+    let disk = hinted_disk(1, 1);
+    disk.put(NAME, &[0xff; 120]);
+    let mut storage = must_open(&disk, 2);
+    storage.maintain(true).unwrap();
+    storage.close().unwrap();
+    let report = check_files(disk.directory(), false).unwrap();
+    assert!(report.is_sound(), "{report}");
+}

@@ -6,6 +6,7 @@ mod damage;
 mod directory;
 mod erasure;
 mod full;
+mod gap;
 mod helpers;
 mod hints;
 mod model;

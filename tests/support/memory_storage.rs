@@ -335,6 +335,9 @@ impl Storage for MemoryStorage {
 }
 
 impl NodeStorage for MemoryStorage {
+    /// It drops only entries that a snapshot covers.
+    fn set_applied(&mut self, _index: Index) {}
+
     fn log_bytes_after(&self, covered: Index) -> u64 {
         let waste = self.faults.waste.load(Ordering::SeqCst) * (self.last_index().0 - covered.0);
         self.written.bytes_between(covered, self.last_index()) + waste

@@ -32,6 +32,9 @@ pub struct Faults {
     pub sync_error_at: Option<u64>,
     /// Bytes that may still be allocated. Files that are removed give theirs back.
     pub free_bytes: Option<usize>,
+    /// Whether the disk tells the storage its `free_bytes`. Only then does a follower drop its log for a snapshot,
+    /// which the simulator's checks of durable entries do not expect.
+    pub reports_space: bool,
 }
 
 /// How many bytes of a torn block are new.

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::io;
 
+use keva::raft::storage::DiskSpace;
 use keva::raft::storage::Wake;
 use keva::storage::region::Writer;
 use keva::storage::{Directory, DiskChange, Helper, Region, Unreadable};
@@ -67,6 +68,16 @@ impl Directory for SimDirectory {
 
     fn list(&self) -> io::Result<Vec<String>> {
         Ok(self.0.names())
+    }
+
+    fn space(&self) -> Option<DiskSpace> {
+        let faults = &self.0.state().faults;
+        if !faults.reports_space {
+            return None;
+        }
+        let free_bytes = faults.free_bytes? as u64;
+        let used_bytes: usize = self.0.names().iter().map(|name| self.0.len_of(name)).sum();
+        Some(DiskSpace { bytes: used_bytes as u64 + free_bytes, free_bytes })
     }
 
     fn create(&mut self, name: &str, size: usize) -> io::Result<SimRegion> {

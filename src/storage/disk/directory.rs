@@ -120,7 +120,7 @@ pub trait Directory: Clone + 'static {
         Duration::ZERO
     }
 
-    /// The size and free space of the disk. `None` on a simulated disk.
+    /// The size and free space of the disk. `None` if they are unknown.
     fn space(&self) -> Option<DiskSpace> {
         None
     }

@@ -380,7 +380,7 @@ impl<D: Directory> Log<D> {
         if clean == 0 { None } else { Some(self.segments.len() - clean) }
     }
 
-    /// Like [`Log::compact_to`], for the first `count` segments, which a snapshot of `snapshot_bytes` covers.
+    /// Like [`Log::compact_to`], for the first `count` segments, which a snapshot of `snapshot_bytes` replaces.
     pub(crate) fn drop_first(&mut self, count: usize, snapshot_bytes: u64) -> Result<(), StorageError> {
         let dropped = self.remove_first(count);
         self.spare.retire(dropped, snapshot_bytes)
@@ -393,13 +393,18 @@ impl<D: Directory> Log<D> {
         snapshot: SnapshotMeta,
         needed_bytes: u64,
     ) -> Result<(), StorageError> {
-        let closed = &self.segments[..self.segments.len() - 1];
-        let count = closed.partition_point(|segment| segment.next_index() <= snapshot.last.index.next());
-        let margin_bytes: u64 = closed[..count].iter().map(|segment| segment.file.size() as u64).sum();
+        let (count, margin_bytes) = self.segments_up_to(snapshot.last.index);
         if margin_bytes <= needed_bytes {
             return Ok(());
         }
         self.drop_first(count, snapshot.bytes)
+    }
+
+    /// How many closed segments have only entries up to `last`, and the size of their files in bytes.
+    pub(crate) fn segments_up_to(&self, last: Index) -> (usize, u64) {
+        let closed = &self.segments[..self.segments.len() - 1];
+        let count = closed.partition_point(|segment| segment.next_index() <= last.next());
+        (count, closed[..count].iter().map(|segment| segment.file.size() as u64).sum())
     }
 
     /// Removes and returns the segments before this position.

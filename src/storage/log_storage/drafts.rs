@@ -19,6 +19,9 @@ impl<D: Directory> LogStorage<D> {
         if !has_begun {
             has_begun = self.begin_draft_on_full_disk(last, bytes)?;
         }
+        if !has_begun && !self.log.has(last) && self.drop_applied_log(bytes)? {
+            has_begun = self.try_to_begin_draft(last, bytes)?;
+        }
         if has_begun {
             self.own_snapshot_failed = false;
             self.received_snapshot_failed = false;

@@ -47,6 +47,10 @@ impl<D: Directory> NodeStorage for LogStorage<D> {
         self.hints.next_commit = index;
     }
 
+    fn set_applied(&mut self, index: Index) {
+        self.applied_index = index;
+    }
+
     fn previous_rights(&self) -> Option<FileRights> {
         self.hints.previous_rights
     }

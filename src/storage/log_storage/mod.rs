@@ -2,13 +2,14 @@
 
 mod drafts;
 pub(crate) mod erasure;
+mod gap;
 mod maintenance;
 
 use std::time::Duration;
 
 use crate::raft::entry::Entry;
 use crate::raft::storage::{
-    Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError, StorageUse,
+    Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError, StorageUse, has_gap,
 };
 use crate::raft::types::{EntryId, HardState, Index, NodeId, ProcessId, Term};
 use crate::storage::disk::directory::{Directory, damaged};
@@ -61,6 +62,10 @@ pub struct LogStorage<D: Directory> {
     /// `hard_state` is newer than what was written to the file.
     hard_state_dirty: bool,
     hints: Hints<D>,
+    /// The last entry that the node has reported as applied.
+    applied_index: Index,
+    /// A copy of the last configuration entry that was dropped before a snapshot covered it: see [`gap`].
+    dropped_configuration: Option<Vec<u8>>,
     /// The periodic check of the stored files for damage.
     scrub: Scrub,
     /// The removal of forgotten values from the files.
@@ -127,6 +132,8 @@ impl<D: Directory> LogStorage<D> {
             hard_state: slot.state,
             hard_state_dirty: false,
             hints,
+            applied_index: Index(0),
+            dropped_configuration: None,
             scrub: Scrub::start(),
             erasure: Erasure::new(&names),
             set_aside: set_aside_names(&names),
@@ -169,6 +176,11 @@ impl<D: Directory> LogStorage<D> {
     /// [`lost_entry`](crate::raft::storage::lost_entry).
     pub(crate) fn lost_tail(&self) -> Option<StorageError> {
         self.hints.lost_tail(&self.log)
+    }
+
+    /// The message for the operator, if the hints file is damaged.
+    pub(crate) fn damaged_hints(&self) -> Option<String> {
+        self.hints.damage(&self.log)
     }
 
     /// Stops cleanly: makes everything durable and records that. The next start then knows that every entry
@@ -333,12 +345,16 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn configuration_index(&self, up_to: Index) -> Option<Index> {
-        self.log.configuration_index(up_to)
+        let dropped = || self.dropped_configuration().map(Entry::index);
+        self.log.configuration_index(up_to).or_else(dropped)
     }
 
     fn reserve(&mut self, bytes: usize, purpose: Purpose) -> Result<bool, StorageError> {
         self.try_write(|storage| {
             if purpose == Purpose::Growth && (storage.own_snapshot_failed || storage.has_lost_files()) {
+                return Ok(false);
+            }
+            if bytes > 0 && has_gap(storage) {
                 return Ok(false);
             }
             let is_reserved = storage.log.reserve(bytes, purpose)?;
@@ -367,6 +383,7 @@ impl<D: Directory> Storage for LogStorage<D> {
         self.log.spare.is_full()
             || self.own_snapshot_failed
             || self.received_snapshot_failed
+            || has_gap(self)
             || self.has_lost_files()
     }
 
@@ -429,6 +446,12 @@ impl<D: Directory> Storage for LogStorage<D> {
     }
 
     fn entry(&self, index: Index) -> Result<Entry<'_>, StorageError> {
+        if index <= self.log.start().index
+            && let Some(entry) = self.dropped_configuration()
+            && entry.index() == index
+        {
+            return Ok(entry);
+        }
         self.log.entry(index).map_err(|error| self.add_advice(error))
     }
 

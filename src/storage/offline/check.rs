@@ -353,6 +353,9 @@ fn describe_log<D: Directory>(storage: &LogStorage<D>, recovery: &RecoveryReport
         report.facts.push(format!("log: entries {first} to {last}, the last one of term {term}"));
     }
 
+    if let Some(damage) = storage.damaged_hints() {
+        report.add_problem(damage);
+    }
     if let Some(damage) = storage.lost_tail() {
         report.add_problem(damage.to_string());
     } else if let Some(torn) = &recovery.torn {

@@ -206,6 +206,11 @@ impl<D: Directory> Snapshots<D> {
         Ok(true)
     }
 
+    /// The size of the file that is kept for the next snapshot, in bytes.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        self.reserve.as_ref().map_or(0, |reserve| reserve.size as u64)
+    }
+
     /// A temporary name that is not in use.
     fn free_name(&self) -> String {
         let [first, second] = SNAPSHOT_TEMPORARIES;
