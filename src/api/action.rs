@@ -84,6 +84,8 @@ pub struct Submission {
     pub delivery: Delivery,
     /// What the response reveals, which decides the rights that the client needs.
     pub subject: Subject,
+    /// The stream that answers the client instead, if a listing turns out to exceed one page.
+    pub if_long: Option<Box<Action>>,
 }
 
 /// The three ways in which the server answers.
@@ -223,14 +225,22 @@ impl Action {
     #[must_use]
     pub fn stream(request: Request, timeout_ms: Option<u64>, stream: Stream) -> Action {
         let delivery = Delivery::Stream(Box::new(stream));
-        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request })
+        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None })
     }
 
     /// Submits `request`, and then waits for a change if the reply does not satisfy the client.
     #[must_use]
     pub fn wait(request: Request, timeout_ms: Option<u64>, wait: Wait) -> Action {
         let delivery = Delivery::Wait(Box::new(wait));
-        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request })
+        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None })
+    }
+
+    /// Makes `stream` answer the client instead, if this listing turns out to exceed one page.
+    pub(crate) fn or_if_long(mut self, stream: Option<Action>) -> Action {
+        if let Action::Submit(submission) = &mut self {
+            submission.if_long = stream.map(Box::new);
+        }
+        self
     }
 
     /// What the request changes.
@@ -283,7 +293,7 @@ impl Submission {
         responder: impl Responder + 'static,
     ) -> Submission {
         let delivery = Delivery::Once(Box::new(responder));
-        Submission { request, timeout_ms, delivery, subject: Subject::Request }
+        Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None }
     }
 
     /// Whether building the response reads many keys directly from the store, as it does for `/v1/services`.

@@ -58,8 +58,7 @@ pub use crate::server::client::pace::CLIENT_BYTES_PER_SECOND_MIN;
 pub use crate::server::node::{BUSY_REQUESTS_MIN, WATCH_READ_BARRIER_ELECTIONS};
 pub use crate::server::revocation::TOKENS_RENEWAL_MS;
 pub use crate::server::setup::{
-    COMMIT_NEWS_PAUSE_MS, DESCRIPTORS_RESERVED, FOUNDING_PAUSE_MS, KEYS_PER_TURN_MAX, LIST_PAUSE_TIMEOUTS,
-    LONE_PAUSE_MS,
+    COMMIT_NEWS_PAUSE_MS, DESCRIPTORS_RESERVED, KEYS_PER_TURN_MAX, LIST_PAUSE_TIMEOUTS, LONE_PAUSE_MS,
 };
 pub use crate::server::status_tracker::RECOVERY_PROGRESS_MS;
 pub use crate::server::system::clock::STANDSTILL_ECHO_MS;

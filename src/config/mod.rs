@@ -131,7 +131,7 @@ impl Settings {
         let (mut config, node) = if !arguments.join.is_empty() {
             to_join(arguments, file, identity)?
         } else if let Some(path) = &arguments.config_file {
-            let config = Config::with_secret(file, arguments.secret_file.as_deref())?;
+            let config = file.config.clone().with_secret(arguments.secret_file.as_deref())?;
             let node = config.founder(identity.as_deref());
             let node = node.map_err(|problem| format!("{}: {problem}", path.display()))?;
             (config, node)
@@ -164,12 +164,6 @@ impl Settings {
         if is_alone && Path::new(CONFIG_FILE_USUAL).exists() {
             hints.push("./keva.toml is not used: give --config-file keva.toml to use it".into());
         }
-        if is_alone && arguments.secret_file.is_some() {
-            hints.push(String::from(
-                "the secret is not used: without --join, this node serves only its own host, over http:// \
-                 and without tokens. For other hosts, restart it with --join and this host's name",
-            ));
-        }
         Ok(Settings { node, config, working_directory: arguments.working_directory.clone(), hints })
     }
 }
@@ -185,6 +179,7 @@ fn single_node(arguments: &NodeArguments, owner: Option<&str>) -> Result<(Config
     }
 
     let config = Config::one_node(owner.unwrap_or(IDENTITY_DEFAULT))?;
+    let config = config.with_secret(arguments.secret_file.as_deref())?;
     let node = config.nodes[0].clone();
     Ok((config, node))
 }
@@ -195,7 +190,7 @@ fn to_join(
     file: &ConfigFile,
     identity: Option<String>,
 ) -> Result<(Config, NodeConfig), String> {
-    let mut config = Config::with_secret(file, arguments.secret_file.as_deref())?;
+    let mut config = file.config.clone().with_secret(arguments.secret_file.as_deref())?;
     let identity = identity.unwrap_or_else(host_name);
     check_identity(&identity).map_err(|problem| format!("{problem} (--node-identity)"))?;
     let node = match config.nodes.iter().find(|node| node.identity == identity) {
@@ -232,24 +227,22 @@ impl Config {
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn from_files(config_file: Option<&Path>, secret_file: Option<&Path>) -> Result<Config, String> {
-        Config::with_secret(&ConfigFile::read(config_file)?, secret_file)
+        ConfigFile::read(config_file)?.config.with_secret(secret_file)
     }
 
-    fn with_secret(file: &ConfigFile, secret_file: Option<&Path>) -> Result<Config, String> {
-        let mut config = file.config.clone();
-
+    fn with_secret(mut self, secret_file: Option<&Path>) -> Result<Config, String> {
         if let Some(path) = secret_file {
-            if config.trusts_network {
+            if self.trusts_network {
                 let problem = "trusted_network is for clusters without a secret; delete it in keva.toml, or \
                                omit --secret-file";
                 return Err(problem.into());
             }
-            config.secret_file = Some(path.to_owned());
+            self.secret_file = Some(path.to_owned());
         }
-        if let Some(path) = &config.secret_file {
-            config.secrets = Keyring::read(path)?;
+        if let Some(path) = &self.secret_file {
+            self.secrets = Keyring::read(path)?;
         }
-        Ok(config)
+        Ok(self)
     }
 
     /// Finds the node with this identity, or with the host name, and checks that it can bootstrap the
@@ -293,12 +286,17 @@ impl Config {
         ))
     }
 
-    /// Whether this node requires clients to authenticate.
+    /// Whether the nodes require clients to authenticate. The address on which a node listens does not matter: every
+    /// user of a host, and every client of a proxy there, reaches its loopback address.
     #[must_use]
-    pub fn guards(&self, node: &NodeConfig) -> bool {
+    pub fn checks_tokens(&self) -> bool {
         let has_rules = !self.access.tokens.is_empty() || self.access.anonymous.is_some();
-        let is_exposed = node.is_open_to_clients() && !self.trusts_network;
-        has_rules || is_exposed
+        has_rules || !self.secrets.is_empty()
+    }
+
+    /// Whether all nodes of a new cluster are processes of this host.
+    pub(crate) fn is_one_host(&self) -> bool {
+        self.contacts.is_empty() && self.nodes.iter().all(NodeConfig::is_loopback)
     }
 
     /// How clients verify the nodes.
@@ -330,7 +328,7 @@ impl Config {
                  keva.secret; or write trusted_network = true in that file"
             ));
         }
-        if self.guards(node) && is_unprotected {
+        if self.checks_tokens() && is_unprotected {
             return Err(format!(
                 "node {identity} asks for tokens, but any user of this host could join the cluster at its \
                  keva_port and get all rights; run keva secret keva.secret, and write secret_file = \
@@ -339,7 +337,7 @@ impl Config {
         }
 
         let lacks_tls = !self.access.allows_plain_http && !self.offers_tls();
-        let takes_remote_tokens = self.guards(node) && node.is_open_to_clients();
+        let takes_remote_tokens = self.checks_tokens() && node.is_open_to_clients();
         if takes_remote_tokens && lacks_tls {
             let reason = if cfg!(feature = "tls") {
                 "there is neither a secret nor a certificate for TLS"

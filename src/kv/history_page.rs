@@ -43,6 +43,8 @@ pub struct HistoryQuery {
     pub limit: usize,
     /// Whether the replaced values are sent too. They then count towards the size of the page.
     pub with_values: bool,
+    /// Values that were replaced or deleted up to this revision count as not kept. Their changes are still listed.
+    pub hidden_until: Index,
 }
 
 /// Changes, newest first.
@@ -146,9 +148,10 @@ impl HistoryPage {
 
 impl Store {
     /// The item that the key had at a revision, if that is known and kept. If the same value was written several times
-    /// in a row, the item may show the revision and the attribution of the first of those writes.
+    /// in a row, the item may show the revision and the attribution of the first of those writes. For `hidden_until`, see
+    /// [`HistoryQuery::hidden_until`].
     #[must_use]
-    pub fn item_at(&self, key: &str, revision: Index) -> Option<Item> {
+    pub fn item_at(&self, key: &str, revision: Index, hidden_until: Index) -> Option<Item> {
         if revision > self.applied_index {
             return None;
         }
@@ -156,19 +159,20 @@ impl Store {
         let first_later_change =
             self.versions.positions_of(key).find(|position| position.revision > revision);
         let item = match first_later_change {
-            Some(position) => self.replaced_item(key, self.versions.at(position))?,
+            Some(position) => self.replaced_item(key, self.versions.at(position), hidden_until)?,
             None => self.items.get(key)?,
         };
         // The versions in between may have been dropped.
         if item.revision <= revision { Some(item) } else { None }
     }
 
-    /// The item that a version of this key has replaced, if it is kept.
-    fn replaced_item(&self, key: &str, version: StoredVersion<'_>) -> Option<Item> {
+    /// The item that a version of this key has replaced, if it is kept and not hidden.
+    fn replaced_item(&self, key: &str, version: StoredVersion<'_>, hidden_until: Index) -> Option<Item> {
         let item = version.kept()?;
         if version.kind() != VersionKind::Repeat {
-            return Some(item);
+            return if version.position().revision > hidden_until { Some(item) } else { None };
         }
+        // The key still has this value, so it is never hidden.
         let Item { value, content_type, .. } = self.items.get(key)?;
         Some(Item { value, content_type, ..item })
     }
@@ -177,9 +181,10 @@ impl Store {
     #[must_use]
     pub fn changes_page(&self, query: &HistoryQuery) -> HistoryPage {
         let Some(positions) = query.positions() else { return HistoryPage::default() };
+        let listed = |version| self.listed_change(version, query.hidden_until);
         let mut page = match &query.scope {
             HistoryScope::Key(key) => {
-                let mut changes = self.changes_of(key);
+                let mut changes = self.changes_of(key, query.hidden_until);
                 changes.retain(|change| positions.contains(&change.position));
                 HistoryPage::of(changes.into_iter().map(|change| (change.position, Some(change))), query)
             }
@@ -187,16 +192,13 @@ impl Store {
                 let found = prefixes.iter().flat_map(|prefix| self.versions.with_prefix(prefix, None));
                 let sorted: BTreeSet<Position> = found.map(|(_, position)| position).collect();
                 let versions = sorted.range(positions).rev().map(|position| self.versions.at(*position));
-                HistoryPage::of(
-                    versions.map(|version| (version.position(), Some(self.listed_change(version)))),
-                    query,
-                )
+                HistoryPage::of(versions.map(|version| (version.position(), Some(listed(version)))), query)
             }
             HistoryScope::Prefixes(prefixes) => {
                 let candidates = self.versions.within(positions).map(|version| {
                     let key = version.key();
                     let is_wanted = prefixes.iter().any(|prefix| key.starts_with(prefix.as_bytes()));
-                    let change = if is_wanted { Some(self.listed_change(version)) } else { None };
+                    let change = if is_wanted { Some(listed(version)) } else { None };
                     (version.position(), change)
                 });
                 HistoryPage::of(candidates, query)
@@ -227,10 +229,11 @@ impl Store {
     }
 
     /// All that is known of a key's changes, newest first.
-    fn changes_of(&self, key: &str) -> Vec<ListedChange> {
+    fn changes_of(&self, key: &str, hidden_until: Index) -> Vec<ListedChange> {
         let versions = || self.versions.positions_of(key).map(|position| self.versions.at(position));
-        let mut changes: Vec<ListedChange> = versions().map(|version| self.listed_change(version)).collect();
-        let replaced = versions().filter_map(|version| self.replaced_item(key, version));
+        let mut changes: Vec<ListedChange> =
+            versions().map(|version| self.listed_change(version, hidden_until)).collect();
+        let replaced = versions().filter_map(|version| self.replaced_item(key, version, hidden_until));
         changes.extend(replaced.map(|item| ListedChange::of_item(key, &item, false)));
         changes.extend(self.items.get(key).map(|item| ListedChange::of_item(key, &item, true)));
 
@@ -240,21 +243,25 @@ impl Store {
         changes
     }
 
-    fn listed_change(&self, version: StoredVersion<'_>) -> ListedChange {
+    fn listed_change(&self, version: StoredVersion<'_>, hidden_until: Index) -> ListedChange {
         let Version { key, position, attribution, mut size, mut before } = version.unpack();
+        let revision = position.revision;
         if version.kind() == VersionKind::Repeat
-            && let Some(item) = self.replaced_item(&key, version)
+            && let Some(item) = self.replaced_item(&key, version, hidden_until)
         {
             size = Some(item.size());
             before = Before::Kept(item);
+        } else if revision <= hidden_until
+            && let Before::Kept(item) = &before
+        {
+            before = Before::NotKept(item.revision);
         }
-        let revision = position.revision;
 
         let current = self.items.get(&key).map(|item| item.revision);
         let left_behind = if size.is_some() { Some(revision) } else { None };
         let is_newest = self.versions.positions_of(&key).next_back() == Some(position);
         let is_latest = is_newest && current == left_behind;
-        let is_kept = self.item_at(&key, revision).is_some();
+        let is_kept = self.item_at(&key, revision, hidden_until).is_some();
         ListedChange {
             key,
             position,

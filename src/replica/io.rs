@@ -65,6 +65,8 @@ pub enum Request {
         key: String,
         /// The revision.
         revision: Index,
+        /// See [`HistoryQuery::hidden_until`].
+        hidden_until: Index,
         /// How fresh the answer must be.
         consistency: Consistency,
     },

@@ -134,7 +134,9 @@ impl<S: NodeStorage> Replica<S> {
             Request::ReadAt { .. } | Request::History { .. } if self.level() < HISTORY_LEVEL => {
                 (Outcome::UpgradeNeeded, 0)
             }
-            Request::ReadAt { key, revision, .. } => value_reply(self.store.item_at(&key, revision)),
+            Request::ReadAt { key, revision, hidden_until, .. } => {
+                value_reply(self.store.item_at(&key, revision, hidden_until))
+            }
             Request::History { query, .. } => self.read_history(&query),
             Request::TransferLeader { to } => {
                 self.await_transfer(read.ticket, to, read.deadline);

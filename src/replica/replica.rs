@@ -148,7 +148,7 @@ impl<S: NodeStorage> Replica<S> {
 
         let store = restore(&storage)?;
 
-        let Config { id, seed, election_timeout_ms, .. } = config.raft;
+        let Config { id, seed, election_timeout_ms, is_founding_unanimous, .. } = config.raft;
         let before_first = before_first_context(seed);
         let mut raft = Raft::new(config.raft, storage, now)?;
 
@@ -177,7 +177,7 @@ impl<S: NodeStorage> Replica<S> {
             cluster_requests: ClusterRequests::default(),
             is_removed: raft.storage().is_removed(),
             levels: Levels::new(config.bootstrap.own.level_max),
-            bootstrap: Bootstrap::new(config.bootstrap, config.digest, now),
+            bootstrap: Bootstrap::new(config.bootstrap, config.digest, is_founding_unanimous, now),
             membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
             wall_clock_s: 0,

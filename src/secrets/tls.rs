@@ -180,8 +180,7 @@ fn advice_for(reason: Option<&Error>, pins: &[Pin]) -> Option<&'static str> {
         Error::InvalidCertificate(_) if !pins.is_empty() => Some(UPDATE_PINS),
         Error::InvalidCertificate(reason) => Some(advice_without_pins(reason)),
         Error::InvalidMessage(_) => Some(
-            "it may speak http:// only, as a node does that was started with neither --join nor \
-                 --config-file; or this is its keva_port, or another program",
+            "it may speak http:// only, as a node without a secret does; or this is its keva_port, or another program",
         ),
         _ => None,
     }

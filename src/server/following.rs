@@ -93,9 +93,11 @@ impl<S: NodeStorage> Node<S> {
             ..self.subscriber(ticket)
         };
         let prefix = &subscription.range.prefix;
-        if grant.may_see_history(prefix).is_err() {
-            subscriber.readable_since = self.replica.readable_since(grant.stored_name(), prefix);
-        }
+        subscriber.readable_since = if grant.may_see_history(prefix).is_ok() {
+            self.context.access.hidden_until(&grant, prefix)
+        } else {
+            self.replica.readable_since(grant.stored_name(), prefix)
+        };
         self.follow(subscriber, ticket, subscription);
         Ok(())
     }

@@ -65,7 +65,10 @@ impl<S: NodeStorage> Node<S> {
             caller.needs_only_reply = false;
             caller.later_bytes = JUDGED_BYTES_MAX;
         }
-        let Submission { mut request, mut delivery, .. } = submission;
+        let Submission { mut request, mut delivery, if_long, .. } = submission;
+        if if_long.is_some() {
+            self.clients.waiting.get_mut(&ticket).expect("the request is pending").if_long = if_long;
+        }
         if let Request::Write(write) = &mut request {
             let writer = self.replica.store().writers().named(self.clients.waiting[&ticket].writer());
             // The leader sets the time.
@@ -150,6 +153,9 @@ impl<S: NodeStorage> Node<S> {
 
         // The connection may have closed in this turn.
         let Some(delivery) = self.clients.take_delivery(ticket) else { return };
+        if let Some(stream) = self.take_stream_if_long(&reply) {
+            return self.start_request(ticket, *stream);
+        }
         if let Err(problem) = self.make_room_for(ticket, &reply.outcome) {
             return self.refuse(ticket, problem);
         }
@@ -160,6 +166,16 @@ impl<S: NodeStorage> Node<S> {
             _ if is_failure(&reply.outcome) => self.refuse(ticket, failure(&reply.outcome, self)),
             Delivery::Stream(stream) => self.begin_stream(ticket, *stream),
             Delivery::Wait(wait) => self.begin_wait(wait, reply),
+        }
+    }
+
+    /// The stream that replaces a page which lacks keys, if the client has asked for all of them.
+    fn take_stream_if_long(&mut self, reply: &Reply) -> Option<Box<Action>> {
+        match &reply.outcome {
+            Outcome::Page(page) if page.has_more => {
+                self.clients.waiting.get_mut(&reply.ticket)?.if_long.take()
+            }
+            _ => None,
         }
     }
 

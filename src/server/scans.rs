@@ -1,4 +1,4 @@
-//! Streams keys as they were at one revision: a backup, and the listings of `?limit=all`.
+//! Streams keys as they were at one revision: a backup, and the listings that are not read in pages.
 //!
 //! The next piece of a stream is produced when its client has read the previous one.
 
@@ -137,7 +137,7 @@ impl Scans {
         self.check_running()?;
         if self.listings() >= LISTINGS_MAX {
             let detail = format!(
-                "this node is sending {LISTINGS_MAX} listings with limit=all already; try again, use another \
+                "this node is sending {LISTINGS_MAX} long listings already; try again, use another \
                  node, or read the keys in pages"
             );
             return Err(Problem::new(Status::SERVICE_UNAVAILABLE, "too-many-listings", detail));

@@ -31,11 +31,7 @@ pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
 pub const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
 pub const DESCRIPTORS_RESERVED: u64 = 128;
-/// Milliseconds that a majority of new nodes waits for the remaining nodes of keva.toml before it bootstraps a cluster.
-/// The wait matters because a host that boots later may have the data of an earlier cluster. If all nodes are on one
-/// host, they wait only for an election timeout.
-pub const FOUNDING_PAUSE_MS: u64 = 30_000;
-/// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only node in its keva.toml and other
+/// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only voter in its keva.toml and other
 /// hosts can reach it. The node may be a member that has lost its data, and the wait lets its former peers connect to
 /// it first.
 pub const LONE_PAUSE_MS: u64 = 2_000;
@@ -135,7 +131,7 @@ impl<S> NodeSetup<'_, S> {
                 seed: self.seed,
                 commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
-                is_founding_unanimous: !self.config.contacts.is_empty(),
+                is_founding_unanimous: !self.config.is_one_host(),
             },
             bootstrap: self.bootstrap_config(),
             digest: self.digest(),
@@ -163,16 +159,12 @@ impl<S> NodeSetup<'_, S> {
             return LONE_PAUSE_MS.max(LIST_PAUSE_TIMEOUTS * self.node.wait_time_ms);
         }
 
-        let is_one_host = self.config.nodes.iter().all(NodeConfig::is_loopback);
-        let is_alone = self.config.nodes.len() == 1;
-        if is_one_host && is_alone {
-            0
-        } else if is_one_host {
-            self.node.wait_time_ms
-        } else if is_alone {
+        if !self.config.is_one_host() {
             LONE_PAUSE_MS
+        } else if self.config.nodes.len() > 1 {
+            self.node.wait_time_ms
         } else {
-            FOUNDING_PAUSE_MS
+            0
         }
     }
 
@@ -245,7 +237,7 @@ impl<S> NodeSetup<'_, S> {
     }
 
     fn access(&self) -> Access {
-        if !self.config.guards(self.node) {
+        if !self.config.checks_tokens() {
             return Access::default();
         }
 

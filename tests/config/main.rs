@@ -423,18 +423,28 @@ fn open_nodes_need_a_secret() {
         "node host1 asks for tokens, but any user of this host could join",
     );
     refused(&top("secret_file = 'other.secret'"), "other.secret: cannot read the secret");
-    let guards = |settings: &Settings| settings.config.guards(&settings.node);
+    let guards = |settings: &Settings| settings.config.checks_tokens();
     let trusting = settings(&top("trusted_network = true")).expect("the operator says so");
     assert!(!guards(&trusting) && trusting.config.secrets.is_empty());
     let local = settings(&|text| top("secret_file = 'keva.secret'")(locally(text))).expect("it has a secret");
     assert!(
-        !guards(&local) && !local.config.secrets.is_empty() && local.hints.is_empty(),
+        guards(&local) && !local.config.secrets.is_empty() && local.hints.is_empty(),
         "{:?}",
         local.hints
     );
     let plain = "secret_file = 'keva.secret'\naccess.plain_http = true";
     let open = settings(&top(plain)).expect("it has a secret");
     assert!(guards(&open));
+}
+
+#[test]
+fn a_single_node_uses_the_secret_that_it_is_given() {
+    let scratch = tempfile::tempdir().expect("there is space");
+    let secret = scratch.path().join("keva.secret");
+    Keyring::write_new(&secret, false).expect("there is space");
+    let Arguments { node: alone, .. } = Arguments::read(["keva".into()]).expect("nothing is asked for");
+    let arguments = NodeArguments { secret_file: Some(secret), ..alone };
+    assert!(Settings::from_arguments(&arguments, None).expect("it is valid").config.checks_tokens());
 }
 
 /// The settings of host1: from a file, if there is one, with keva.secret beside it, and with these hosts to join.

@@ -229,10 +229,9 @@ case_a_node_that_was_started_before_keva_init() {
 case_a_test_node_is_secured() {
     hosts raspberrypi
     on host1 keva secret keva.secret
-    start_on host1 keva --secret-file keva.secret
+    start_on host1 keva
     on host1 keva put trial kept
-    grep 'the secret is not used' host1/log
-    [[ $(on host1 keva access add root --secret-file keva.secret 2>&1 || true) == *'neither --join nor'* ]]
+    [[ $(on host1 keva access add root --secret-file keva.secret 2>&1 || true) == *'a node without a secret'* ]]
     stop_on host1
 
     start_on host1 keva --join host1 --secret-file keva.secret

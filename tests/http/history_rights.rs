@@ -1,5 +1,6 @@
 //! A token sees no version, writer or deleted key outside its right to write. A forgotten value is gone for all.
 
+use keva::config::Rights;
 use serde_json::json;
 
 use crate::callers::{
@@ -8,6 +9,9 @@ use crate::callers::{
 };
 use crate::rights::rights;
 use support::http::Client;
+
+/// A token that the cluster stores, and that is younger than some values.
+const LATER: Caller = Caller("later");
 
 /// Revision 2 creates three keys below different rights, and revision 3 deletes them.
 fn with_deleted_keys(mut client: Client) -> Client {
@@ -263,4 +267,52 @@ fn a_retry_gets_no_forgotten_value_and_is_not_executed() {
         json!([{"get": "app/db", "forgotten": true}, {"add": "app/runs", "value": 1}])
     );
     assert_eq!(ADMIN.get(&mut client, "key/app/runs").text(), "1");
+}
+
+/// Stores a token that may write `app/`, after `app/password` was written at revision 2 and deleted at 3.
+fn with_later_token(anonymous: Option<Rights>) -> Client {
+    let mut client = guarded(anonymous);
+    WEB.write(&mut client, "PUT key/app/password", "secret");
+    WEB.write(&mut client, "DELETE key/app/password", "");
+    let token = json!({"sha256": LATER.hash().to_string(), "write": ["app/"]});
+    ADMIN.write(&mut client, "PUT /v1/access/later", &token.to_string());
+    client
+}
+
+/// With `null` as the previous value, an undo would delete the key.
+#[test]
+fn a_value_from_before_a_token_is_not_kept_for_it() {
+    let mut client = with_later_token(None);
+    for target in ["key/app/password?history&values", "keys?history&values"] {
+        let history = LATER.json(&mut client, target);
+        let expected = json!([[3, null, {"revision": 2, "kept": false}], [2, false, null]]);
+        assert_eq!(columns(&history["changes"], &["revision", "kept", "previous"]), expected, "{target}");
+    }
+    assert_eq!(LATER.get(&mut client, "key/app/password?rev=2").problem(), (410, "version-gone".into()));
+}
+
+#[test]
+fn a_stored_root_token_sees_older_values() {
+    let mut client = with_later_token(None);
+    let new_root = Caller("new-root");
+    let token = json!({"sha256": new_root.hash().to_string()});
+    ADMIN.write(&mut client, "PUT /v1/access/root?replace", &token.to_string());
+    assert_eq!(new_root.get(&mut client, "key/app/password?rev=2").text(), "secret");
+}
+
+#[test]
+fn a_token_sees_the_older_values_that_need_no_token() {
+    let mut client = with_later_token(Some(rights(&[], &["app/"])));
+    assert_eq!(LATER.get(&mut client, "key/app/password?rev=2").text(), "secret");
+}
+
+#[test]
+fn a_token_sees_an_older_value_that_was_only_written_again() {
+    let mut client = guarded(None);
+    for _ in 0..2 {
+        WEB.write(&mut client, "PUT key/app/colour", "blue");
+    }
+    let token = json!({"sha256": LATER.hash().to_string(), "write": ["app/"]});
+    ADMIN.write(&mut client, "PUT /v1/access/later", &token.to_string());
+    assert_eq!(LATER.get(&mut client, "key/app/colour?rev=2").text(), "blue");
 }

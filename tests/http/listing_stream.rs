@@ -1,4 +1,4 @@
-//! `?limit=all`: any number of keys in one response, at one revision.
+//! `?limit=all`, and text without a limit: any number of keys in one response, at one revision.
 
 use keva::replica::io::ScanId;
 use keva::server::scans::LISTINGS_MAX;
@@ -76,15 +76,85 @@ fn a_stream_has_the_keys_of_a_page() {
     assert_eq!(client.metric("keva_listings"), 0.0);
 }
 
-#[test]
-fn a_stream_has_more_keys_than_a_page() {
+/// A node with three pages of keys, and their listing as text.
+fn with_three_pages() -> (Client, String) {
     let mut client = unguarded();
     let keys: Vec<String> = (0..3_000).map(|number| format!("{number:04}")).collect();
     for batch in keys.chunks(1_000) {
         let puts: Vec<Value> = batch.iter().map(|key| json!({"put": key, "value": ""})).collect();
         ANYONE.write(&mut client, "POST txn", &json!({"then": puts}).to_string());
     }
-    assert_eq!(list(&mut client, ANYONE, "", "").text(), keys.join("\n") + "\n");
+    (client, keys.join("\n") + "\n")
+}
+
+#[test]
+fn a_stream_has_more_keys_than_a_page() {
+    let (mut client, all) = with_three_pages();
+    assert_eq!(list(&mut client, ANYONE, "", "").text(), all);
+}
+
+#[test]
+fn text_without_a_limit_has_all_keys() {
+    let (mut client, all) = with_three_pages();
+    for query in ["", "consistency=stale", "start=0&end=3", "wait=1m&since=1"] {
+        let pipe = ANYONE.open(&mut client, &format!("GET keys?{query}"), "", "");
+        client.pass(1);
+        let listing = answer(&pipe).expect("the response is complete");
+        assert_eq!(listing.text(), all, "{query}");
+        assert_eq!(listing.header("Keva-Next"), None);
+    }
+}
+
+#[test]
+fn no_request_is_executed_after_text_that_becomes_a_stream() {
+    let (mut client, all) = with_three_pages();
+    let pipe =
+        client.open(&(ANYONE.request("GET keys", "", "") + &ANYONE.request("DELETE keys?all", "", "")));
+    client.pass(1);
+    let listing = answer(&pipe).expect("the response is complete");
+    assert_eq!(listing.header("Connection"), Some("close"));
+    assert_eq!(listing.text(), all);
+    assert_eq!(ANYONE.get(&mut client, "keys?count").text(), "3000\n");
+}
+
+#[test]
+fn a_limit_or_an_empty_cursor_asks_for_one_page() {
+    let (mut client, _) = with_three_pages();
+    for query in ["limit=1000", "after=", "contains=&limit=1000", "history&after="] {
+        let page = ANYONE.get(&mut client, &format!("keys?{query}"));
+        assert_eq!(page.text().lines().count(), 1_000, "{query}");
+        assert!(page.header("Keva-Next").is_some(), "{query}");
+    }
+}
+
+#[test]
+fn long_text_that_cannot_be_streamed_is_refused() {
+    let (mut client, _) = with_three_pages();
+    let mut requests = vec![String::from("GET /v1/storage/keys HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")];
+    for query in ["contains=", "folders", "history"] {
+        requests.push(ANYONE.request(&format!("GET keys?{query}"), "", ""));
+    }
+    for request in requests {
+        let refusal = client.ask(&request);
+        assert_eq!(refusal.problem(), (400, "bad-parameter".into()), "{request}");
+        assert!(refusal.text().contains("limit=1000"), "{}", refusal.text());
+    }
+}
+
+/// Python's `splitlines`, and so httpx, also end a line at these characters.
+#[test]
+fn a_line_of_json_has_no_other_line_separator() {
+    let mut client = unguarded();
+    let separators = ['\u{85}', '\u{2028}', '\u{2029}'];
+    let text = String::from_iter(separators);
+    ANYONE.write(&mut client, "POST txn", &json!({"then": [{"put": text, "value": text}]}).to_string());
+
+    let listing = list(&mut client, ANYONE, "values", "");
+    assert_eq!(objects(&listing)[0]["value"], text);
+    let watch = ANYONE.watch(&mut client, "keys?watch&since=0").output();
+    for stream in [listing.text(), watch] {
+        assert!(stream.contains("\\u2028") && !stream.contains(separators), "{stream}");
+    }
 }
 
 #[test]

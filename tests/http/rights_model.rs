@@ -1,6 +1,6 @@
 //! A model of what a token may see, from the manual. Rights come and go at random, while keys change and the node restarts.
 //!
-//! - A token that may write a key sees all its values.
+//! - A token that may write a key sees the values that it has had since the token was added.
 //! - A token that may only read it sees the current value, and can watch the changes since it got that right.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,13 +64,21 @@ struct Version {
     key: &'static str,
     text: String,
     revision: u64,
-    is_current: bool,
+    /// The revision that has replaced or deleted it.
+    ended_at: Option<u64>,
+}
+
+impl Version {
+    fn is_current(&self) -> bool {
+        self.ended_at.is_none()
+    }
 }
 
 #[derive(Default, Debug)]
 struct Token {
     read: Vec<&'static str>,
     write: Vec<&'static str>,
+    added_at: u64,
     changed_at: u64,
     /// For each key that it may read: the revision since which it has had that right without a gap.
     reads_since: BTreeMap<&'static str, u64>,
@@ -87,7 +95,11 @@ impl Token {
 
     fn may_see(&self, version: &Version) -> bool {
         let Some(&since) = self.reads_since.get(version.key) else { return false };
-        version.is_current || version.revision > since || self.may_write(version.key)
+        version.is_current() || version.revision > since || self.may_see_in_history(version)
+    }
+
+    fn may_see_in_history(&self, version: &Version) -> bool {
+        self.may_write(version.key) && version.ended_at.is_none_or(|end| end > self.added_at)
     }
 }
 
@@ -117,14 +129,14 @@ impl Model {
             }
             Step::Put(key) | Step::Delete(key) if self.changes.get(key) == Some(&CHANGES_PER_KEY_MAX) => {}
             Step::Put(key) => {
-                self.replace(key);
                 let text = format!("value-{}-", self.versions.len());
                 let revision = ADMIN.write(client, &format!("PUT key/{key}"), &text);
-                self.versions.push(Version { key, text, revision, is_current: true });
+                self.replace(key, revision);
+                self.versions.push(Version { key, text, revision, ended_at: None });
             }
             Step::Delete(key) => {
-                self.replace(key);
-                ADMIN.write(client, &format!("DELETE key/{key}"), "");
+                let revision = ADMIN.write(client, &format!("DELETE key/{key}"), "");
+                self.replace(key, revision);
             }
             Step::Restart { from_snapshot, read } => {
                 let tokens = [(ADMIN, Rights::all()), (TOKENS[FILE_TOKEN], rights(&read, &[]))];
@@ -144,18 +156,19 @@ impl Model {
         write: Vec<&'static str>,
         changed_at: u64,
     ) {
-        let before = self.tokens[number].take().unwrap_or_default();
-        let mut token = Token { read, write, changed_at, reads_since: BTreeMap::new() };
+        let before = self.tokens[number].take().unwrap_or(Token { added_at: changed_at, ..Token::default() });
+        let mut token =
+            Token { read, write, added_at: before.added_at, changed_at, reads_since: BTreeMap::new() };
         let readable = KEYS.into_iter().filter(|key| token.may_read(key));
         token.reads_since =
             readable.map(|key| (key, *before.reads_since.get(key).unwrap_or(&changed_at))).collect();
         self.tokens[number] = Some(token);
     }
 
-    fn replace(&mut self, key: &'static str) {
+    fn replace(&mut self, key: &'static str, revision: u64) {
         *self.changes.entry(key).or_default() += 1;
         for version in self.versions.iter_mut().filter(|version| version.key == key) {
-            version.is_current = false;
+            version.ended_at.get_or_insert(revision);
         }
     }
 
@@ -183,10 +196,8 @@ impl Model {
             client.hang_up(&watch);
             for event in events(&watch).iter().filter(|event| event["event"] == "delete") {
                 let key = event["key"].as_str().unwrap();
-                assert!(
-                    token.may_write(key) || event["revision"].as_u64().unwrap() > token.reads_since[key],
-                    "{event}"
-                );
+                let hidden_until = if token.may_write(key) { token.added_at } else { token.reads_since[key] };
+                assert!(event["revision"].as_u64().unwrap() > hidden_until, "{event}");
             }
         }
     }
@@ -200,7 +211,7 @@ impl Model {
 
         for key in KEYS {
             let current =
-                self.texts(|version| version.key == key && version.is_current && token.may_read(key));
+                self.texts(|version| version.key == key && version.is_current() && token.may_read(key));
             assert_eq!(shown(format!("key/{key}")), current, "the value of {key}");
             assert!(
                 shown(format!("key/{key}?wait=1m&since={since}")).is_subset(&current),
@@ -211,14 +222,14 @@ impl Model {
         }
         for version in &self.versions {
             let is_shown = !shown(format!("key/{}?rev={}", version.key, version.revision)).is_empty();
-            assert_eq!(is_shown, token.may_write(version.key), "{version:?}");
+            assert_eq!(is_shown, token.may_see_in_history(version), "{version:?}");
         }
-        let replaced = self.texts(|version| !version.is_current && token.may_write(version.key));
+        let replaced = self.texts(|version| !version.is_current() && token.may_see_in_history(version));
         assert_eq!(shown(String::from("keys?history&values")), replaced, "the history");
 
         for prefix in PREFIXES {
             let is_below = |version: &Version| version.key.starts_with(prefix) && token.may_read(prefix);
-            let current = self.texts(|version| is_below(version) && version.is_current);
+            let current = self.texts(|version| is_below(version) && version.is_current());
             assert_eq!(shown(format!("keys?prefix={prefix}&values")), current, "the keys of {prefix:?}");
 
             let watched = shown(format!("keys?prefix={prefix}&watch&since={since}"));

@@ -31,7 +31,7 @@ fn what_is_wrong_is_in_the_summary() {
         (healthy.clone(), "would survive the loss of 1 more node", true, None),
         (ReplicaStatus { is_full: true, ..healthy }, "writes do not", false, Some("disk of a")),
         (leaderless, "no leader", false, None),
-        (waiting, "waits up to 30 seconds for c", false, None),
+        (waiting, "waits for c", false, None),
         (refused, "this node has no cluster yet", false, Some("another node of this name is alive")),
         (
             ReplicaStatus { founding_obstacle: Some("waiting for c".into()), ..new },

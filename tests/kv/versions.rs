@@ -31,7 +31,7 @@ fn assert_quiet_key_can_be_undone(state: &Machine) {
     let last = versions.of("quiet").next_back().expect("its last version is kept");
     assert_eq!(&*last.attribution.writer, "culprit");
 
-    let item = state.store.item_at("quiet", Index(2)).expect("its value is kept");
+    let item = state.store.item_at("quiet", Index(2), Index(0)).expect("its value is kept");
     assert_eq!((&*item.value, item.content_type.as_deref()), (&b"precious"[..], Some("text/csv")));
 }
 
@@ -91,7 +91,14 @@ fn a_repeat_names_the_write_that_has_changed_the_value() {
         state.run_as("job", put("quiet", "wrong"));
     }
     let scope = HistoryScope::Key("quiet".into());
-    let query = HistoryQuery { scope, revision: None, after: None, limit: 1, with_values: true };
+    let query = HistoryQuery {
+        scope,
+        revision: None,
+        after: None,
+        limit: 1,
+        with_values: true,
+        hidden_until: Index(0),
+    };
     let page = state.store.changes_page(&query);
     let Some(Before::Kept(item)) = &page.changes[0].before else { panic!("{page:?}") };
     assert_eq!((&*item.value, item.revision), (&b"wrong"[..], Index(3)));
@@ -177,7 +184,7 @@ fn a_full_disk_keeps_the_last_versions() {
         state.run(Command::LimitVersions(VersionLimits { memory_bytes: None, disk_bytes: Some(64 << 10) }));
     let cost = VERSION_OVERHEAD_BYTES + (2 * "key/000".len() + "v".len()) as u64;
     assert_eq!(state.store.versions().count() as u64, VERSIONS_BYTES_ON_FULL_DISK / cost);
-    assert!(state.store.item_at("key/999", Index(1)).is_some());
+    assert!(state.store.item_at("key/999", Index(1), Index(0)).is_some());
 }
 
 #[test]
@@ -240,7 +247,14 @@ fn a_page_may_be_empty_before_the_end() {
     }
 
     let scope = HistoryScope::Prefixes(vec!["wanted".into()]);
-    let query = HistoryQuery { scope, revision: None, after: None, limit: 10, with_values: false };
+    let query = HistoryQuery {
+        scope,
+        revision: None,
+        after: None,
+        limit: 10,
+        with_values: false,
+        hidden_until: Index(0),
+    };
     let first = state.store.changes_page(&query);
     assert!(first.changes.is_empty() && first.next.is_some());
     let second = state.store.changes_page(&HistoryQuery { after: first.next, ..query.clone() });

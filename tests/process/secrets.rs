@@ -17,6 +17,8 @@ use support::launch;
 use support::workload::Writer;
 
 pub(crate) const SETTINGS: &str = "secret_file = 'keva.secret'\n";
+/// Gives all rights to clients without a token.
+const OPEN: &str = "[anonymous]\nwrite = ['']\n";
 
 fn keva(cluster: &Cluster, words: &[&str]) -> Output {
     let mut command = launch::keva();
@@ -45,10 +47,19 @@ fn guarded_node(settings: &str) -> (Cluster, String) {
     (cluster, token.to_owned())
 }
 
+#[test]
+fn a_node_with_a_secret_checks_tokens_on_a_loopback_address() {
+    let (cluster, token) = guarded_node("");
+    let status =
+        |headers: &[(&str, &str)]| cluster.client(0).ask("PUT", "/v1/storage/key/k", headers, b"v").status;
+    assert_eq!(status(&[]), 401);
+    assert_eq!(status(&[("Authorization", &format!("Bearer {token}"))]), 200);
+}
+
 // The secret is replaced by restarting one node after the other. Writers see no error.
 #[test]
 fn a_secret_is_replaced_under_load() {
-    let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
+    let mut cluster = cluster(&ClusterOptions::new(3).settings(&format!("{SETTINGS}{OPEN}")));
     let file = cluster.directory().join("keva.secret");
     let secret = || read(&file);
     let old = secret();
@@ -133,11 +144,11 @@ fn clients_outlive_a_secret() {
 // If a node has another secret or none, both sides log that.
 #[test]
 fn a_wrong_secret_is_reported() {
-    let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS));
+    let mut cluster = cluster(&ClusterOptions::new(3).settings(&format!("{SETTINGS}{OPEN}")));
     assert!(keva(&cluster, &["secret", "other.secret"]).status.success());
     for (settings, word) in [("secret_file = 'other.secret'\n", "has secret"), ("", "has no secret")] {
         stop(&mut cluster, 2);
-        change_config(&mut cluster, 2, SETTINGS, settings);
+        change_config(&mut cluster, 2, &format!("{SETTINGS}{OPEN}"), settings);
         let [offset, own_offset] = [0, 2].map(|node| cluster.node(node).log_length());
         cluster.node(2).start();
         wait_said(&mut cluster, 0, offset, &["WARN", word, "copy secret_file from one node"]);
@@ -164,7 +175,9 @@ fn flood(address: SocketAddr, bytes: &[u8], is_over: &AtomicBool, count: &Atomic
 // A flood of connections to both ports of the leader neither deposes it nor locks its followers out.
 #[test]
 fn a_flood_of_strangers_does_not_disturb() {
-    let mut cluster = cluster(&ClusterOptions::new(3).settings(SETTINGS).wait_time(LONG_WAIT_TIME).relayed());
+    let mut cluster = cluster(
+        &ClusterOptions::new(3).settings(&format!("{SETTINGS}{OPEN}")).wait_time(LONG_WAIT_TIME).relayed(),
+    );
     let leader = cluster.leader();
     let term = term(&cluster, leader);
     let opening = [b"KEVA\x05\0\x04\0\x38\0\0\0".as_slice(), &[0; 60]].concat();

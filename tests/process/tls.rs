@@ -25,7 +25,7 @@ const VALUE_BYTES: usize = 1 << 20;
 /// Starts a node with a secret, with these lines in `[limits]` and `[access]`, and with these extra files. Also writes
 /// `ca.pem`.
 fn start(limits: &str, access: &str, files: &[(&str, &str)]) -> Cluster {
-    let settings = format!("secret_file = 'keva.secret'\n[limits]\n{limits}");
+    let settings = format!("secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n[limits]\n{limits}");
     let mut cluster = Cluster::create(&ClusterOptions::new(1).settings(&settings));
     let directory = cluster.directory().to_owned();
     for (name, text) in [("keva.secret", SECRET)].iter().chain(files) {

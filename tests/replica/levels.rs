@@ -201,7 +201,14 @@ fn the_upgrade_of_an_earlier_process_means_level_3() {
 fn no_other_request_raises_the_level_to_3() {
     let (mut cluster, ids) = Cluster::of_three(7);
     let scope = HistoryScope::Key("k".into());
-    let query = HistoryQuery { scope, revision: None, after: None, limit: 1, with_values: false };
+    let query = HistoryQuery {
+        scope,
+        revision: None,
+        after: None,
+        limit: 1,
+        with_values: false,
+        hidden_until: Index(0),
+    };
     let requests = [
         write_of(renew("k", 100)),
         write_of(renew_prefix("k", 100)),
@@ -211,7 +218,12 @@ fn no_other_request_raises_the_level_to_3() {
         write_of(Command::Forget { key: "k".into(), condition: Condition::default() }),
         write_of(Command::ForgetPrefix { prefix: "k".into() }),
         write_of(Command::KeepVersions { bytes: 0 }),
-        Request::ReadAt { key: "k".into(), revision: Index(1), consistency: Consistency::Linearizable },
+        Request::ReadAt {
+            key: "k".into(),
+            revision: Index(1),
+            hidden_until: Index(0),
+            consistency: Consistency::Linearizable,
+        },
         Request::History { query: Box::new(query), consistency: Consistency::Linearizable },
     ];
     for expected in [(1, false), (2, true)] {

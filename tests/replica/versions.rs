@@ -29,7 +29,12 @@ fn ask(cluster: &mut Cluster, id: NodeId, command: Command) -> Outcome {
 }
 
 fn read_at(cluster: &mut Cluster, id: NodeId, key: &str, revision: Index) -> Option<String> {
-    let request = Request::ReadAt { key: key.into(), revision, consistency: Consistency::Linearizable };
+    let request = Request::ReadAt {
+        key: key.into(),
+        revision,
+        hidden_until: Index(0),
+        consistency: Consistency::Linearizable,
+    };
     let ticket = cluster.submit(id, request, TIMEOUT_MS);
     value_in(&cluster.await_reply(ticket))
 }
@@ -272,7 +277,14 @@ fn a_change_whose_version_goes_between_two_pages_is_listed_once() {
     ask(&mut cluster, leader, when(vec![], vec![op_put("first", "new"), op_put("second", "new")]));
     let page_after = |cluster: &mut Cluster, after| {
         let scope = HistoryScope::Key("second".into());
-        let query = Box::new(HistoryQuery { scope, revision: None, after, limit: 1, with_values: false });
+        let query = Box::new(HistoryQuery {
+            scope,
+            revision: None,
+            after,
+            limit: 1,
+            with_values: false,
+            hidden_until: Index(0),
+        });
         let outcome = cluster.ask(leader, Request::History { query, consistency: Consistency::Linearizable });
         let Outcome::History(page) = outcome else { panic!("{outcome:?}") };
         page

@@ -13,6 +13,7 @@ use crate::config::{ROOT, Rights, Trust};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
+use crate::raft::types::Index;
 use crate::replica::io::{AddedToken, StoredToken, Tokens};
 use crate::secrets::TokenHash;
 
@@ -218,6 +219,16 @@ impl Access {
             current.may_write(prefix)?;
         }
         Ok(())
+    }
+
+    /// The revision up to which replaced and deleted values below `prefix` are hidden from a client: the one that has
+    /// added its token. Nothing is hidden from root, or if the right comes from keva.toml.
+    pub(crate) fn hidden_until(&self, grant: &Grant, prefix: &str) -> Index {
+        let Some(Source::Cluster(added_at)) = grant.source() else { return Index(0) };
+        if grant.is_administrator || self.anonymous.may_see_history(prefix).is_ok() {
+            return Index(0);
+        }
+        added_at
     }
 
     /// The grant that has replaced `grant`. `None` if it is not outdated.

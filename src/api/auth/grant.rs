@@ -120,9 +120,9 @@ impl Grant {
         }
         match self.name.as_deref() {
             None => {
-                let detail = "this node checks no tokens, because other hosts cannot reach it or \
-                              trusted_network is set; to turn the checks on, add secret_file and an empty \
-                              [anonymous] table to keva.toml, and restart the nodes";
+                let detail = "this node checks no tokens, because it has no secret; to turn the checks on, run \
+                              keva secret keva.secret, and restart the nodes with --secret-file keva.secret, \
+                              and without trusted_network";
                 Err(Problem::new(Status::CONFLICT, "authentication-off", detail))
             }
             Some("") => Err(self.token_needed()),

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use crate::api::action::Action;
+use crate::api::keys::listing_format::check_complete;
 use crate::api::keys::value::ValueResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::{parse_since, refuse_conditions};
@@ -30,11 +31,11 @@ const OF_THE_PRESENT: [&str; 9] =
 
 /// The route for `GET /v1/storage/key/KEY?history`.
 pub(super) fn key_history(
-    head: &RequestHead<'_, '_>,
+    request: &HttpRequest<'_>,
     key: String,
     query: &Query<'_>,
 ) -> Result<Action, Problem> {
-    list(head, HistoryScope::Key(key), query)
+    list(request, HistoryScope::Key(key), query)
 }
 
 /// The route for `GET /v1/storage/keys?history`. Without a prefix, it lists all that the client may write. So a token
@@ -49,20 +50,43 @@ pub(super) fn prefix_history(
         None if !allowed.is_empty() => allowed.to_vec(),
         _ => vec![prefix.unwrap_or_default()],
     };
-    list(request.head, HistoryScope::Prefixes(prefixes), query)
+    list(request, HistoryScope::Prefixes(prefixes), query)
 }
 
-fn list(head: &RequestHead<'_, '_>, scope: HistoryScope, query: &Query<'_>) -> Result<Action, Problem> {
+fn list(request: &HttpRequest<'_>, scope: HistoryScope, query: &Query<'_>) -> Result<Action, Problem> {
+    let head = request.head;
     query.refuse_with("history", &OF_THE_PRESENT)?;
     refuse_conditions(head, "leave them out to list the history")?;
     let with_values = query.flag("values")?;
     let is_json = with_values || prefers_json(head);
 
     let revision = revision(query)?;
-    let responder = HistoryResponder { is_json, with_values, is_of_one_write: revision.is_some() };
-    let wanted = HistoryQuery { scope, revision, after: cursor(query)?, limit: query.limit()?, with_values };
+    let responder = HistoryResponder {
+        is_json,
+        with_values,
+        is_of_one_write: revision.is_some(),
+        is_paged: query.is_paged(),
+    };
+    let hidden_until = hidden_until(request, &scope);
+    let wanted = HistoryQuery {
+        scope,
+        revision,
+        after: cursor(query)?,
+        limit: query.limit()?,
+        with_values,
+        hidden_until,
+    };
     let request = Request::History { query: Box::new(wanted), consistency: query.consistency()? };
     Ok(Action::once(request, query.timeout_ms()?, responder))
+}
+
+/// The revision up to which old values are hidden from the client. With several prefixes, the strictest one counts.
+fn hidden_until(request: &HttpRequest<'_>, scope: &HistoryScope) -> Index {
+    let of_prefix = |prefix: &String| request.access.hidden_until(request.grant, prefix);
+    match scope {
+        HistoryScope::Key(key) => of_prefix(key),
+        HistoryScope::Prefixes(prefixes) => prefixes.iter().map(of_prefix).max().unwrap_or_default(),
+    }
 }
 
 fn revision(query: &Query<'_>) -> Result<Option<Index>, Problem> {
@@ -108,6 +132,7 @@ struct HistoryResponder {
     is_json: bool,
     with_values: bool,
     is_of_one_write: bool,
+    is_paged: bool,
 }
 
 impl Responder for HistoryResponder {
@@ -118,6 +143,7 @@ impl Responder for HistoryResponder {
         } else {
             Response { next: page.next.map(cursor_text), ..Response::new(Status::OK, TEXT, text(page)) }
         };
+        check_complete(&response, self.is_paged)?;
         Ok(Response { policy: Some(SANDBOX), is_negotiated: true, ..response.at(reply.revision) })
     }
 }
@@ -216,13 +242,14 @@ fn text(page: &HistoryPage) -> Vec<u8> {
 }
 
 /// The route for `GET /v1/storage/key/KEY?rev=R`.
-pub(super) fn read_at(head: &RequestHead<'_, '_>, key: String, query: &Query<'_>) -> Result<Action, Problem> {
+pub(super) fn read_at(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Action, Problem> {
     query.refuse_with("rev", &OF_THE_PRESENT)?;
-    refuse_conditions(head, "leave them out to read an earlier value")?;
+    refuse_conditions(request.head, "leave them out to read an earlier value")?;
     let revision = revision(query)?.expect("the parameter selects this route");
 
     let responder = PastValueResponder { value: ValueResponder::new(&key), revision };
-    let request = Request::ReadAt { key, revision, consistency: query.consistency()? };
+    let hidden_until = request.access.hidden_until(request.grant, &key);
+    let request = Request::ReadAt { key, revision, hidden_until, consistency: query.consistency()? };
     Ok(Action::once(request, query.timeout_ms()?, responder))
 }
 
@@ -245,7 +272,7 @@ impl Responder for PastValueResponder {
         } else {
             format!(
                 "no value of key \"{}\" at revision {wanted} is kept: the key did not exist then, or its value \
-                 was dropped or forgotten; ?history or keva history shows what is kept",
+                 was dropped or forgotten, or was gone before this token was added; ?history or keva history shows what is kept",
                 self.value.key
             )
         };

@@ -28,7 +28,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
     check_method(head, ALLOW)?;
     if matches!(head.method, "GET" | "HEAD") {
         let key = parse_key(key)?;
-        return read(head, key, query).map(Routed::Ready);
+        return read(request, key, query).map(Routed::Ready);
     }
 
     let known: &[&str] = match head.method {
@@ -61,7 +61,8 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
     write(request, key, &query)
 }
 
-fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, Problem> {
+fn read(request: &HttpRequest<'_>, key: String, query: &str) -> Result<Action, Problem> {
+    let head = request.head;
     let known = [
         "after",
         "consistency",
@@ -79,11 +80,11 @@ fn read(head: &RequestHead<'_, '_>, key: String, query: &str) -> Result<Action, 
     ];
     let query = Query::parse(query, &known)?;
     if query.flag("history")? {
-        return key_history(head, key, &query);
+        return key_history(request, key, &query);
     }
     query.refuse_without("history", &["after", "limit", "values"])?;
     if query.get("rev").is_some() {
-        return read_at(head, key, &query);
+        return read_at(request, key, &query);
     }
     if query.flag("waiters")? {
         return list_waiters(head, key, &query);

@@ -6,7 +6,7 @@ use crate::api::keys::coordination::{list_queues, renew_prefix};
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::prefix_history;
 use crate::api::keys::listing_format::{
-    ListingForm, StreamedListing, json_page, tagged, text_page, write_count, write_key,
+    ListingForm, StreamedListing, check_complete, json_page, tagged, text_page, write_count, write_key,
 };
 use crate::api::keys::selection::{self, SELECTING};
 use crate::api::keys::write::WriteResponder;
@@ -93,8 +93,12 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
     let form = form(head, &query)?;
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
-    let responder =
-        ListingResponder { listing: listing.clone(), form, condition: read_condition(head, &query)? };
+    let condition = read_condition(head, &query)?;
+    let is_paged = query.is_paged();
+    let can_stream = matches!(listing, Listing::Page { .. }) && form == ListingForm::Text && !head.is_http_10;
+    let stream =
+        if can_stream && !is_paged { Some(stream(head, &query, range.clone(), form)?) } else { None };
+    let responder = ListingResponder { listing: listing.clone(), form, condition, is_paged };
 
     if query.flag("watch")? {
         query.refuse_with("watch", &["count", "limit", "values", "wait"])?;
@@ -112,17 +116,16 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
             target: WaitTarget::List { listing, waiter: Box::new(responder) },
             head: None,
         };
-        return Ok(Action::wait(Request::Barrier, timeout_ms, wait));
+        return Ok(Action::wait(Request::Barrier, timeout_ms, wait).or_if_long(stream));
     }
-    Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder))
+    Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder).or_if_long(stream))
 }
 
 /// Parses a request for all keys of a range, as a stream.
 fn list_all(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> Result<Action, Problem> {
     query.refuse_with("limit=all", &["count", "wait", "watch"])?;
     query.refuse_with("limit=all", SELECTING)?;
-    let with_values = query.flag("values")?;
-    let is_json = with_values || preferred(head, &STREAM_FORMATS) > 0;
+    let is_json = query.flag("values")? || preferred(head, &STREAM_FORMATS) > 0;
     if head.is_http_10 && !is_json {
         return Err(bad_parameter(
             "over HTTP/1.0, text that ends early would look complete; use HTTP/1.1, also in a proxy, or send \
@@ -130,8 +133,21 @@ fn list_all(head: &RequestHead<'_, '_>, query: &Query<'_>, range: KeyRange) -> R
         ));
     }
 
-    let (form, content_type) =
-        if is_json { (ListingForm::Json, JSON_LINES) } else { (ListingForm::Text, TEXT) };
+    stream(head, query, range, if is_json { ListingForm::Json } else { ListingForm::Text })
+}
+
+/// The action that sends all keys of a range as a stream.
+fn stream(
+    head: &RequestHead<'_, '_>,
+    query: &Query<'_>,
+    range: KeyRange,
+    form: ListingForm,
+) -> Result<Action, Problem> {
+    let content_type = match form {
+        ListingForm::Text => TEXT,
+        ListingForm::Json => JSON_LINES,
+    };
+    let with_values = query.flag("values")?;
     let request = Request::before_scan(&range, query.consistency()?);
     let listing = StreamedListing { range, form, with_values, condition: read_condition(head, query)? };
     let head = StreamHead::new(head, content_type, false);
@@ -231,6 +247,7 @@ struct ListingResponder {
     form: ListingForm,
     /// The request's `If-Match` and `If-None-Match`, which are compared with the revision of the listing.
     condition: Condition,
+    is_paged: bool,
 }
 
 impl Responder for ListingResponder {
@@ -255,6 +272,7 @@ impl Responder for ListingResponder {
             (Outcome::Count(keys), form) => count(*keys, form, revision),
             _ => unreachable!("{reply:?} is not of a listing"),
         };
+        check_complete(&response, self.is_paged)?;
         Ok(tagged(response, revision))
     }
 }

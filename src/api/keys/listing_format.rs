@@ -1,4 +1,4 @@
-//! Serializes listings: a single key, a page, and the whole stream of `?limit=all`.
+//! Serializes listings: a single key, a page, and the stream of all keys of a range.
 //!
 //! ```text
 //! {"key":"app/x","revision":8419,"size":4,"value":"text"}
@@ -15,10 +15,13 @@ use std::rc::Rc;
 use crate::api::auth::grant::Grant;
 use crate::api::keys::value::ttl_s;
 use crate::api::request::condition::check_read_conditions;
+use crate::api::request::query::bad_parameter;
 use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_optional, write_string, write_value};
+use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::Condition;
+use crate::limits::PAGE_KEYS_DEFAULT;
 use crate::raft::types::Index;
 use crate::replica::io::{Item, KeyRange, Listed};
 use crate::util::percent::{percent_encode, percent_encoded};
@@ -69,6 +72,18 @@ pub(super) fn text_page<'a>(names: impl Iterator<Item = &'a str>, next: Option<&
     }
     let next = next.map(percent_encoded);
     Response { next, policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, body) }
+}
+
+/// Refuses a page of text that has a successor, unless the client has asked for pages. Only a header shows that such
+/// text is incomplete, and a script would take it for the whole listing.
+pub(super) fn check_complete(page: &Response, is_paged: bool) -> Result<(), Problem> {
+    if page.next.is_none() || is_paged {
+        return Ok(());
+    }
+    Err(bad_parameter(format!(
+        "this listing has more than one page; add limit={PAGE_KEYS_DEFAULT}, and repeat the request with the header \
+         Keva-Next as after, until that header is missing"
+    )))
 }
 
 /// A page as JSON. `write_fields` writes what stands between `revision` and `next`.

@@ -45,6 +45,12 @@ impl<'a> Query<'a> {
         self.0.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
     }
 
+    /// Whether the client asks for one page of a listing, and so expects that more may follow. An empty `after` counts,
+    /// because a loop sends that for its first page.
+    pub(crate) fn is_paged(&self) -> bool {
+        self.get("limit").is_some() || self.get("after").is_some()
+    }
+
     /// Whether a flag is given: without a value, or as `true` or `1`, because some clients leave out an empty parameter.
     ///
     /// # Errors

@@ -134,7 +134,7 @@ fn full_outage(view: &NodeView<'_>) -> String {
         format!("reads and writes do not work: the nodes wait for a leader with the writes that {names} lost")
     } else if !status.awaits.is_empty() {
         let missing = status.awaits.join(", ");
-        format!("reads and writes do not work yet: the first start waits up to 30 seconds for {missing}")
+        format!("reads and writes do not work yet: the first start waits for {missing}")
     } else if status.member_status == MemberStatus::New && status.configuration_index.0 == 0 {
         String::from("reads and writes do not work: this node has no cluster yet")
     } else {

@@ -19,6 +19,7 @@ use crate::kv::store::Store;
 use crate::kv::tokens::Tokens;
 use crate::kv::version::Before;
 use crate::kv::versions::format::hash_version;
+use crate::raft::types::Index;
 use crate::util::bytes::u64_at;
 
 /// Why a snapshot cannot be loaded.
@@ -237,7 +238,7 @@ impl Restore {
         hash_version(hash, &version);
 
         if let Before::Kept(item) = &mut version.before {
-            share_value(item, before.item_at(&version.key, item.revision));
+            share_value(item, before.item_at(&version.key, item.revision, Index(0)));
         }
         let fits = self.store.versions.load(&version);
         ensure(fits, broken("is out of order, or exceeds a limit"))

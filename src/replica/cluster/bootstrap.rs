@@ -3,12 +3,12 @@
 //! | what the node finds | what it does |
 //! |---|---|
 //! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
-//! | all nodes of its keva.toml are new too | founds a cluster with them |
-//! | more than half of them are new | founds a cluster after a pause; the others join later |
+//! | all voters of its keva.toml are new too | founds a cluster with them |
+//! | more than half of them are new, and all are on this host | founds a cluster after a pause; the others join later |
 //! | its `--join` list has only new hosts, itself included | founds a cluster after a pause: [`join_list`] |
 //!
-//! The pause is for hosts that boot later: one of them may hold an existing cluster, and a second cluster
-//! would be founded beside it. A node that is alone in its keva.toml also waits a moment: if it has lost its
+//! A host that does not answer may hold an existing cluster, so no second cluster is founded without it, however long
+//! that takes. A node that is alone in its keva.toml also waits a moment: if it has lost its
 //! data, the other members of its cluster will connect to it. The hosts of a `--join` list wait for the same
 //! reason.
 //!
@@ -97,6 +97,8 @@ pub(crate) struct Bootstrap {
     pub(super) config: BootstrapConfig,
     /// The hash of the node names in this node's keva.toml: see [`PeerInfo::digest`].
     digest: u64,
+    /// Whether a cluster is founded only with all voters of keva.toml, and not with a majority of them.
+    needs_all: bool,
     /// This node's `--join` list, and its place in it: see [`PeerInfo::claim`].
     claim: Option<ListClaim>,
     /// Why the hosts of the `--join` list have not founded a cluster yet.
@@ -120,13 +122,14 @@ pub(crate) struct Bootstrap {
 }
 
 impl Bootstrap {
-    pub(crate) fn new(config: BootstrapConfig, digest: u64, now: Millis) -> Bootstrap {
+    pub(crate) fn new(config: BootstrapConfig, digest: u64, needs_all: bool, now: Millis) -> Bootstrap {
         Bootstrap {
             claim: ListClaim::new(&config.join_list),
             obstacle: None,
             ready_since: if config.join_list.is_empty() { Some(now) } else { None },
             config,
             digest,
+            needs_all,
             met: Vec::new(),
             other_versions: BTreeSet::new(),
             logged_missing: Vec::new(),
@@ -310,20 +313,21 @@ impl Bootstrap {
         let unmet = others.iter().filter(|member| self.met_founder(member).is_none());
         let missing: Vec<String> = unmet.map(|member| member.name.clone()).collect();
         let node_count = 1 + others.len();
-        let is_majority = node_count - missing.len() >= majority(node_count);
+        let needed_count = if self.needs_all { node_count } else { majority(node_count) };
+        let has_enough = node_count - missing.len() >= needed_count;
 
-        // The pause starts when there is a majority. The node that completes it may come minutes after the
-        // first one, and just before a node that has data.
-        let since = if is_majority { self.ready_since.unwrap_or(now) } else { now };
+        // The pause starts when there are enough nodes. The last of them may come minutes after the first one, and just
+        // before a node that has data.
+        let since = if has_enough { self.ready_since.unwrap_or(now) } else { now };
         let pause_left_ms = since.after(*pause_ms) - now;
         let is_pause_over = pause_left_ms == 0;
         if others.is_empty() && !is_pause_over {
             return None;
         }
-        let may_leave_out_missing = is_majority && is_pause_over;
+        let may_leave_out_missing = has_enough && is_pause_over;
         if !missing.is_empty() && !may_leave_out_missing {
-            self.log_missing(missing, is_majority, pause_left_ms);
-            self.ready_since = if is_majority { Some(since) } else { None };
+            self.log_missing(missing, has_enough, pause_left_ms);
+            self.ready_since = if has_enough { Some(since) } else { None };
             return None;
         }
 
@@ -339,13 +343,16 @@ impl Bootstrap {
     }
 
     /// Logs the nodes that this node waits for, if they have changed.
-    fn log_missing(&mut self, missing: Vec<String>, is_majority: bool, pause_left_ms: u64) {
+    fn log_missing(&mut self, missing: Vec<String>, has_enough: bool, pause_left_ms: u64) {
         if missing == self.logged_missing {
             return;
         }
 
-        let next = if is_majority {
+        let next = if has_enough {
             format!("continuing in {} s, missing nodes can join later", pause_left_ms.div_ceil(1_000))
+        } else if self.needs_all {
+            "a new cluster needs all voters, because a missing one may have data: start them, or run keva init on one node"
+                .into()
         } else {
             "more than half of the nodes are needed".into()
         };
@@ -564,7 +571,7 @@ mod tests {
             pause_ms: PAUSE.0,
             has_lost_data,
         };
-        Bootstrap::new(config, 11, Millis(0))
+        Bootstrap::new(config, 11, false, Millis(0))
     }
 
     fn new_node(id: u64, name: &str) -> PeerInfo {
@@ -579,7 +586,20 @@ mod tests {
         }
     }
 
-    /// Which nodes found a cluster, and when.
+    #[test]
+    fn a_majority_on_several_hosts_waits_for_the_last_voter() {
+        let mut bootstrap = Bootstrap { needs_all: true, ..bootstrap(false) };
+        bootstrap.meet(new_node(2, "b"));
+        for now in [Millis(0), PAUSE, Millis(86_400_000)] {
+            assert_eq!(bootstrap.founders(now), None);
+        }
+        assert_eq!(bootstrap.missing(), ["c"]);
+
+        bootstrap.meet(new_node(3, "c"));
+        assert!(bootstrap.founders(Millis(86_400_000)).is_some());
+    }
+
+    /// Which nodes of one host found a cluster, and when.
     #[test]
     fn founders() {
         let b = new_node(2, "b");

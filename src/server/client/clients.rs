@@ -208,6 +208,7 @@ impl Clients {
             }
 
             let pending = PendingRequest {
+                if_long: None,
                 client: key,
                 call,
                 client_id: client.owner(),

@@ -7,6 +7,7 @@ use crate::api::failure::not_applied;
 use crate::api::{Action, Answer, Grant};
 use crate::http::body::BodyDecoder;
 use crate::http::problem::Problem;
+use crate::http::response::Body;
 use crate::http::response::Persistence;
 use crate::http::status::Status;
 use crate::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SMALL_WRITE_BYTES_MAX, SURPLUS_TIMEOUT_MS};
@@ -204,10 +205,15 @@ impl ClientConnection {
     /// # Panics
     /// If the request is already answered, or does not belong to this connection.
     pub fn respond(&mut self, now: Millis, id: CallId, answer: Answer) {
-        if !self.is_finished() {
-            self.outbox.answer(id, answer, &self.context.responses);
-            self.advance_output(now);
+        if self.is_finished() {
+            return;
         }
+        // A long listing turns out to be a stream only now.
+        if answer.as_ref().is_ok_and(|response| matches!(response.body, Body::Stream(_))) {
+            self.inbox.end();
+        }
+        self.outbox.answer(id, answer, &self.context.responses);
+        self.advance_output(now);
     }
 
     /// The number of bytes that are queued ahead of the next piece of a streamed response. `None`: the stream cannot

@@ -148,7 +148,8 @@ impl Outbox {
             let ResponseForm { mut persistence, is_head, has_members, cluster, .. } = slot.form;
             self.slots.pop_front();
             self.first_id += 1;
-            if closes_when_empty && self.slots.is_empty() {
+            let is_stream = matches!(response.body, Body::Stream(_));
+            if is_stream || (closes_when_empty && self.slots.is_empty()) {
                 persistence = Persistence::Close;
             }
 
@@ -161,7 +162,7 @@ impl Outbox {
             if has_members {
                 let members = context.access.members.borrow();
                 lines.to_mut().extend_from_slice(members.header_line().as_bytes());
-                if response.content_type == JSON_LINES && matches!(response.body, Body::Stream(_)) {
+                if response.content_type == JSON_LINES && is_stream {
                     self.announced_members = Some(members.changes);
                 }
             }

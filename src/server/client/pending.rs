@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::api::action::Effect;
+use crate::api::action::{Action, Effect};
 use crate::api::{Delivery, Grant};
 use crate::net::slab::Key;
 use crate::server::client::outbox::CallId;
@@ -24,6 +24,8 @@ pub struct PendingRequest {
     /// How the replica's reply is delivered to the client. `None`: the replica was not asked, or the stream has
     /// started.
     pub delivery: Option<Delivery>,
+    /// See [`Submission::if_long`](crate::api::action::Submission::if_long).
+    pub(crate) if_long: Option<Box<Action>>,
     /// The client's rights: see [`Call::grant`](crate::server::client::Call::grant).
     pub(crate) grant: Option<Rc<Grant>>,
 }

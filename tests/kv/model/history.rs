@@ -120,7 +120,7 @@ impl Model {
 fn check_reads_at(store: &Store, model: &Model, past: &[Keys], name: &str) {
     let values = model.values_of(name);
     for (keys, revision) in past.iter().zip(0..) {
-        let found = store.item_at(name, Index(revision)).as_ref().map(key_of);
+        let found = store.item_at(name, Index(revision), Index(0)).as_ref().map(key_of);
         let expected = values.iter().find(|(key, replaced)| (key.revision..*replaced).contains(&revision));
         assert_eq!(found.as_ref(), expected.map(|(key, _)| key), "{name} at {revision}");
 
@@ -133,7 +133,7 @@ fn check_reads_at(store: &Store, model: &Model, past: &[Keys], name: &str) {
             assert_eq!(&Key { end: first.end, lease: first.lease, ..found }, first, "{name} at {revision}");
         }
     }
-    assert_eq!(store.item_at(name, store.applied_index().next()), None, "{name} in the future");
+    assert_eq!(store.item_at(name, store.applied_index().next(), Index(0)), None, "{name} in the future");
 }
 
 fn check_pages(store: &Store, model: &Model, mut query: HistoryQuery) {
@@ -160,7 +160,14 @@ fn check_pages(store: &Store, model: &Model, mut query: HistoryQuery) {
 
 fn check_reads(run: &Run, past: &[Keys], limit: usize) {
     let Run { store, model, .. } = run;
-    let query = |scope, revision| HistoryQuery { scope, revision, after: None, limit, with_values: true };
+    let query = |scope, revision| HistoryQuery {
+        scope,
+        revision,
+        after: None,
+        limit,
+        with_values: true,
+        hidden_until: Index(0),
+    };
 
     let names: BTreeSet<&String> = past.iter().flat_map(Keys::keys).collect();
     for name in names {

@@ -12,8 +12,6 @@ use keva::util::pack::pack;
 
 use crate::cluster::network::{Network, ReadEnd, Socket, Status};
 
-/// All hosts have loopback addresses. That lets a majority found a cluster without a long wait for the other nodes.
-const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 1);
 const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(127, 200, 0, 0);
 
 /// The address from which a client's host connects.
@@ -24,7 +22,7 @@ pub(crate) fn client_address(host: usize) -> IpAddr {
 impl Network {
     /// A node's current IP address.
     pub(crate) fn address_of(&self, node: usize) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::from_bits(FIRST_HOST.to_bits() + (self.moves[node] << 8) + node as u32))
+        IpAddr::V4(Ipv4Addr::from_bits(self.first_host.to_bits() + (self.moves[node] << 8) + node as u32))
     }
 
     /// Which node has this address.

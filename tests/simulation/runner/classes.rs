@@ -211,6 +211,12 @@ pub(crate) enum Class {
     LostTail,
     /// Scenario: all disks, or all but one, lose the last page of the log.
     LostPages,
+    /// Incident: a majority of the hosts start with empty disks while another is off.
+    EmptyMajority,
+    /// Incident: a follower's own log fills its disk, and then the data shrinks.
+    LongLog,
+    /// The hosts have addresses of a network, so a new cluster needs all its founders.
+    SeparateHosts,
 }
 
 /// What operators do.
@@ -245,6 +251,8 @@ impl Class {
             Class::LostReplies | Class::Secrets | Class::CloseRenewals | Class::LongDeletion => 20,
             Class::Clones | Class::Conflict | Class::Blackout | Class::Unlink => 8,
             Class::Succession | Class::SlowVotes | Class::Shortage | Class::LostPages => 8,
+            Class::EmptyMajority | Class::LongLog => 8,
+            Class::SeparateHosts => 50,
             Class::TornWrite => 70,
             Class::Transactions | Class::Ttls | Class::Retries | Class::Listings | Class::Watches => 50,
             Class::Backups | Class::Transfers | Class::Scripts | Class::EarlyElections => 50,
@@ -298,6 +306,10 @@ impl Classes {
             // `JoinList` has a shorter election timeout. `Survivor` expects that no key expires.
             classes = classes.without(Class::JoinList).without(Class::Survivor);
             classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
+        }
+        if classes.has(Class::RealClients) {
+            // They send their tokens without TLS, which they do only to loopback addresses.
+            classes = classes.without(Class::SeparateHosts);
         }
         classes
     }

@@ -7,6 +7,7 @@
 mod silence;
 
 use std::collections::VecDeque;
+use std::net::Ipv4Addr;
 
 use fastrand::Rng;
 use keva::net::socket::Readiness;
@@ -15,6 +16,9 @@ use keva::net::source::Source;
 use crate::cluster::env::Event;
 use crate::cluster::sockets::readiness;
 use crate::runner::plan::{Class, Plan, exponential, stream};
+
+/// The first address with [`Class::SeparateHosts`]. Other runs have loopback addresses, with which a majority founds a cluster.
+const FIRST_SEPARATE_HOST: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 1);
 
 /// How long TCP waits before it retransmits lost bytes.
 const RETRANSMISSION_US: u64 = 20_000;
@@ -109,6 +113,8 @@ pub(crate) struct Network {
     ends: Vec<End>,
     hosts: Vec<Host>,
     nodes: usize,
+    /// The first address of the first node.
+    pub(super) first_host: Ipv4Addr,
     blocked: Vec<bool>,
     /// Events for the queue.
     pub(crate) scheduled: Vec<(u64, Event)>,
@@ -151,6 +157,11 @@ impl Network {
             ends: Vec::new(),
             hosts: (0..plan.nodes + plan.first_real_client() + plan.real_clients).map(|_| host()).collect(),
             nodes: plan.nodes,
+            first_host: if plan.classes.has(Class::SeparateHosts) {
+                FIRST_SEPARATE_HOST
+            } else {
+                Ipv4Addr::LOCALHOST
+            },
             blocked: vec![false; plan.nodes * plan.nodes],
             scheduled: Vec::new(),
             woken: Vec::new(),

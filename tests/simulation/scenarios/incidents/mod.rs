@@ -5,6 +5,8 @@
 
 mod clones;
 mod commits;
+mod empty_majority;
+mod long_log;
 mod lost_pages;
 mod pauses;
 mod shortage;
@@ -20,7 +22,7 @@ use crate::scenarios::incidents::site::Site;
 /// It returns what has happened.
 type Incident = fn(&mut Site) -> Mark;
 
-const INCIDENTS: [(Class, Incident); 8] = [
+const INCIDENTS: [(Class, Incident); 10] = [
     (Class::Clones, clones::run),
     (Class::Conflict, commits::conflict),
     (Class::Blackout, commits::blackout),
@@ -29,6 +31,8 @@ const INCIDENTS: [(Class, Incident); 8] = [
     (Class::SlowVotes, pauses::slow_votes),
     (Class::Shortage, shortage::run),
     (Class::LostPages, lost_pages::run),
+    (Class::EmptyMajority, empty_majority::run),
+    (Class::LongLog, long_log::run),
 ];
 
 impl World {

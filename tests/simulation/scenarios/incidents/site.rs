@@ -39,7 +39,10 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) fn new(seed: u64, class: Class, is_tracing: bool) -> Site {
-        let only = vec![Class::Fragmentation, Class::EarlyElections];
+        let mut only = vec![Class::Fragmentation, Class::EarlyElections];
+        if class == Class::EmptyMajority {
+            only.push(Class::SeparateHosts);
+        }
         let overrides =
             Overrides { only, nodes: Some(HOSTS), election_ms: Some(ELECTION_MS), ..Overrides::default() };
         let plan = Plan {
