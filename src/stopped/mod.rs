@@ -24,7 +24,7 @@ use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
-use crate::replica::recover::{cluster_of, found, leap_from, read_state};
+use crate::replica::recover::{RECOVERY_LEAP, cluster_of, found, leap_from, read_state};
 use crate::secrets::TokenHash;
 use crate::storage::{
     DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, check, is_unused, salvage,
@@ -35,9 +35,11 @@ use crate::util::time::LogicalTime;
 
 /// The revision of the configuration with which a cluster begins.
 const FIRST_REVISION: Index = Index(1);
-/// The highest revision that a restore takes from the clock. JavaScript and `jq` round numbers above 2^53, and the
-/// cluster needs room to grow. A right clock stays below it until the year 2223.
-const CLOCK_REVISION_MAX: u64 = 8_000_000_000_000_000;
+/// The time for which a restore counts one revision. No cluster keeps up 50,000 writes a second.
+const REVISION_MICROS: u128 = 20;
+/// The highest revision that a restore takes from the clock. A disk's reservation by `keva-scsi` has 48 bits for a
+/// revision, and the cluster needs room to grow. A right clock stays below it until the year 2128.
+const CLOCK_REVISION_MAX: u64 = 250_000_000_000_000;
 
 /// `keva check`: the report goes to standard output, and the result is the exit code.
 pub(crate) fn check_files(directory: &Path, is_verbose: bool) -> Result<(), Failure> {
@@ -110,16 +112,17 @@ impl StoppedNodes for Files {
 
 /// The revision with which a cluster begins that is restored from a backup of the revision `saved`.
 ///
-/// It is the time in microseconds. No cluster writes that fast, so this is also above the revisions of each earlier
-/// restore of the same backup. If the clock is wrong, or a recovery has leapt ahead of it, the revision leaps.
+/// It comes from the clock, so it is also above the revisions of each earlier restore of the same backup. If the clock
+/// is wrong, or a recovery has leapt ahead of it, the revision leaps, and the clock still tells two restores apart.
 fn revision_after(saved: Index, now: SystemTime) -> Index {
     let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
+    let of_clock = u64::try_from(micros / REVISION_MICROS).unwrap_or(u64::MAX);
     // A host without a battery begins in 1970, so it must get as far as the first leap.
     let lowest = saved.max(leap_from(Index(0)));
-    match u64::try_from(micros) {
-        Ok(micros) if micros > lowest.0 && micros <= CLOCK_REVISION_MAX => Index(micros),
-        _ => leap_from(saved),
+    if of_clock > lowest.0 && of_clock <= CLOCK_REVISION_MAX {
+        return Index(of_clock);
     }
+    Index(leap_from(saved).0 + of_clock % RECOVERY_LEAP)
 }
 
 /// Locks a working directory for a new cluster, and refuses one that has data. The files of a node that was started but
@@ -350,15 +353,16 @@ mod tests {
 
     #[test]
     fn a_restore_continues_from_the_clock_unless_that_is_behind_or_absurd() {
-        const NOW: u64 = 1_800_000_123_456_789;
-        for (case, saved, micros, expected) in [
+        /// A time in 2027, as a revision.
+        const NOW: u64 = 90_000_123_456_789;
+        for (case, saved, clock, expected) in [
             ("a first restore", 7, NOW, NOW),
             ("a restored cluster", NOW - 1_000_000, NOW, NOW),
-            ("a clock that is behind", NOW, NOW - 1, 1_801_000_000_000_000),
-            ("a clock in 1970", 7, 60_000_000, 1_000_000_000_000),
-            ("a clock beyond 2^53", 7, 1 << 53, 1_000_000_000_000),
+            ("a recovery ahead of the clock", 91_000_000_000_007, NOW, 92_000_123_456_789),
+            ("a clock in 1970", 7, 3_000_000, 1_000_003_000_000),
+            ("a clock beyond 48 bits", 7, 282_000_000_000_005, 1_000_000_000_005),
         ] {
-            let now = UNIX_EPOCH + Duration::from_micros(micros);
+            let now = UNIX_EPOCH + Duration::from_micros(20 * clock);
             assert_eq!(revision_after(Index(saved), now), Index(expected), "{case}");
         }
     }

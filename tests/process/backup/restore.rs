@@ -365,7 +365,8 @@ fn a_second_restore_of_one_backup_repeats_no_revision() {
     let first = fencing_number(&cluster);
     restore_node(&mut cluster);
     let second = fencing_number(&cluster);
-    assert!(first < second && second < 1 << 53, "{first} {second}");
+    assert!(first < second, "{first} {second}");
+    assert!(second < 1 << 48, "keva-scsi cannot reserve a disk for the revision {second}");
 }
 
 #[test]
