@@ -17,6 +17,8 @@ ALWAYS: Masks = [
     (r"\bn[0-9a-f]{16}\b", "<node ID>"),
     (r"(?<!\.)\b[0-9a-f]{16}\b", "<ID>"),
     (r"by process \d+", "by process <ID>"),
+    # After a restore, revisions continue from the clock. A number keeps JSON valid.
+    (r"\b0*[1-9]\d{13,14}\b", "90000000000000"),
     # keva recover names the last entry, and each election adds one.
     (r"(?<=first line is above )\d+", "<revision>"),
     (r"(?s)(?<=BEGIN CERTIFICATE-----\n).*?(?=\n-----END)", "<certificate>"),
