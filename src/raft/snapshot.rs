@@ -138,11 +138,23 @@ impl<S: Storage> Raft<S> {
         let fits = self.storage.begin_snapshot(snapshot.last, snapshot.bytes)?;
         if !fits {
             self.set_out_of_space(Some(OutOfSpace::Snapshot));
+            self.commit_entries_before(snapshot);
             return Ok(false);
         }
         self.set_out_of_space(None);
         self.incoming.meta = Some(snapshot);
         Ok(true)
+    }
+
+    /// Commits the whole log if it ends in the term of a snapshot that it lacks. One leader has written both last entries,
+    /// so the snapshot covers this log (Log Matching). After a power cut, nothing else may tell this node what is
+    /// committed, and it can give only the space of applied entries to the snapshot.
+    fn commit_entries_before(&mut self, snapshot: SnapshotMeta) {
+        let last = self.last_id();
+        if last.term == snapshot.last.term {
+            self.commit_index = last.index;
+            self.verified_index = self.verified_index.max(last.index);
+        }
     }
 
     /// The response for the current state of the draft. Installs the draft if it is complete. Returns `None`

@@ -154,7 +154,10 @@ impl<S: NodeStorage> Node<S> {
         // The connection may have closed in this turn.
         let Some(delivery) = self.clients.take_delivery(ticket) else { return };
         if let Some(stream) = self.take_stream_if_long(&reply) {
-            return self.start_request(ticket, *stream);
+            return match self.clients.admit_surplus(ticket, &stream) {
+                Ok(()) => self.start_request(ticket, *stream),
+                Err(problem) => self.refuse(ticket, problem),
+            };
         }
         if let Err(problem) = self.make_room_for(ticket, &reply.outcome) {
             return self.refuse(ticket, problem);

@@ -142,9 +142,12 @@ impl<S> NodeSetup<'_, S> {
     }
 
     fn bootstrap_config(&self) -> BootstrapConfig {
+        let (others, read_only): (Vec<Member>, Vec<Member>) =
+            self.others().into_iter().partition(|other| other.may_vote);
         BootstrapConfig {
             own: self.node.member(self.id, self.process_id),
-            others: self.others().into_iter().filter(|other| other.may_vote).collect(),
+            others,
+            read_only: read_only.into_iter().map(|other| other.name).collect(),
             join_list: self.join_list(),
             cluster_name: self.config.cluster.clone(),
             cluster: ClusterId(Rng::new(self.seed).range(1, u64::MAX)),

@@ -138,8 +138,8 @@ impl<D: Directory> Hints<D> {
     }
 
     /// Queues a write of the hints file if it lacks the digest of the current access rights. That happens once in each
-    /// run of the node. After damage, it waits until the hinted entry is durable again: a second power cut could tear the
-    /// write, and with it the only record of the loss.
+    /// run of the node. After damage, it waits until the hinted entry is durable again: this disk could lose the page
+    /// at a second power cut, and with it the only record of the loss.
     pub(crate) fn write_new_rights(&mut self, log: &Log<D>, slot: &Slot) -> Result<(), StorageError> {
         if self.rights == self.written_rights || self.next_commit < self.commit.index {
             return Ok(());

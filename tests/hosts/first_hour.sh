@@ -62,7 +62,7 @@ case_from_one_node_to_a_restore() {
     on host2 keva access add root --secret-file keva.secret
     cp host2/root.access monitor
     line=$(excerpt restore-keys)
-    line=${line/greeting/app/}
+    line=${line/greeting/app/colour}
     [[ $(type_on monitor "KEVA_ACCESS_FILE=root.access ${line#$ }") == 1 ]]
     application_reads blue
 

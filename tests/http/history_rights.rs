@@ -316,3 +316,10 @@ fn a_token_sees_an_older_value_that_was_only_written_again() {
     ADMIN.write(&mut client, "PUT /v1/access/later", &token.to_string());
     assert_eq!(LATER.get(&mut client, "key/app/colour?rev=2").text(), "blue");
 }
+
+#[test]
+fn a_prefix_that_needs_no_token_reveals_no_other_one() {
+    let mut client = with_later_token(Some(rights(&[], &["public/"])));
+    let history = LATER.json(&mut client, "keys?history&values").to_string();
+    assert!(history.contains("app/password") && !history.contains("secret"), "{history}");
+}

@@ -118,6 +118,15 @@ fn no_request_is_executed_after_text_that_becomes_a_stream() {
 }
 
 #[test]
+fn text_that_becomes_a_stream_is_the_last_response_of_its_connection() {
+    let (mut client, _) = with_three_pages();
+    let pipe = client.open(&(ANYONE.request("GET keys", "", "") + &ANYONE.request("GET key/0000", "", "")));
+    client.pass(1);
+    assert_eq!(pipe.output().matches("HTTP/1.1 ").count(), 1);
+    assert!(pipe.state().is_output_ended);
+}
+
+#[test]
 fn a_limit_or_an_empty_cursor_asks_for_one_page() {
     let (mut client, _) = with_three_pages();
     for query in ["limit=1000", "after=", "contains=&limit=1000", "history&after="] {

@@ -51,6 +51,7 @@ pub fn bootstrap(id: NodeId, configuration: &Configuration) -> BootstrapConfig {
     BootstrapConfig {
         own: own.into_iter().next().expect("it is one of them"),
         others,
+        read_only: Vec::new(),
         join_list: Vec::new(),
         cluster_name: None,
         cluster: configuration.cluster,

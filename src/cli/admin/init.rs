@@ -45,7 +45,7 @@ impl Init {
             stopped.found(directory, identity, &EarlierCluster::default(), &mut iter::empty())?;
 
         print_line(format!(
-            "created a cluster with the node {identity} in {}; start it with --join {} --secret-file FILE",
+            "created a cluster with the node {identity} in {}; start it with --join {} --secret-file FILE, or with its keva.toml",
             directory.display(),
             host_name()
         ))

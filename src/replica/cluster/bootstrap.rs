@@ -3,8 +3,8 @@
 //! | what the node finds | what it does |
 //! |---|---|
 //! | a node that belongs to a cluster | asks to join that cluster, repeatedly, until it is a member |
-//! | all voters of its keva.toml are new too | founds a cluster with them |
-//! | more than half of them are new, and all are on this host | founds a cluster after a pause; the others join later |
+//! | all nodes of its keva.toml are new too | founds a cluster with them |
+//! | more than half of the voters are new, and all are on this host | founds a cluster after a pause; the others join later |
 //! | its `--join` list has only new hosts, itself included | founds a cluster after a pause: [`join_list`] |
 //!
 //! A host that does not answer may hold an existing cluster, so no second cluster is founded without it, however long
@@ -40,8 +40,10 @@ pub const JOIN_ERRORS_BEFORE_WARNING: u32 = 40;
 pub struct BootstrapConfig {
     /// This node, as its own settings describe it.
     pub own: Member,
-    /// The other nodes in its settings. Their IDs are random placeholders until the nodes connect.
+    /// The other voters in its settings. Their IDs are random placeholders until the nodes connect.
     pub others: Vec<Member>,
+    /// The names of the other nodes in its settings, which do not vote. They may have the data of an earlier cluster.
+    pub read_only: Vec<String>,
     /// The addresses from `--join`, sorted and without duplicates.
     pub join_list: Vec<String>,
     /// The name of the cluster.
@@ -97,7 +99,7 @@ pub(crate) struct Bootstrap {
     pub(super) config: BootstrapConfig,
     /// The hash of the node names in this node's keva.toml: see [`PeerInfo::digest`].
     digest: u64,
-    /// Whether a cluster is founded only with all voters of keva.toml, and not with a majority of them.
+    /// Whether a cluster is founded only when all nodes of keva.toml are there, and not just a majority of the voters.
     needs_all: bool,
     /// This node's `--join` list, and its place in it: see [`PeerInfo::claim`].
     claim: Option<ListClaim>,
@@ -311,28 +313,40 @@ impl Bootstrap {
         }
 
         let unmet = others.iter().filter(|member| self.met_founder(member).is_none());
-        let missing: Vec<String> = unmet.map(|member| member.name.clone()).collect();
-        let node_count = 1 + others.len();
-        let needed_count = if self.needs_all { node_count } else { majority(node_count) };
-        let has_enough = node_count - missing.len() >= needed_count;
+        let mut missing: Vec<String> = unmet.map(|member| member.name.clone()).collect();
+        let has_enough = if self.needs_all {
+            missing.extend(self.missing_read_only());
+            missing.is_empty()
+        } else {
+            let voter_count = 1 + others.len();
+            voter_count - missing.len() >= majority(voter_count)
+        };
 
         // The pause starts when there are enough nodes. The last of them may come minutes after the first one, and just
         // before a node that has data.
         let since = if has_enough { self.ready_since.unwrap_or(now) } else { now };
         let pause_left_ms = since.after(*pause_ms) - now;
         let is_pause_over = pause_left_ms == 0;
-        if others.is_empty() && !is_pause_over {
-            return None;
-        }
         let may_leave_out_missing = has_enough && is_pause_over;
         if !missing.is_empty() && !may_leave_out_missing {
             self.log_missing(missing, has_enough, pause_left_ms);
             self.ready_since = if has_enough { Some(since) } else { None };
             return None;
         }
+        if others.is_empty() && !is_pause_over {
+            self.ready_since = Some(since);
+            return None;
+        }
 
         let others = others.iter().map(|member| self.met_founder(member).unwrap_or(member));
         Some(others.chain([own]).map(|member| Member { votes: true, ..member.clone() }).collect())
+    }
+
+    /// The read-only nodes of keva.toml that have not connected, or held data before.
+    fn missing_read_only(&self) -> Vec<String> {
+        let is_new =
+            |name: &str| self.met.iter().any(|other| other.member.name == name && !other.has_lost_data);
+        self.config.read_only.iter().filter(|name| !is_new(name)).cloned().collect()
     }
 
     /// A node of keva.toml as it describes itself, if it has connected and may found a cluster with this
@@ -351,7 +365,8 @@ impl Bootstrap {
         let next = if has_enough {
             format!("continuing in {} s, missing nodes can join later", pause_left_ms.div_ceil(1_000))
         } else if self.needs_all {
-            "a new cluster needs all voters, because a missing one may have data: start them, or run keva init on one node"
+            "a new cluster needs all nodes, because a missing one may have data: start them, or see keva help \
+             'Start order'"
                 .into()
         } else {
             "more than half of the nodes are needed".into()
@@ -565,6 +580,7 @@ mod tests {
         let config = BootstrapConfig {
             own: member(1, "a"),
             others: vec![member(91, "b"), member(92, "c")],
+            read_only: Vec::new(),
             join_list: Vec::new(),
             cluster_name: None,
             cluster: ClusterId(7),
@@ -597,6 +613,22 @@ mod tests {
 
         bootstrap.meet(new_node(3, "c"));
         assert!(bootstrap.founders(Millis(86_400_000)).is_some());
+    }
+
+    #[test]
+    fn the_only_voter_waits_for_a_read_only_node_on_another_host() {
+        let mut bootstrap = Bootstrap { needs_all: true, ..bootstrap(false) };
+        bootstrap.config.others.clear();
+        bootstrap.config.read_only.push("d".into());
+        let late = Millis(86_400_000);
+        for now in [Millis(0), late] {
+            assert_eq!(bootstrap.founders(now), None);
+        }
+        assert_eq!(bootstrap.missing(), ["d"]);
+
+        bootstrap.meet(PeerInfo { digest: 0, ..new_node(4, "d") });
+        assert_eq!(bootstrap.founders(late), None);
+        assert!(bootstrap.founders(late.after(PAUSE.0)).is_some());
     }
 
     /// Which nodes of one host found a cluster, and when.

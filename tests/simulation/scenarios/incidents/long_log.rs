@@ -60,6 +60,12 @@ fn fill_disk(site: &mut Site, leader: usize, follower: usize) {
     put_keys(site, leader, "extra/new/", 4 * KEPT_KEYS);
     site.run_until("the follower's disk is full", |site| site.raft(follower).falls_behind());
     site.run(2_000);
+
+    // Its hint of what is committed may not be on the disk yet.
+    if site.rng.bool() {
+        site.cut_power(follower);
+        site.start(follower);
+    }
 }
 
 fn put_keys(site: &mut Site, node: usize, prefix: &str, count: usize) {
