@@ -91,7 +91,8 @@ pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<V
 
     let mut by_key: Vec<&mut Step> = steps.iter_mut().collect();
     by_key.sort_by(|one, other| one.change.key.cmp(&other.change.key));
-    let mut groups = vec![by_key.as_mut_slice()];
+    // An empty group would have the empty prefix, which needs the right to read all keys.
+    let mut groups = if by_key.is_empty() { Vec::new() } else { vec![by_key.as_mut_slice()] };
     while let Some(group) = groups.pop() {
         let prefix = common_prefix(group);
         let is_one_key = group.iter().all(|step| step.change.key == prefix);

@@ -145,7 +145,7 @@ fn explain_gone(previous: &Previous) -> String {
     match previous {
         Previous::NotKept { revision } => format!(
             "its value of revision {revision} is not kept: it was forgotten (--forget), was too large for \
-             the history, or had a time to live"
+             the history, had a time to live, or was gone before this token was added"
         ),
         _ => String::from(
             "the history has no record of that change: the key has a time to live, the change is too old, or \

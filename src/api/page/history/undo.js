@@ -153,7 +153,7 @@ export function undoWrite(revision, scope, refresh) {
     const { steps, leftAlone } = await planUndo(revision, scope);
     if (steps.length === 0) {
       tell(
-        "Not undone: its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept.",
+        "Not undone: its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token was added.",
         "bad",
       );
       return;

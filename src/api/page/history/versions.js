@@ -59,8 +59,8 @@ export function versionList(changes, item, refresh) {
     const { key, revision, writer, written, previous } = change;
     const before = previous === null ? new Uint8Array() : bytesOf(previous ?? {});
     const after = valueAfter(change, changes, item);
-    const diff =
-      before && after ? diffView(before, after) : make("p", { class: "quiet" }, "This value is not kept.");
+    const absence = "This value is not kept, or was gone before this token was added.";
+    const diff = before && after ? diffView(before, after) : make("p", { class: "quiet" }, absence);
 
     const who = make(
       "span",
