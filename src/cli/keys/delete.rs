@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::cli::failure::Failure;
-use crate::cli::keys::delete_mistakes::{folder_as_key, is_known, meant_name};
+use crate::cli::keys::delete_mistakes::{folder_as_key, mistyped_name};
 use crate::cli::mistakes::dry_run::WriteCheck;
 use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::held::held_below;
@@ -93,26 +93,15 @@ impl Delete {
         print_line(count)
     }
 
-    /// Refuses the `suspicions`, and a typo after `--forget`: the user would believe that a secret is gone. An unknown
-    /// name without a similar one is no mistake, because each second run has one.
+    /// Refuses the `suspicions`, and a typo after `--forget`.
     fn refuse(
         &self,
         client: &mut Client,
         scope: Scope<'_>,
         mut suspicions: Vec<String>,
     ) -> Result<(), Failure> {
-        if let Scope::Key(name) | Scope::Prefix(name) = scope
-            && self.forget
-            && !is_known(client, scope)?
-        {
-            let problem = format!(
-                "neither the keys nor the history have {}, so there is nothing to forget",
-                quoted(name)
-            );
-            match meant_name(client, name)? {
-                Some(meant) => suspicions.push(format!("{problem}; did you mean {}?", quoted(&meant))),
-                None => warn(&problem),
-            }
+        if self.forget {
+            suspicions.extend(mistyped_name(client, scope)?);
         }
         self.force.refuse(suspicions)
     }

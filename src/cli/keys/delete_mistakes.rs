@@ -5,10 +5,12 @@ use std::io::{IsTerminal as _, stderr};
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::lookup::look_before;
 use crate::cli::mistakes::names::most_similar;
+use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
-use crate::client::Client;
-use crate::client::history::{Query, Scope};
+use crate::client::cluster::HistorySupport;
+use crate::client::history::{Previous, Query, Scope};
 use crate::client::listing::Listing;
+use crate::client::{Client, Error};
 
 /// The maximum number of keys, and of changes, that are searched for a name that the user may have meant.
 const SEARCHED_MAX: usize = 1000;
@@ -30,16 +32,57 @@ pub(super) fn folder_as_key(client: &mut Client, key: &str) -> Result<Option<Str
     if is_known(client, Scope::Key(key))? {
         return Ok(None);
     }
-    Ok(Some(format!(
+    let mistake = format!(
         "{} names one key, so keys such as {} would stay; to delete those, use --prefix {}",
         quoted(key),
         quoted(&listed.key),
         quoted(&prefix)
-    )))
+    );
+    Ok(unless_repeated(client, Scope::Key(&listed.key), mistake))
+}
+
+/// Describes a typo after `--forget`: the user would believe that a secret is gone. An unknown name without a similar
+/// one only gets a warning, because each second run has one.
+pub(super) fn mistyped_name(client: &mut Client, scope: Scope<'_>) -> Result<Option<String>, Failure> {
+    let (Scope::Key(name) | Scope::Prefix(name)) = scope else { return Ok(None) };
+    if is_known(client, scope)? {
+        return Ok(None);
+    }
+
+    let problem =
+        format!("neither the keys nor the history have {}, so there is nothing to forget", quoted(name));
+    let Some(meant) = meant_name(client, name)? else {
+        warn(&problem);
+        return Ok(None);
+    };
+    let neighbour = if meant.ends_with('/') { Scope::Prefix(&meant) } else { Scope::Key(&meant) };
+    Ok(unless_repeated(client, neighbour, format!("{problem}; did you mean {}?", quoted(&meant))))
+}
+
+/// Returns the `mistake` about an unknown name if the history would show an earlier deletion of that name. Otherwise it
+/// only warns, because this may be the second run of a right command.
+fn unless_repeated(client: &mut Client, neighbour: Scope<'_>, mistake: String) -> Option<String> {
+    if has_whole_history(client, neighbour) == Ok(true) {
+        return Some(mistake);
+    }
+    warn(&mistake);
+    None
+}
+
+/// Whether the history has dropped no deletion, as far as a client can see: it is far from full, and reaches back to
+/// the creation of the `neighbour`.
+fn has_whole_history(client: &mut Client, neighbour: Scope<'_>) -> Result<bool, Error> {
+    let HistorySupport::Supported(status) = client.call().cluster()?.history else { return Ok(false) };
+    if status.bytes >= status.budget / 2 {
+        return Ok(false);
+    }
+    let query = Query { scope: neighbour, revision: None, limit: Some(SEARCHED_MAX), with_values: false };
+    let changes = client.call().history(&query)?.changes;
+    Ok(changes.iter().any(|change| matches!(change.previous, Previous::Absent)))
 }
 
 /// Whether the keys or the history have this key or prefix.
-pub(super) fn is_known(client: &mut Client, scope: Scope<'_>) -> Result<bool, Failure> {
+fn is_known(client: &mut Client, scope: Scope<'_>) -> Result<bool, Failure> {
     let (Scope::Key(name) | Scope::Prefix(name)) = scope else { return Ok(true) };
     let is_prefix = matches!(scope, Scope::Prefix(_));
     let first = look_before(&mut client.call(), Listing::limited(name, 1))?;
@@ -52,7 +95,7 @@ pub(super) fn is_known(client: &mut Client, scope: Scope<'_>) -> Result<bool, Fa
 
 /// Finds the name that the user probably means by an unknown key or prefix. It searches the keys and the history of
 /// the innermost folder of `name` that has any.
-pub(super) fn meant_name(client: &mut Client, name: &str) -> Result<Option<String>, Failure> {
+fn meant_name(client: &mut Client, name: &str) -> Result<Option<String>, Failure> {
     let mut folder = name;
     let mut neighbours = Vec::new();
     while neighbours.is_empty() && !folder.is_empty() {
