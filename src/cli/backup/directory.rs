@@ -77,6 +77,7 @@ pub(crate) fn prune(directory: &Path, new: &Path, keep: NonZeroUsize) -> Result<
     for (index, difference) in irreplaceable(&summaries, Summary::difference) {
         let older = summaries[index].as_ref().expect("a damaged backup can be replaced");
         if Some(index) == previous
+            && !older.is_short_lived()
             && let Some(difference) = newest.suspicious_difference(older)
         {
             suspicion = Some(describe(index, difference));

@@ -32,6 +32,9 @@ impl SparedBackup {
     /// Renames the backup at `path` if the complete backup at `new` cannot replace it.
     pub(super) fn rename_if_better(path: &Path, new: &Path) -> Result<Option<SparedBackup>, Failure> {
         let Ok(older) = Summary::read(path, ProgressMeter::start("comparing keys")) else { return Ok(None) };
+        if older.is_short_lived() {
+            return Ok(None);
+        }
         let newer = Summary::read(new, ProgressMeter::start("comparing keys")).map_err(|error| {
             Failure::failed(format!("{} cannot be read back: {error}; check the disk", new.display()))
         })?;

@@ -127,6 +127,12 @@ impl Summary {
         if is_successor { self.loss(older) } else { self.difference(older) }
     }
 
+    /// Whether all keys expire within [`AGED_TTL`], as locks do. They come and go, so a later backup without them has not
+    /// failed.
+    pub(super) fn is_short_lived(&self) -> bool {
+        self.lasting_or_aged.keys == 0
+    }
+
     /// In which way this backup lacks most of the data of the `older` one, if it does.
     pub(super) fn loss(&self, older: &Summary) -> Option<Difference> {
         // Running programs take their locks again, and those must not hide the loss of all other keys.

@@ -266,6 +266,21 @@ fn a_restored_cluster_continues_its_directory_without_a_failure() {
     }
 }
 
+#[test]
+fn a_loss_right_after_a_restore_is_noticed() {
+    let mut host = Host::start(Age::New);
+    host.save("precious", 1);
+    let directory = host.cluster.node(0).working_directory().to_owned();
+    host.cluster.node(0).kill();
+    empty_directory(&directory);
+    let line = format!("restore backups --node-identity host1 --working-directory {}", directory.display());
+    assert_eq!(host.run(&line).0, 0);
+    host.cluster.start_all();
+
+    assert_eq!(host.run("delete k").0, 0);
+    host.assert_loss_is_noticed("has no keys, unlike backups/keva-000001");
+}
+
 fn stopped_nodes_and_mistakes(age: Age) {
     let mut host = Host::start(age);
     for (line, expected, message) in [
