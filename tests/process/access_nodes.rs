@@ -1,13 +1,16 @@
 //! A client that has only an access file: the file names the nodes, and holds the CA.
 
 use std::fs;
+use std::io::{self, BufReader, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::thread;
 
 use keva::secrets::AccessFile;
 
 use crate::access::{GUARDED, assert_fails, bearer, start, succeed};
-use crate::program::{change_config, keva, outcome, read, write};
+use crate::program::{change_config, keva, outcome, read, read_request, write};
 use crate::secrets::create;
 use support::caller::Running;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
@@ -290,4 +293,39 @@ fn an_update_adds_no_pins_to_the_file_of_a_proxys_client() {
         let authorities = succeed(&cluster, "access show web.access --ca");
         assert_eq!(authorities.matches("BEGIN CERTIFICATE").count(), 2, "the proxy needs both");
     }
+}
+
+/// Passes the requests of a client on to the node, but refuses those for the cluster's status.
+fn hide_status(mut client: TcpStream, node: SocketAddr) -> io::Result<()> {
+    let mut node = TcpStream::connect(node)?;
+    let mut replies = node.try_clone()?;
+    let mut to_client = client.try_clone()?;
+    thread::spawn(move || io::copy(&mut replies, &mut to_client));
+
+    let mut requests = BufReader::new(client.try_clone()?);
+    while let Some(request) = read_request(&mut requests) {
+        if request.starts_with("GET /v1/cluster") {
+            client.write_all(b"HTTP/1.1 403 Forbidden\r\nKeva-Node: host1\r\nContent-Length: 0\r\n\r\n")?;
+        } else {
+            node.write_all(request.as_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn a_file_that_would_lack_the_nodes_is_refused() {
+    let cluster = start(ClusterOptions::new(1));
+    let node = cluster.client_address(0);
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let proxy = listener.local_addr().expect("it listens");
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || hide_status(client, node));
+        }
+    });
+
+    let words = format!("access add web --read app/ --endpoint http://{proxy} --timeout 4m");
+    assert_fails(&cluster, &words, 2, "would not get the current nodes");
+    assert!(!succeed(&cluster, "access list").contains("web"));
 }

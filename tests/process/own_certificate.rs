@@ -217,3 +217,20 @@ fn each_written_file_makes_curl_use_https() {
     let of_console = site.cluster.client(0).ask("GET", "/v1/access?file", &[("Authorization", &token)], b"");
     assert!(of_console.text().contains(LINE), "{of_console:?}");
 }
+
+#[test]
+fn an_access_file_whose_hosts_the_certificate_lacks_is_refused() {
+    let mut site = Site::start(1);
+    stop(&mut site.cluster, 0);
+    let key = KeyPair::generate().expect("a key");
+    let other = parameters(SHARED_NAME, LONG).signed_by(&key, &site.root).expect("the key can sign");
+    write(site.cluster.directory().join("0.pem"), pem("CERTIFICATE", other.der()));
+    write(site.cluster.directory().join("0.key"), pem("PRIVATE KEY", &key.serialize_der()));
+    site.cluster.start_all();
+
+    let (code, _, errors) = site.run("access add web --config-file changed0.toml --timeout 4m");
+    assert!(code == 2 && errors.contains("names no host of the access file"), "{errors}");
+    assert!(!site.cluster.directory().join("web.access").exists());
+    let node = site.cluster.client_address(0);
+    assert!(!site.succeed(&format!("access list --endpoint http://{node}")).contains("web"));
+}

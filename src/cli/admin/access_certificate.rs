@@ -15,7 +15,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NAME_MISSING: &str = "the node's certificate names no host of the access file, so clients would refuse it; \
      run this command again with --endpoint and the names from the certificates of all nodes. For the name \
-     localhost, give --endpoint to each client instead";
+     localhost, add --force, and give --endpoint to each client";
 
 /// The host names that the access file lists in addition to the addresses of the `members`, each with its port.
 ///

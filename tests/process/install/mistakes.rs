@@ -1,6 +1,8 @@
 //! Each mistake gets its own error, and changes neither the host nor a service that runs.
 
-use support::cluster::wait_until;
+use std::net::Ipv4Addr;
+
+use support::cluster::{node_table, wait_until};
 
 use super::ADD_NETWORK;
 use super::host::BootedHost;
@@ -173,6 +175,22 @@ fn a_mistyped_address_or_preferred_host_is_noticed() {
 
     let second = "keva service install other --address 192.0.2.102";
     assert_refused(&host, second, "keva-web.service already has the address 192.0.2.102");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn the_address_of_a_node_is_refused() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(ADD_NETWORK);
+    let node = node_table("other", Ipv4Addr::new(192, 0, 2, 12), 8379, 8380) + "bind_address = '127.0.0.1'\n";
+    host.add_unit("/root/other.toml", &node);
+    host.run(
+        "keva --config-file other.toml --node-identity other --working-directory other >log 2>&1 &
+         KEVA_ACCESS_FILE= keva status --endpoint 127.0.0.1:8380 --wait 4m",
+    );
+
+    let install = "keva service install floating --endpoint 127.0.0.1:8380 --address 192.0.2.12";
+    assert_refused(&host, install, "192.0.2.12 is the address of the node other");
 }
 
 #[test]
