@@ -13,7 +13,7 @@ use support::storage_fixture::{
 
 const LAST_INDEX: u64 = 40;
 /// The leader's snapshot. It is larger than two segments, and smaller than the log.
-const CONTENT: [u8; 30_000] = [9; 30_000];
+static CONTENT: [u8; 30_000] = [9; 30_000];
 
 /// A follower with a full disk and no snapshot. Its log of ten segments begins with a configuration.
 fn full_follower(applied: u64) -> (SimDisk, SimStorage) {

@@ -6,6 +6,7 @@ use keva::replica::io::{Consistency, Outcome};
 
 use crate::runner::marks::Mark;
 use crate::scenarios::incidents::site::Site;
+use support::sim_disk::Faults;
 
 const SEGMENT_BYTES: usize = 16 << 10;
 const VALUE_BYTES: usize = 4_000;
@@ -63,9 +64,17 @@ fn fill_disk(site: &mut Site, leader: usize, follower: usize) {
 
     // Its hint of what is committed may not be on the disk yet.
     if site.rng.bool() {
-        site.cut_power(follower);
-        site.start(follower);
+        reboot(site, follower);
     }
+}
+
+/// Cuts the power and starts the node again. Its disk is as full as before.
+fn reboot(site: &mut Site, node: usize) {
+    let mut faults = Faults::default();
+    site.world.disks[node].update_faults(|current| faults = current.clone());
+    site.cut_power(node);
+    site.world.disks[node].set_faults(faults);
+    site.start(node);
 }
 
 fn put_keys(site: &mut Site, node: usize, prefix: &str, count: usize) {
@@ -80,8 +89,7 @@ fn interrupt(site: &mut Site, leader: usize, follower: usize) -> Mark {
         0 => Mark::GapClosedByLeader,
         1 => {
             site.run_up_to(3);
-            site.cut_power(follower);
-            site.start(follower);
+            reboot(site, follower);
             Mark::GapFoundAtStart
         }
         2 => {
