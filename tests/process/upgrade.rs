@@ -54,10 +54,12 @@ keva hold a/held here -- sh -c '[ "$(keva get a/held --wait 1m)" = here ]'
 keva bench --seconds 1 --connections 3
 keva token --secret-file ../keva.secret root root.access
 keva backup saved --access-file root.access
+keva rm a/once
 keva delete --prefix a/
 keva restore --merge saved
 [ "$(keva get a/x)" = TWO ]
 keva rm a/x
+keva rm a/once
 keva delete --prefix a/
 keva status --json | grep summary
 keva status --strict

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use keva::limits::VERSIONS_BYTES_DEFAULT;
 use serde_json::{Value, json};
 
 use super::model::Content;
@@ -23,7 +24,11 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
     let text = std::str::from_utf8(file).expect("a backup is text");
     let mut lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line is JSON"));
     let state: Vec<(&Rc<str>, &Content)> = record.model.range("", revision).collect();
-    let first = json!({"keva_snapshot": 1, "revision": revision, "keys": state.len()});
+    let mut first = json!({"keva_snapshot": 1, "revision": revision, "keys": state.len()});
+    let keep_bytes = record.model.versions.keep_bytes_at(revision);
+    if keep_bytes != VERSIONS_BYTES_DEFAULT {
+        first["history_keep"] = json!(keep_bytes);
+    }
     let mut saved = lines.next().expect("a backup has a first line");
     // The model does not know the ID of the cluster, or its tokens.
     saved.as_object_mut().expect("it is an object").retain(|name, _| name != "cluster" && name != "tokens");

@@ -117,6 +117,11 @@ impl Default for Versions {
 }
 
 impl Versions {
+    /// The size of the history that was set at this revision, in bytes.
+    pub(super) fn keep_bytes_at(&self, revision: u64) -> u64 {
+        self.state_at(revision).keep_bytes
+    }
+
     fn state_at(&self, revision: u64) -> &State {
         let count = self.states.partition_point(|(since, _)| *since <= revision);
         &self.states[count - 1].1
