@@ -129,7 +129,7 @@ check_last_standby() {
 }
 
 check_refused_token() {
-    keva access change monitor --read other/ >>commands.log 2>&1
+    keva access change monitor --read other/ --force >>commands.log 2>&1
     patiently mails_once services 'give the token --read _services/'
     keva access remove monitor >>commands.log 2>&1
     patiently mails_once status token

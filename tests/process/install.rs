@@ -61,7 +61,7 @@ fn each_kind_is_verified_started_and_removed() {
         ),
         ("once", "--at '*:*:*' once web/runs --every 1d -- touch /ran", "test -e /ran"),
     ] {
-        host.run(&format!("keva access add web --for {purpose}; keva service install web {words}"));
+        host.run(&format!("keva access add web --for {purpose} --force; keva service install web {words}"));
         assert_eq!(host.run("systemd-analyze verify /etc/systemd/system/keva-web.* 2>&1"), "", "{words}");
         assert_eq!(host.run("stat -c %a /etc/keva-web.access"), "600\n");
         host.run("ls /etc/systemd/system/*.wants/keva-web.*");

@@ -25,10 +25,9 @@ use crate::raft::members::{Configuration, LEVEL, Member, Membership};
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};
-use crate::raft::types::{ClusterId, Index, NodeId, Term};
+use crate::raft::types::{ClusterId, NodeId};
 use crate::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
 use crate::replica::replica::Replica;
-use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;
 
 /// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends
@@ -465,60 +464,6 @@ impl<S: NodeStorage> Replica<S> {
         let pause_end = since.after(config.pause_ms);
         // After the pause only a new handshake can change anything, and that is input.
         if pause_end > self.bootstrap.checked_at { pause_end } else { Millis::NEVER }
-    }
-}
-
-/// Whether the node has heard from a leader, but has stored none of its entries. The sign is a term without a vote:
-/// had the node started that term, it would have voted for itself.
-///
-/// If such a node's settings list no other node, it has lost its disk and is rejoining its cluster, so it must not
-/// found a second one.
-pub(crate) fn has_begun_to_join(storage: &impl NodeStorage) -> bool {
-    let hard_state = storage.hard_state();
-    hard_state.term > Term(0) && hard_state.vote.is_none() && storage.last_index() == Index(0)
-}
-
-/// Refuses a working directory whose cluster does not match the settings of this node.
-pub(crate) fn check_cluster(
-    kept: &Configuration,
-    wanted: &BootstrapConfig,
-    is_alone: bool,
-) -> Result<(), StorageError> {
-    // With the options of a single node, the others could not reach it, and it would require no token.
-    let is_mistake = is_alone && is_loopback(&wanted.own.address) && kept.members().len() > 1;
-    if is_mistake
-        && let Some(member) = kept.get(wanted.own.id)
-        && !is_loopback(&member.address)
-    {
-        return Err(StorageError::Refused(format!(
-            "{} belongs to a cluster, which knows it at {}: start it with --join or --config-file, as before",
-            member.name, member.address
-        )));
-    }
-
-    if is_alone
-        && is_loopback(&wanted.own.address)
-        && let [member] = kept.members()
-        && !is_loopback(&member.address)
-    {
-        log::warn!(
-            "this node now serves only its own host, and by default without tokens; if it should serve other \
-             hosts, stop it, and start it with --join or --config-file"
-        );
-    }
-    if is_alone && !is_loopback(&wanted.own.address) && kept.members().len() > 1 {
-        log::warn!(
-            "keva.toml names only this node, so it could create a second cluster after the loss of its disk; \
-             add the other members to that file, or start this node with --join"
-        );
-    }
-
-    match (&kept.cluster_name, &wanted.cluster_name) {
-        (Some(kept), Some(wanted)) if kept != wanted => Err(StorageError::Refused(format!(
-            "the working directory holds data of the cluster '{kept}', but the configuration says \
-             '{wanted}': use the directory of that cluster or an empty one, or change the name back"
-        ))),
-        _ => Ok(()),
     }
 }
 

@@ -4,6 +4,7 @@
 //! | module | subject |
 //! |---|---|
 //! | [`bootstrap`] | a new node founds a cluster or joins one |
+//! | [`stored_cluster`] | whether the working directory fits the settings of a starting node |
 //! | [`joining`] | the request to join, and its refusal |
 //! | [`removal`] | an operator removes a member |
 //! | [`transfer_leader`] | an operator transfers leadership |
@@ -18,4 +19,5 @@ pub(super) mod membership;
 mod old_copy;
 mod removal;
 pub(super) mod requests;
+pub(super) mod stored_cluster;
 mod transfer_leader;
