@@ -84,7 +84,8 @@ fn new_hosts_create_a_cluster_as_the_help_says() {
     let help = keva::help::text("cluster").expect("a topic");
     let lines = help.lines().skip_while(|line| *line != "```console founding").skip(1);
     let lines: Vec<(&str, &str)> = lines.map_while(|line| line.split_once("$ ")).collect();
-    let mut cluster = Cluster::create(&ClusterOptions::new(3).wait_time("0.5"));
+    let mut cluster =
+        Cluster::create(&ClusterOptions::new(3).wait_time("0.5").settings("[anonymous]\nwrite = ['']\n"));
     let secret = cluster.directory().join("keva.secret");
     assert_eq!(run(&["secret", secret.to_str().expect("text")]).0, Some(0));
     for (node, (host, line)) in lines.into_iter().enumerate().rev() {

@@ -41,15 +41,24 @@ fn cluster(options: &ClusterOptions) -> Cluster {
 /// Starts one node that asks for tokens, and creates `root.access`. Returns the token of that file as well.
 fn guarded_node(settings: &str) -> (Cluster, String) {
     let cluster = cluster(&ClusterOptions::new(1).settings(&format!("{SETTINGS}{settings}")));
-    assert!(keva(&cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
+    let token = root_token(&cluster);
+    (cluster, token)
+}
+
+/// Creates `root.access`, and returns its token.
+fn root_token(cluster: &Cluster) -> String {
+    assert!(keva(cluster, &["token", "--config-file", "keva.toml", "root", "root.access"]).status.success());
     let access = read(cluster.directory().join("root.access"));
     let token = access.split_once("Bearer ").and_then(|(_, rest)| rest.split('"').next()).expect("a token");
-    (cluster, token.to_owned())
+    token.to_owned()
 }
 
 #[test]
 fn a_node_with_a_secret_checks_tokens_on_a_loopback_address() {
-    let (cluster, token) = guarded_node("");
+    let mut cluster = create(&ClusterOptions::new(1).settings(SETTINGS));
+    cluster.node(0).start();
+    wait_until("the node", || cluster.is_ready(0));
+    let token = root_token(&cluster);
     let status =
         |headers: &[(&str, &str)]| cluster.client(0).ask("PUT", "/v1/storage/key/k", headers, b"v").status;
     assert_eq!(status(&[]), 401);

@@ -291,7 +291,7 @@ fn check_all(cluster: &Cluster, writers: [Writer; 3]) {
 
 #[test]
 fn lines_for_the_journal_have_their_priority() {
-    let mut cluster = create(&ClusterOptions::new(1).settings(SETTINGS));
+    let mut cluster = create(&ClusterOptions::new(1).settings(&format!("{SETTINGS}[anonymous]\n")));
     // This causes a warning.
     launch::output_of(Command::new("chmod").arg("644").arg(cluster.directory().join("keva.secret")));
     let script = "export JOURNAL_STREAM=$(stat -L -c %d:%i /proc/$$/fd/2); exec \"$@\"";

@@ -218,7 +218,7 @@ fn any_other_signal_ends_only_the_command() {
         running.send(Signal::ALARM);
         match row.wrapper {
             Wrapper::Watch | Wrapper::Pull => {
-                row.wait_until("the warning", || row.errors().contains("(142); continuing"));
+                row.wait_until("the warning", || row.errors().contains("(142); trying again"));
             }
             Wrapper::Edit => assert_eq!(row.await_exit(running).code(), Some(1), "{}", row.errors()),
             _ => assert_eq!(row.await_exit(running).code(), Some(142), "{}", row.errors()),
@@ -411,7 +411,7 @@ fn trials_go_on_while_the_output_is_stalled() {
 #[test]
 #[cfg_attr(posix_back_end, ignore = "only on Linux does keva adopt orphans")]
 fn an_orphan_is_reaped_between_two_commands() {
-    let row = Row::new(Wrapper::Watch, "watch app/colour");
+    let row = Row::new(Wrapper::Watch, "watch app/colour --command-retries 0");
     let _running = row.start(&mut row.command("", "sleep 600 & echo $! > pid; false"));
     row.wait_until("the end of the command", || row.errors().contains("continuing"));
     let orphan = row.caller.wait_file("pid");
