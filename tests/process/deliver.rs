@@ -4,6 +4,7 @@ mod env;
 mod files;
 mod interruptions;
 mod model;
+#[cfg(feature = "tls")]
 mod modes;
 mod outages;
 mod reloads;

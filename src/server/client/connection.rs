@@ -217,7 +217,7 @@ impl ClientConnection {
     }
 
     /// The number of bytes that are queued ahead of the next piece of a streamed response. `None`: the stream cannot
-    /// take a piece right now, or no response with [`Body::Stream`](crate::http::response::Body::Stream) has started.
+    /// take a piece right now, or no response with [`Body::Stream`] has started.
     #[must_use]
     pub fn stream_unsent_bytes(&self) -> Option<usize> {
         if self.is_finished() {
