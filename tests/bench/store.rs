@@ -29,7 +29,7 @@ use support::loopback::LoopbackAddress;
 
 /// The secret of Keva's nodes. The certificate of etcd is derived from it too, so both stores have the same one.
 const SECRET: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
-/// The empty table makes nodes on a loopback address ask for tokens.
+/// The empty table lets the harness read the status and the metrics without a token.
 const GUARDED: &str = "secret_file = 'keva.secret'\n[anonymous]\n";
 /// The clusters of tests get a longer timeout, unless their settings mention it.
 pub const DEFAULT_LIMITS: &str = "[limits]\n# request_timeout has its default.\n";
