@@ -6,9 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use rustix::fs::Mode;
 use rustix::process::getegid;
 
-use crate::cli::mistakes::files::READ_BY_OTHERS;
+use crate::cli::mistakes::files::{READ_BY_GROUP, READ_BY_OTHERS};
 
-const READ_BY_GROUP: u32 = 0o040;
 /// The bit of a folder's mode that gives its group to each new file.
 const SET_GROUP_ID: u32 = 0o2000;
 

@@ -22,7 +22,7 @@ const CONFIG_NAME: &str = "keva.toml";
 /// The bit of a mode that lets all users read.
 pub(crate) const READ_BY_OTHERS: u32 = 0o004;
 /// The bit of a mode that lets the group read.
-const READ_BY_GROUP: u32 = 0o040;
+pub(crate) const READ_BY_GROUP: u32 = 0o040;
 
 /// Says what the directory is, if it belongs to the system or is a user's home, however its path is spelled.
 pub(crate) fn describe_special_directory(path: &Path) -> Option<&'static str> {
