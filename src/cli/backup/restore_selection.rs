@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::cli::backup::restore_services::has_data;
-use crate::cli::mistakes::names::{empty_prefix, suggestion};
+use crate::cli::mistakes::names::{comparable_prefix, empty_prefix, suggestion};
 use crate::cli::mistakes::slash::PrefixReach;
 use crate::cli::terminal::table::quoted;
 use crate::client::{Client, Error};
@@ -72,9 +72,7 @@ impl<'a> SelectionCheck<'a> {
         }
 
         let typed = self.selection.beginning();
-        let depth = typed.split_inclusive('/').count();
-        let length = key.split_inclusive('/').take(depth).map(str::len).sum();
-        let meant = if self.selection.key.is_some() { key } else { &key[..length] };
+        let meant = if self.selection.key.is_some() { key } else { comparable_prefix(key, typed) };
         self.hint = suggestion(typed, [meant]);
     }
 

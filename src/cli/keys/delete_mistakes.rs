@@ -4,7 +4,7 @@ use std::io::{IsTerminal as _, stderr};
 
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::lookup::look_before;
-use crate::cli::mistakes::names::most_similar;
+use crate::cli::mistakes::names::{comparable_prefix, most_similar};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::client::cluster::HistorySupport;
@@ -103,13 +103,7 @@ fn meant_name(client: &mut Client, name: &str) -> Result<Option<String>, Failure
         neighbours = names_in(client, folder)?;
     }
 
-    // A prefix is compared with as many parts of each key as it has itself.
-    let depth = name.split_inclusive('/').count();
-    let mut beginnings = Vec::new();
-    for key in &neighbours {
-        let length = key.split_inclusive('/').take(depth).map(str::len).sum();
-        beginnings.push(&key[..length]);
-    }
+    let beginnings = neighbours.iter().map(|key| comparable_prefix(key, name));
     Ok(most_similar(name, beginnings).map(String::from))
 }
 

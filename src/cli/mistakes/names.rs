@@ -28,6 +28,13 @@ pub(crate) fn is_similar(typed: &str, known: &str) -> bool {
     3 * strsim::osa_distance(&typed, &known) <= differing_bytes(&typed, &known)
 }
 
+/// The beginning of `key` that has as many parts as `prefix`. A mistyped prefix is compared with it.
+pub(crate) fn comparable_prefix<'key>(key: &'key str, prefix: &str) -> &'key str {
+    let depth = prefix.split_inclusive('/').count();
+    let length = key.split_inclusive('/').take(depth).map(str::len).sum();
+    &key[..length]
+}
+
 fn without_digits(name: &str) -> String {
     name.replace(|character: char| character.is_ascii_digit(), "")
 }
