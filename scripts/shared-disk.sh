@@ -21,8 +21,8 @@ KEVA_BIN names the program [default: an optimized one, built now].
 
 Options:
   --scenarios LIST  only these, with commas between them [default: all]
-  --storage KIND    reserved, unreserved or nfs. The last two show what happens without a reservation, so they can
-                    fail [default: reserved]
+  --storage KIND    reserved, unreserved or nfs. The last two have no reservation, and their own scenarios
+                    [default: reserved]
   -h, --help        print this
 TEXT
 }

@@ -135,7 +135,12 @@ check_drill() {
 stage shared-disk tier=all \
     help='a group on iSCSI loses no write while its emulated hosts are cut off and paused (shared-disk.sh)' \
     inputs="$FOR_SYSTEMS $PACKAGING scripts/shared-disk.sh tests/shared_disk except *README.md"
-check_shared-disk() { skip_on_code_3 'a shared disk was NOT tried under faults; see above' scripts/shared-disk.sh; }
+check_shared-disk() {
+    local storage
+    for storage in reserved unreserved; do
+        skip_on_code_3 'a shared disk was NOT tried under faults; see above' scripts/shared-disk.sh --storage "$storage"
+    done
+}
 
 # Runs the commands for containers in src/help/containers.md.
 stage container tier=all settings='package_versions podman-compose netavark aardvark-dns' \

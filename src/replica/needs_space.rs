@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::kv::command::{Acquisition, Command, Condition, Operation, RenewalTarget, Transaction};
+use crate::kv::command::{
+    Acquisition, Command, Condition, Operation, RenewalTarget, Requirement, Transaction,
+};
 use crate::kv::item::memory_bytes;
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
@@ -17,7 +19,7 @@ const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
 /// finished, and only the marker's much longer TTL tells the two apart.
 const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
 
-/// Whether the command takes a lock or a slot that is small and expires. Such a write may use reserved space when the
+/// Whether the command takes a lock or a slot that is small and expires, or marks such a lock. Such a write may use reserved space when the
 /// disk or the memory is full.
 pub(super) fn is_small_lock(command: &Command) -> bool {
     let bytes = match command {
@@ -29,9 +31,21 @@ pub(super) fn is_small_lock(command: &Command) -> bool {
         {
             put_bytes(key, value, content_type.as_deref())
         }
+        Command::Transaction(transaction) if let Some(bytes) = lock_mark_bytes(transaction) => bytes,
         _ => return false,
     };
     bytes <= SMALL_LOCK_BYTES_MAX
+}
+
+/// The size of the mark, if the transaction only copies a lock's value to a longer key while that lock is held. A holder
+/// does that before it mounts an unfenced disk.
+fn lock_mark_bytes(transaction: &Transaction) -> Option<usize> {
+    let [(lock, Requirement::Value(holder))] = &transaction.conditions[..] else { return None };
+    let [Operation::Put { key, value, content_type, .. }] = &transaction.then[..] else { return None };
+    if transaction.otherwise.is_some() || value != holder || key == lock || !key.starts_with(lock) {
+        return None;
+    }
+    Some(put_bytes(key, value, content_type.as_deref()))
 }
 
 /// Whether the command would grow the data, as far as that is known before it is applied.

@@ -5,15 +5,15 @@ use crate::services::failed_start::{HostRuns, counts_failed_start};
 use crate::services::folder::{Cluster, Folder, HostFacts, LockPosition, Process};
 use crate::services::overview::{HostState, HostVerdict, ServiceState, Verdict};
 use crate::services::ranks::{DAY_S, Rank, check_fitness, failures_count_from};
-use crate::services::reasons::{describe, describe_sickness};
-use crate::services::text::{retirement_advice, rough_time};
+use crate::services::reasons::{describe, describe_awaited_mount, describe_sickness};
+use crate::services::text::{printable, retirement_advice, rough_time};
 
 pub(super) fn judge_daemon(verdict: &mut Verdict, folder: &Folder<'_>, cluster: &dyn Cluster) {
     let now = cluster.now();
     for (name, host) in &folder.hosts {
         let has_failed_start = counts_failed_start(&host.record, folder.hosts.values().map(runs_of), now);
         judge_drain(verdict, name, host, now);
-        judge_host(verdict, name, host, has_failed_start, now);
+        judge_host(verdict, folder, name, has_failed_start, now);
     }
     explain_delayed_failback(verdict, folder, now);
 
@@ -103,8 +103,8 @@ fn judge_drain(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, now: u64
     verdict.add_problem(ServiceState::Degraded, Some(name), text);
 }
 
-fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_failed_start: bool, now: u64) {
-    let HostFacts { record, processes } = host;
+fn judge_host(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, has_failed_start: bool, now: u64) {
+    let HostFacts { record, processes } = &folder.hosts[name];
     if processes.is_empty() && record.is_flapping(now) && record.is_in_crash_loop(now) {
         verdict.hosts.push(HostVerdict::new(name, HostState::Sick, None).with_past(record, now));
     } else if processes.is_empty() {
@@ -120,7 +120,7 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
     }
 
     for process in processes {
-        let (state, complaint) = judge_process(process, record, has_failed_start);
+        let (state, complaint) = judge_process(folder, process, record, has_failed_start);
         let since = if state == HostState::Gone { None } else { Some(process.report.since) };
         let rank =
             Rank::of(&record.marks, process.report.lock_value(), process.report.candidacy.is_preferred);
@@ -146,6 +146,7 @@ fn judge_host(verdict: &mut Verdict, name: &str, host: &HostFacts<'_>, has_faile
 /// Returns the state of one process, and its problem, if any, as text that follows the host's name. A report can
 /// outlive its process, so the state of the lock must confirm it.
 fn judge_process(
+    folder: &Folder<'_>,
     process: &Process<'_>,
     record: &Record,
     has_failed_start: bool,
@@ -157,7 +158,16 @@ fn judge_process(
             let cause = last_failure(record);
             (HostState::Sick, format!("failed at its last start{cause}; correct that, and restart its unit"))
         }
+        (ReportedState::Waiting, LockPosition::Waits) if folder.misses_reservation(&process.report) => {
+            let text = "sees no reservation on the active host's disk; see keva help iscsi";
+            (HostState::Sick, String::from(text))
+        }
         (ReportedState::Waiting, LockPosition::Waits) => return (HostState::Ready, None),
+        (ReportedState::Waiting, LockPosition::Holds)
+            if let (Some(lock), Some(name)) = (&process.report.lock, &process.report.setup.awaited_mount) =>
+        {
+            (HostState::Starting, printable(&describe_awaited_mount(&lock.name, name)))
+        }
         (ReportedState::Waiting, LockPosition::Holds) | (ReportedState::Starting, _) => {
             (HostState::Starting, String::from("is still starting"))
         }

@@ -87,6 +87,37 @@ pub struct Report {
     /// exceed the size of a report. `None` without addresses, and for wrappers of 0.5.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_checksum: Option<u32>,
+    #[serde(flatten)]
+    pub setup: Setup,
+}
+
+/// What `keva lock --unit` has observed of its group. Wrappers of 0.8.0 write none of these fields.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
+#[serde(default)]
+pub struct Setup {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub units_checksum: Option<u16>,
+    /// Whether this host would wait until the last holder has let go of a mount.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_unfenced_mount: bool,
+    /// While this holder waits for that: the last part of the other host's mount key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaited_mount: Option<String>,
+    /// For a holder, whether its group reserves a disk. For a standby, whether it sees such a reservation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_reservation: Option<bool>,
+    /// Whether a unit or a disk of the group is active on this standby.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_active_member: bool,
+}
+
+/// The node of a wrapper that knows no other.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OnlyNode {
+    /// The checksum of the node's identity.
+    pub checksum: u32,
+    /// Whether the node's address or name is that of the wrapper's own host.
+    pub is_local: bool,
 }
 
 /// The fields in a report of `keva lock` that help to decide which host should hold the lock. Wrappers of 0.5.0 write
@@ -135,12 +166,14 @@ pub struct Record {
     pub open_run: Option<OpenRun>,
     pub last_end: Option<End>,
     pub has_failed_start: bool,
-    /// When the host was last active. `None` if no run of it has worked.
+    /// When the host was last active. It proves that the host can run the service, so a failed start or another command
+    /// clears it.
     pub active_at: Option<u64>,
-    /// Whether the run in progress is the first in which the service became active on this host. If its start fails,
-    /// `active_at` is cleared.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_first_run: bool,
+    /// The checksum of the command that `keva lock` last had on this host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub command_checksum: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only_node: Option<OnlyNode>,
     /// The times of the last [`CRASH_LOOP_FAILURES`] failures, oldest first.
     pub failures: Vec<u64>,
     /// Whether the operator has acted on the service since this host's last failure in a crash loop.
@@ -197,6 +230,9 @@ pub struct JobRecord {
     /// Whether the job's program was missing or not executable at the last invocation of `keva once`.
     #[serde(default)]
     pub lacks_program: bool,
+    /// The checksum of the job's key at that invocation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_checksum: Option<u16>,
 }
 
 /// When `keva once` was called, or when its job succeeded, and which period that call was for.
@@ -249,7 +285,8 @@ impl Record {
             last_end: None,
             has_failed_start: false,
             active_at: None,
-            is_first_run: false,
+            command_checksum: None,
+            only_node: None,
             failures: Vec::new(),
             has_operator_acted: false,
             job: None,
@@ -277,7 +314,6 @@ impl Record {
             number: 0,
         });
         self.has_failed_start = false;
-        self.is_first_run = false;
     }
 
     pub(super) fn lacks_program(&self) -> bool {
@@ -362,6 +398,15 @@ pub(crate) fn address_checksum(addresses: &[IpAddr]) -> Option<u32> {
         checksum = Some(crc32c::crc32c_append(checksum.unwrap_or(0), format!("{address} ").as_bytes()));
     }
     checksum
+}
+
+/// The checksum of words from a command line. It is too short to confirm the guess of a password among them.
+pub(crate) fn short_checksum<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> u16 {
+    let mut checksum = 0;
+    for word in words {
+        checksum = crc32c::crc32c_append(checksum, &[word, b"\0"].concat());
+    }
+    (checksum >> u16::BITS) as u16
 }
 
 pub(super) fn is_ahead(time: u64, now: u64) -> bool {

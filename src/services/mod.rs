@@ -20,11 +20,14 @@
 //! | `folder` | the facts of one service, as they were read |
 //! | `verdict` | the rules for all services |
 //! | `daemons`, `jobs` | the rules for those that run all the time, and for the others |
+//! | `differences` | what differs between the hosts |
+//! | `takeover` | which hosts count for `survives` |
 //! | `failed_start` | how long a failed start counts against a host |
 //! | `ranks` | which host of a lock should be active |
 //! | `overview`, `text`, `reasons` | the answer, and its forms for people and for Prometheus |
 
 mod daemons;
+mod differences;
 mod facts;
 mod failed_start;
 mod folder;
@@ -33,22 +36,23 @@ mod keys;
 mod overview;
 mod ranks;
 mod reasons;
+mod takeover;
 mod text;
 mod verdict;
 
 pub use self::facts::{
-    CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OpenRun, Ping, Reason,
-    Record, Report, ReportedState,
+    CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OnlyNode, OpenRun, Ping,
+    Reason, Record, Report, ReportedState, Setup,
 };
-pub(crate) use self::facts::{FLAPPING_GAP_MAX_S, LONG_RUN_S, address_checksum};
+pub(crate) use self::facts::{FLAPPING_GAP_MAX_S, LONG_RUN_S, address_checksum, short_checksum};
 pub(crate) use self::failed_start::{HostRuns, counts_failed_start};
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
-pub(crate) use self::keys::host_of;
 pub use self::keys::{
     FOLDER, Fact, JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, folder_of, is_name, split_key,
 };
+pub(crate) use self::keys::{host_of, mount_folder};
 pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
 pub use self::ranks::Rank;
 pub(crate) use self::ranks::{Unfitness, check_fitness, failures_count_from};
-pub(crate) use self::reasons::describe;
+pub(crate) use self::reasons::{describe, describe_awaited_mount};
 pub use self::verdict::judge;

@@ -54,7 +54,7 @@ pub struct HostVerdict {
     pub state: HostState,
     pub since: Option<String>,
     pub last_end: Option<ShownEnd>,
-    /// A text for the operator: how the last run ended, and remarks such as "never active".
+    /// A text for the operator: how the last run ended, and remarks such as "unproved".
     pub summary: String,
     /// How long a job may go without a success, or a script without a ping, before it is late.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,8 @@
 //! Says in words why a run has ended, or why a host cannot serve.
 
 use crate::services::facts::{Reason, Report};
+use crate::services::keys::{host_of, mount_folder};
+use crate::util::shell::shell_word;
 
 pub(crate) fn describe(reason: Reason) -> String {
     let text = match reason {
@@ -20,9 +22,23 @@ pub(crate) fn describe(reason: Reason) -> String {
     text.to_owned()
 }
 
+/// Says what a holder of `lock` waits for, and how the operator ends the wait. `name` is the last part of another
+/// host's mount key. The text follows the holder's name.
+pub(crate) fn describe_awaited_mount(lock: &str, name: &str) -> String {
+    let host = shell_word(host_of(name));
+    let key = shell_word(&(mount_folder(lock) + name));
+    format!(
+        "waits until {host} has unmounted the disk. Bring {host} back, or switch it off and only then confirm that \
+         with: keva rm {key}"
+    )
+}
+
 /// Describes why the process of `report` is sick. The stored format has one reason for both kinds of check, but the
 /// standby of a program runs only `--ready`.
 pub(super) fn describe_sickness(report: &Report, reason: Reason) -> String {
+    if report.setup.has_active_member {
+        return String::from("a unit or a disk of the group is active there without the lock; see its log");
+    }
     if reason == Reason::CheckFailed && report.candidacy.has_program {
         return String::from("--ready failed");
     }

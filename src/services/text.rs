@@ -136,10 +136,6 @@ impl HostVerdict {
             }
             self = self.with_end(end.reason, end.at, end.ran_s, now);
         }
-        // Until the service has run on a standby, it is unknown whether it works there.
-        if record.active_at.is_none() && record.job.is_none() && self.state != HostState::Active {
-            self.add_remark("never active");
-        }
         if record.job.is_some() && self.state == HostState::Gone {
             self.add_remark("has missed a call");
         }
@@ -185,6 +181,11 @@ pub(super) fn retirement_advice(service: &str, host: &str) -> String {
 pub(super) fn rough_time(seconds: u64) -> String {
     let (number, unit) = rough_duration(seconds);
     format!("{number}{}", &unit[..1])
+}
+
+/// Replaces each character that is not printable ASCII.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(|character| !matches!(character, ' '..='~'), "?")
 }
 
 /// Escapes a text to printable ASCII, truncates it, and puts it in quotes.

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::services::facts::Kind;
 use crate::services::folder::{Cluster, Defect, Folder};
 use crate::services::keys::{FOLDER, KEYS_MAX, folder_of, is_name, split_key};
-use crate::services::overview::{HostState, Overview, ServiceState, Verdict};
-use crate::services::ranks::Rank;
+use crate::services::overview::{Overview, ServiceState, Verdict};
 use crate::services::text::quoted;
-use crate::services::{daemons, jobs};
+use crate::services::{daemons, differences, jobs, takeover};
 
 /// Judges the services with these valid names, or all if there are no names.
 #[must_use]
@@ -58,9 +57,11 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
         Some(_) => daemons::judge_daemon(&mut verdict, folder, cluster),
         None => {}
     }
+    differences::compare_with_holder(&mut verdict, folder);
+    differences::compare_job_keys(&mut verdict, folder);
 
     // Hosts are counted before the pings are added, because the name of a ping need not be a host.
-    let has_reserve = count_able_hosts(&verdict) > 1;
+    let has_reserve = takeover::count_able_hosts(&mut verdict, folder, cluster) > 1;
     for ping in &folder.pings {
         jobs::judge_ping(&mut verdict, ping, cluster.now());
     }
@@ -93,17 +94,6 @@ fn why_reports_are_untrusted(folder: &Folder<'_>, cluster: &dyn Cluster) -> Opti
     Some(format!(
         "reports are dated in the future by the clock of {node}; compare it with the other nodes' clocks"
     ))
-}
-
-fn count_able_hosts(verdict: &Verdict) -> usize {
-    let mut names = BTreeSet::new();
-    for host in &verdict.hosts {
-        let is_able = matches!(host.state, HostState::Active | HostState::Ready | HostState::Idle);
-        if is_able && host.rank != Rank::Drained {
-            names.insert(&host.name);
-        }
-    }
-    names.len()
 }
 
 fn check_evidence(verdict: &mut Verdict, folder: &Folder<'_>) {

@@ -19,6 +19,7 @@ pub mod loopback;
 pub mod pack;
 pub mod percent;
 pub mod rng;
+pub(crate) mod shell;
 pub mod signals;
 pub(crate) mod socket_error;
 pub(crate) mod systemd;

@@ -26,6 +26,7 @@ mod seen;
 mod selection;
 mod services;
 mod summary;
+mod takeover;
 mod terraform_model;
 mod tokens;
 mod tools;

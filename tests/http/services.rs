@@ -127,7 +127,7 @@ fn the_lock_and_its_queue_confirm_each_report() {
     node.write(&b, &lock_report("waiting", "lock", &b));
     node.expect("degraded", "b neither has the lock nor waits");
     let _waiter = node.0.open(&put("lock?if_absent&wait=1m", &b));
-    node.expect("ok", "ready   never active");
+    node.expect("ok", "ready");
 
     let predecessor = b.replace(":1:", ":2:");
     node.write(&predecessor, &lock_report("waiting", "lock", &predecessor));

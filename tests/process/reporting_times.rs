@@ -140,7 +140,8 @@ fn a_restart_beside_a_dead_server_is_never_active() {
     let words = ["pull", "app/", "files", "--watch", "--service=s", "--check=false", "--check-start=100ms"];
     let _running = caller.start(&words);
     wait_until("sick", || verdict(&caller).contains("is sick"));
-    assert!(verdict(&caller).contains("never active"));
+    let (_, facts, _) = caller.start(&["get", "--prefix", "_services/s/"]).end();
+    assert!(facts.contains(r#"active_at\":null"#), "{facts}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ script   ok        no        ping  web1  idle    exit code 0
 web      degraded  no        hold  web1  active
                                    web2  gone    stopped by a signal
 worker   degraded  no        lock  web1  active  exit code 4, after 2s
-                                   web2  gone    never active
+                                   web2  gone
 ";
 
 /// A backup that a later release made after `keva drain web3` and `keva service move worker web2`.

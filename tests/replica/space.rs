@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Acquisition, Command, Write};
+use keva::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Write};
 use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
@@ -103,6 +103,23 @@ fn each_shortage_gives_locks_a_whole_budget() {
         overwrite(&mut cluster, 20);
         assert_eq!(cluster.ask(leader, lock("late")), not_applied(NotApplied::DiskFull));
         set_full(&cluster, &[leader], false);
+    }
+}
+
+/// Otherwise a group with an unfenced mount could not start anywhere.
+#[test]
+fn the_holder_of_a_lock_can_write_its_mount_key_on_a_full_disk() {
+    let (mut cluster, leader) = Cluster::with_leader(1, 1);
+    cluster.write(leader, "lock", "holder");
+    set_full(&cluster, &[leader], true);
+    for (key, value, is_admitted) in
+        [("lock.mounted/a", "holder", true), ("lock.mounted/b", "other", false), ("other", "holder", false)]
+    {
+        let put = Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None };
+        let conditions = vec![(String::from("lock"), Requirement::Value("holder".into()))];
+        let command = Command::Transaction(Transaction { conditions, then: vec![put], otherwise: None });
+        let outcome = cluster.ask(leader, write_of(command));
+        assert_eq!(outcome != not_applied(NotApplied::DiskFull), is_admitted, "{key}: {outcome:?}");
     }
 }
 

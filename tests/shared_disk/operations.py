@@ -37,15 +37,17 @@ def await_log(host: Guest, text: str) -> None:
 
 
 def use_unfit_disks(pair: Pair) -> None:
-    """A virtio disk, and then LVM."""
+    """A virtio disk, LVM, and DRBD 8.4."""
     host = pair.second
     host.run("echo '/dev/vdb /other ext4 noauto 0 0' >>/etc/fstab; systemctl daemon-reload")
     expect_refusal(host, "keva-scsi show /other", "use a disk with SCSI reservations")
     host.run("vgcreate group /dev/vdb; lvcreate --name volume --size 8M group")
     host.run("sed -i s:/dev/vdb:/dev/group/volume: /etc/fstab; systemctl daemon-reload")
     expect_refusal(host, "keva-scsi show /other", "the type lvm")
-    expect(host.run("keva service install other --print --unit /other"), "without LVM")
-    host.run("vgremove --yes group; sed -i '$d' /etc/fstab; systemctl daemon-reload")
+    host.run("vgremove --yes group; modprobe drbd")
+    host.run("sed -i s:/dev/group/volume:/dev/drbd0: /etc/fstab; systemctl daemon-reload")
+    expect_refusal(host, "keva service install other --print --unit /other --unfenced /other", "DRBD 8")
+    host.run("sed -i '$d' /etc/fstab; systemctl daemon-reload")
 
 
 def cut_target_power(pair: Pair) -> None:
@@ -109,12 +111,14 @@ def remove_and_add(pair: Pair) -> None:
     pair.stop_group()
     pair.second.set_up("clear")
     for host in pair.hosts:
-        expect(host.set_up("group", WITHOUT_RESERVATION), "put --unit 'keva-scsi@data' before")
+        expect(host.set_up("group", WITHOUT_RESERVATION), "/data has no reservation")
     pair.await_writes(pair.first)
     expect_refusal(pair.second, "keva-scsi show /data", "is not reserved")
 
     pair.install(pair.second)
     pair.move_to(pair.second)
+    # Without keva-scsi, this host sees no reservation, and could not write.
+    pair.await_state(pair.first, "sick")
     pair.install(pair.first)
     keys = [host.set_up("show").split(maxsplit=1)[1] for host in pair.hosts]
     expect(keys[0], keys[1])

@@ -31,8 +31,7 @@ def interrupt(pair: Pair, begin: Callable[[Guest], object], end: Callable[[Guest
     # Otherwise the second host's later writeback could repair the damage by chance.
     pair.second.run("sync")
     end(pair.first)
-    if pair.storage == "reserved":
-        await_refused_write(pair.first)
+    await_refused_write(pair.first)
 
 
 def move(pair: Pair) -> None:
@@ -41,8 +40,8 @@ def move(pair: Pair) -> None:
 
 def restart(pair: Pair, turn_off: Callable[[Guest], None]) -> None:
     turn_off(pair.first)
-    pair.first.power_on()
     pair.await_writes(pair.second)
+    pair.first.power_on()
     pair.first.await_boot()
 
 

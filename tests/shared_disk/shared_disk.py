@@ -3,6 +3,7 @@
 import argparse
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 from subprocess import TimeoutExpired
 
@@ -14,15 +15,18 @@ from operations import OPERATIONS
 from outages import OUTAGES
 from pair import STORAGES, Pair
 from storage_changes import STORAGE_CHANGES
+from unfenced import UNFENCED
 
-SCENARIOS = OUTAGES | OPERATIONS | STORAGE_CHANGES
+
+def scenarios_of(storage: str) -> dict[str, Callable[[Pair], None]]:
+    return OUTAGES | OPERATIONS | STORAGE_CHANGES if storage == "reserved" else UNFENCED
 
 
 def play(pair: Pair, name: str) -> None:
     started = time.monotonic()
     print(time.strftime("%H:%M:%S", time.gmtime()), name, end="")
     try:
-        SCENARIOS[name](pair)
+        scenarios_of(pair.storage)[name](pair)
         if pair.state(pair.first) != "active":
             pair.move_to(pair.first)
             print("; moved back", end="")
@@ -34,12 +38,14 @@ def play(pair: Pair, name: str) -> None:
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="shared-disk.sh", usage="see scripts/shared-disk.sh --help")
     parser.add_argument("directory", type=Path)
-    parser.add_argument("--scenarios", type=lambda text: text.split(","), default=list(SCENARIOS))
+    parser.add_argument("--scenarios", type=lambda text: text.split(","))
     parser.add_argument("--storage", choices=STORAGES, default="reserved")
     options = parser.parse_args()
+    known = scenarios_of(options.storage)
+    options.scenarios = options.scenarios or list(known)
     for name in options.scenarios:
-        if name not in SCENARIOS:
-            parser.error(f"there is no scenario {name}; choose from {', '.join(SCENARIOS)}")
+        if name not in known:
+            parser.error(f"there is no scenario {name}; choose from {', '.join(known)}")
     return options
 
 

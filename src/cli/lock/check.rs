@@ -49,6 +49,10 @@ impl CheckOptions {
         self.script.is_some()
     }
 
+    pub(super) fn script(&self) -> Option<&str> {
+        self.script.as_deref()
+    }
+
     /// Returns a copy of these health check options that runs `script` instead.
     pub(super) fn with_script(&self, script: Option<String>) -> CheckOptions {
         CheckOptions { script, ..self.clone() }

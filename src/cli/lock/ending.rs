@@ -5,7 +5,7 @@ use crate::cli::lock::renewer::KEY_GONE;
 use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::terminal::output::{is_attended, warn};
-use crate::client::lock::{Hindrance, Obstacle, TenureEnd, TenureOutcome};
+use crate::client::lock::{Admission, Hindrance, Obstacle, TenureEnd, TenureOutcome};
 use crate::os::processes::FINDS_DAEMONS;
 
 /// The final state of the lock and the command, from which `keva lock` derives its messages and its exit code.
@@ -13,6 +13,7 @@ pub(super) struct Ending<'a> {
     pub(super) name: &'a str,
     pub(super) key: String,
     pub(super) outcome: TenureOutcome,
+    pub(super) admission: Admission,
     pub(super) obstacle: Option<Obstacle>,
     pub(super) cause_of_loss: String,
     /// Whether the release has found the key. `None` if no node has replied.
@@ -130,10 +131,17 @@ impl Ending<'_> {
         if let TenureEnd::Obstacle(obstacle) = &self.outcome.end {
             return Failure::failed(format!("{obstacle}; the command was not started"));
         }
-        Failure::failed(format!(
-            "the lock \"{}\" came too late, so the command was not started; try again, or raise --ttl",
-            self.name
-        ))
+        let problem = match self.admission {
+            Admission::OtherFormHeld => {
+                "is held both with and without --slots, so the command was not started; give all its holders the same \
+                 --slots"
+            }
+            Admission::Hindered(_) | Admission::Awaits(_) => "was given up before the group could start",
+            Admission::Pending | Admission::Given => {
+                "came too late, so the command was not started; try again, or raise --ttl"
+            }
+        };
+        Failure::failed(format!("the lock \"{}\" {problem}", self.name))
     }
 
     /// Describes why and how `keva` has stopped the command, for the final error message.

@@ -9,6 +9,7 @@ use crate::cli::duration::{duration_or_zero, lock_ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::check::{Check, CheckOptions};
 use crate::cli::lock::deletion::deletion_timeout;
+use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::lookup::{find_permanent, look_before};
 use crate::cli::mistakes::names::warn_of_unfinished_key;
 use crate::cli::process::boot_time::{BootTime, IDLE_WAIT};
@@ -77,6 +78,9 @@ pub struct Hold {
     pub(in crate::cli) grace: Option<Duration>,
 
     #[command(flatten)]
+    pub(in crate::cli) force: Force,
+
+    #[command(flatten)]
     service: ServiceOption,
 
     /// The command to run, with its arguments
@@ -116,7 +120,7 @@ impl Hold {
         let order = if check.is_none() { KeyOrder::Keep } else { KeyOrder::Delete };
         let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
         if order == KeyOrder::Keep {
-            self.warn_if_permanent(&mut client.call())?;
+            self.force.refuse(self.permanent_key(&mut client.call())?)?;
             key.keep(&mut client, &|| false)?;
         } else {
             self.check_key(&mut client, &key)?;
@@ -137,30 +141,29 @@ impl Hold {
     }
 
     /// Checks before the command starts that the key is valid and may be written. An outage only causes a warning.
-    fn check_key(&self, client: &mut Client, key: &HeldKey) -> Result<(), Error> {
+    fn check_key(&self, client: &mut Client, key: &HeldKey) -> Result<(), Failure> {
         let deadline = BootTime::now() + START_TIMEOUT;
         let is_late = || deadline.has_passed();
         let call = &mut client.call().before(deadline).unless(&is_late);
-        match self.warn_if_permanent(call).and_then(|()| key.check_write(call)) {
+        match key.check_write(call).and_then(|()| self.permanent_key(call)) {
             Err(error) if error.is_unanswered() => {
                 warn(&format!("starting the command, and writing its key when the cluster answers: {error}"));
                 Ok(())
             }
-            checked => checked,
+            suspicion => self.force.refuse(suspicion?),
         }
     }
 
-    fn warn_if_permanent(&self, call: &mut Call<'_>) -> Result<(), Error> {
+    /// Describes the mistake if the key exists and has no time to live.
+    pub(in crate::cli) fn permanent_key(&self, call: &mut Call<'_>) -> Result<Option<String>, Error> {
         let listed = look_before(call, Listing::limited(&self.key, 1))?;
-        if let Some(permanent) = find_permanent(&listed, &self.key) {
-            let key = quoted(&self.key);
-            warn(&format!(
-                "{key} is a permanent key, which keva hold replaces and then deletes; if you meant another \
-                 key, the history may have the old value: keva get --at {} {key}",
-                permanent.revision
-            ));
+        if find_permanent(&listed, &self.key).is_none() {
+            return Ok(None);
         }
-        Ok(())
+        Ok(Some(format!(
+            "{} is a permanent key, which keva hold would replace and then delete; name another key",
+            quoted(&self.key)
+        )))
     }
 
     /// Runs the command, and tells the other thread whether the key should exist meanwhile.

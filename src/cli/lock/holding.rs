@@ -7,7 +7,6 @@ use crate::cli::lock::address::keeper::{AddressKeeper, OBSTACLE_INTERVAL};
 use crate::cli::lock::check::{BackgroundCheck, Check};
 use crate::cli::lock::ending::{Ending, announce_end};
 use crate::cli::lock::group::Group;
-use crate::cli::lock::mixed_slots;
 use crate::cli::lock::ranks::Lookout;
 use crate::cli::lock::renewer::Renewer;
 use crate::cli::lock::stop_command::StopCommand;
@@ -20,7 +19,7 @@ use crate::cli::reporting::{exit_by, report};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
 use crate::client::lock::{
-    LockKey, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+    Admission, LockKey, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
 };
 use crate::client::services::Ranking;
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
@@ -55,15 +54,11 @@ pub(super) struct Holding<'a> {
     name: &'a str,
     /// The key of the lock. With `--slots`, it is below `name`.
     key: String,
-    ttl: Duration,
-    has_slots: bool,
     environment: [(&'static str, String); 3],
     duties: Duties<'a>,
     tenure: Tenure,
     renewer: Renewer,
     lookout: Option<Lookout>,
-    /// The client that is copied for requests other than renewals.
-    client: Client,
     job: Job<'a>,
     signals: &'a Signals,
     /// The explanation to show if the lock was lost, as it was known before the release.
@@ -94,8 +89,6 @@ impl<'a> Holding<'a> {
         Holding {
             name,
             key: lock.key.clone(),
-            ttl: lock.ttl,
-            has_slots: lock.slots.is_some(),
             environment: [
                 ("KEVA_LOCK_KEY", lock.key.clone()),
                 ("KEVA_LOCK_VALUE", lock.value.clone()),
@@ -104,7 +97,6 @@ impl<'a> Holding<'a> {
             duties,
             lookout,
             tenure: Tenure::new(options),
-            client: client.another(),
             renewer: Renewer::start(worker, client, lock),
             job: Job::new(signals),
             signals,
@@ -150,6 +142,7 @@ impl<'a> Holding<'a> {
         TenureFacts {
             deadlines: self.renewer.deadlines(),
             renewer: self.renewer.stage(),
+            admission: self.renewer.admission(),
             are_addresses_settled: addresses.is_none_or(AddressKeeper::is_settled),
             obstacle: addresses.and_then(AddressKeeper::obstacle),
             is_sick: check.as_ref().is_some_and(|check| check.health.is_sick())
@@ -167,6 +160,7 @@ impl<'a> Holding<'a> {
         let is_ready = has_passed_check && !is_starting;
         let command_end = match self.job.start_failure() {
             Some(_) => Some(Reason::NotStarted),
+            None if facts.admission == Admission::OtherFormHeld => Some(Reason::Error),
             None => self.job.exit().map(|exit| exit.reason()),
         };
         report(|status, now| status.follow(now, &self.tenure, facts, is_ready, command_end));
@@ -187,7 +181,6 @@ impl<'a> Holding<'a> {
         let shutdown = self.tenure.new_shutdown(self.duties.grace);
         let environment = self.environment.clone();
         self.job.start(self.duties.command, Protection::Guard, shutdown, |process| process.envs(environment));
-        mixed_slots::warn_later(self.client.another(), self.name, self.has_slots, self.ttl);
     }
 
     fn stop_command(&mut self) -> &mut StopCommand {
@@ -265,6 +258,7 @@ impl<'a> Holding<'a> {
             name: self.name,
             key: self.key,
             outcome,
+            admission: facts.admission,
             obstacle: facts.obstacle,
             cause_of_loss: self.cause_of_loss,
             was_held: self.renewer.was_held(),

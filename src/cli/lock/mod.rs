@@ -11,7 +11,7 @@
 //! | `check`, `stop_command` | `--check`, `--ready` and `--stop` |
 //! | `address`, `group` | `--address` and `--unit` |
 //! | `resident` | keeps the process in memory |
-//! | `mixed_slots`, `slow_disks` | warnings about a lock's set-up |
+//! | `slow_disks` | the warning that `--ttl` is too short for the nodes' disks |
 //! | `hold`, `once`, `deletion` | `keva hold` and `keva once`, and the deletion of their key |
 
 pub(in crate::cli) mod address;
@@ -22,7 +22,6 @@ pub(crate) mod group;
 pub(crate) mod hold;
 mod holders;
 mod holding;
-mod mixed_slots;
 pub(crate) mod once;
 mod ranks;
 mod renewer;
@@ -35,6 +34,7 @@ mod workload;
 
 use std::ffi::OsString;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, value_parser};
@@ -53,7 +53,7 @@ use crate::cli::reporting::ServiceOption;
 use crate::client::Client;
 use crate::client::services::{OwnStatus, Ranking};
 use crate::limits::SLOTS_MAX;
-use crate::services::{Kind, address_checksum};
+use crate::services::{Kind, address_checksum, short_checksum};
 
 /// The ID of `--unit` in the parser.
 pub(in crate::cli) const UNIT_ARGUMENT: &str = "unit";
@@ -87,7 +87,8 @@ keva help floating-address.
 
 With --unit, systemd units take the place of the command. keva starts them in order, stops them in reverse order, \
 and keeps the lock until all have stopped. It kills the processes that keep a listed mount busy. Each unit needs a \
-guard drop-in, which keva service install adds. See keva help groups.
+guard drop-in, which keva service install adds. Without a reservation, a disk is mounted only after its last holder \
+has unmounted it. See keva help groups.
 
 A container is not a child process. Give --stop a command that stops it, and that also succeeds \
 if it is not running. keva runs that at its start, and before each release. It keeps the lock until that succeeds.
@@ -164,6 +165,11 @@ pub struct Lock {
     #[arg(conflicts_with_all = ["command", "stop", "slots"])]
     pub(in crate::cli) units: Vec<String>,
 
+    /// Take this mount over even if its last holder may still write to it; only for a disk that hosts do not share, or
+    /// that refuses such writes itself
+    #[arg(long, value_name = "PATH", requires = UNIT_ARGUMENT)]
+    unfenced: Vec<PathBuf>,
+
     #[command(flatten)]
     floating: Box<AddressOptions>,
 
@@ -186,8 +192,25 @@ impl Lock {
         let mut status = OwnStatus::new(BootTime::now(), Kind::Lock, workload.has_program());
         status.candidacy = ranking.as_ref().map(Ranking::candidacy).unwrap_or_default();
         status.address_checksum = address_checksum(self.addresses());
+        status.checksum = Some(self.checksum());
+        if !self.units.is_empty() {
+            status.setup.units_checksum = Some(short_checksum(self.units.iter().map(String::as_bytes)));
+        }
         let serve = |client| self.serve(&workload, client, ranking.as_ref(), signals);
         self.service.run_from(status, &workload.command(), client, signals, serve)
+    }
+
+    /// The checksum of the arguments that only a run on this host can prove.
+    fn checksum(&self) -> u16 {
+        let mut words: Vec<&[u8]> = self.command.iter().map(|word| word.as_encoded_bytes()).collect();
+        words.extend(self.units.iter().map(String::as_bytes));
+        words.extend(self.health.script().map(str::as_bytes));
+        short_checksum(words)
+    }
+
+    /// The group of `--unit`, for the service with this name.
+    pub(in crate::cli) fn group(&self, service: &str) -> Group {
+        Group::new(service, &self.units).with_unfenced(&self.unfenced)
     }
 
     /// What the arguments ask to run. Fails if `--ttl` is too short for a group.
@@ -205,7 +228,7 @@ impl Lock {
             )));
         }
         let service = self.service.name().expect("--unit requires --service");
-        Ok(Workload::Group(Group::new(service, &self.units)))
+        Ok(Workload::Group(self.group(service)))
     }
 
     /// The options that decide which host should hold the lock. `None` if this process never gives it up for another

@@ -6,9 +6,11 @@ use std::time::Duration;
 use crate::cli::lock::slow_disks;
 use crate::cli::process::boot_time::IDLE_WAIT;
 use crate::cli::process::worker::{IdleWorker, Shared, Worker};
-use crate::client::lock::{Deadlines, ElectionMargin, Holder, LockKey, RenewerStage};
+use crate::cli::terminal::output::warn;
+use crate::client::lock::{Admission, Deadlines, ElectionMargin, Holder, LockKey, RenewerStage};
 use crate::client::observer::Silent;
 use crate::client::{Client, Error, Refusal};
+use crate::services::describe_awaited_mount;
 
 /// The time to live that a message recommends after a lock was lost. It outlasts a leader election even if a disk sync
 /// takes 0.7 seconds.
@@ -27,6 +29,7 @@ pub(super) struct Renewer {
 /// The state that the renewal thread shares with the main thread.
 struct RenewerState {
     deadlines: Deadlines,
+    admission: Admission,
     /// The key is known to be gone, so another client may have the lock before the deadlines.
     is_gone: bool,
     subscriber: Box<dyn Fn(Option<Deadlines>) + Send>,
@@ -63,6 +66,7 @@ impl Renewer {
         client.report_to(Silent);
         let state = RenewerState {
             deadlines: lock.deadlines(),
+            admission: lock.admission.clone(),
             is_gone: false,
             subscriber: Box::new(|_| {}),
             release_within: None,
@@ -83,6 +87,10 @@ impl Renewer {
 
     pub(super) fn deadlines(&self) -> Deadlines {
         self.worker.shared.lock().deadlines
+    }
+
+    pub(super) fn admission(&self) -> Admission {
+        self.worker.shared.lock().admission.clone()
     }
 
     pub(super) fn stage(&self) -> RenewerStage {
@@ -164,6 +172,19 @@ impl Holder for MainThread<'_> {
             state.deadlines = deadlines;
             state.notify();
         });
+    }
+
+    fn on_admission(&mut self, admission: &Admission) {
+        match admission {
+            Admission::Hindered(reason) => {
+                warn(&format!("cannot write the key that guards the mount, still trying: {reason}"))
+            }
+            Admission::Awaits(other) => {
+                warn(&format!("this host {}", describe_awaited_mount(&self.key, other.name())))
+            }
+            Admission::Pending | Admission::OtherFormHeld | Admission::Given => {}
+        }
+        self.shared.tell_main(|state| state.admission = admission.clone());
     }
 
     fn on_slow_renewal(&mut self, margin: ElectionMargin) {

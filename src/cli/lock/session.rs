@@ -10,6 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::Lock;
 use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::check::BackgroundCheck;
+use crate::cli::lock::group::standby::Members;
 use crate::cli::lock::holders::Holders;
 use crate::cli::lock::holding::{Duties, Holding};
 use crate::cli::lock::resident::stay_in_memory;
@@ -23,7 +24,7 @@ use crate::cli::process::worker::{IdleWorker, start_log_writer};
 use crate::cli::reporting;
 use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
-use crate::client::lock::{LockKey, Standby, WaitPhase};
+use crate::client::lock::{Admission, LockKey, Standby, WaitPhase};
 use crate::client::services::Ranking;
 
 /// The default of `--release-timeout` with `--address` or `--stop`. It can be long, because `keva` then cleans up
@@ -79,11 +80,11 @@ impl Lock {
                     Some(mut stop_command) => stop_command.run_first(signals)?,
                     None => warn_of_delegated_service(words),
                 }
-                session.run_command(client)
+                session.run_command(client, None)
             }
             Workload::Group(group) => {
-                let _reservation = group.prepare(signals)?;
-                session.run_command(client)
+                let (_reservation, members) = group.prepare(&self.key, &client, signals)?;
+                session.run_command(client, Some(&members))
             }
         }
     }
@@ -99,7 +100,7 @@ impl<'a> Session<'a> {
         let check = check.map(|check| BackgroundCheck::start(check, self.signals)).transpose()?;
         loop {
             let worker = IdleWorker::start(self.signals.waker())?;
-            let lock = self.wait_as_standby(&mut client, check.as_ref())?;
+            let lock = self.wait_as_standby(&mut client, check.as_ref(), None)?;
             let duties = Duties { standby_check: check.as_ref(), ..self.duties() };
             let next_client = client.sibling();
             let ending =
@@ -109,16 +110,25 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn run_command(&self, mut client: Client) -> Result<(), Failure> {
+    fn run_command(&self, mut client: Client, members: Option<&Members>) -> Result<(), Failure> {
         let Session { arguments, signals, .. } = *self;
-        let is_standby = self.addresses.is_some() || arguments.ready.is_some() || arguments.prefer.is_given();
+        let is_standby = self.addresses.is_some()
+            || members.is_some()
+            || arguments.ready.is_some()
+            || arguments.prefer.is_given();
         loop {
             let worker = IdleWorker::start(signals.waker())?;
-            let (deferral, lock) = if is_standby {
-                (signals.defer(), self.wait_as_standby(&mut client, None)?)
+            let (deferral, mut lock) = if is_standby {
+                (signals.defer(), self.wait_as_standby(&mut client, None, members)?)
             } else {
                 self.wait(&mut client)?
             };
+
+            lock.admission = Admission::Pending;
+            if let Some(members) = members {
+                lock.mount_key = members.needed_mount_key();
+                reporting::report(|status, _| status.setup.has_reservation = Some(members.has_reservation()));
+            }
 
             let check =
                 arguments.health.start(self.check_time(), arguments.check_start, "stopping the command");
@@ -176,22 +186,28 @@ impl<'a> Session<'a> {
         BackgroundCheck::start(check, self.signals).map(Some)
     }
 
-    /// Waits for the lock while `check` and `--ready` pass. It keeps trying even if the cluster is down from the start.
-    /// The caller defers the signals.
+    /// Waits for the lock while `check` and `--ready` pass, and none of the `members` is active. It keeps trying even if
+    /// the cluster is down from the start. The caller defers the signals.
     fn wait_as_standby(
         &self,
         client: &mut Client,
         check: Option<&BackgroundCheck>,
+        members: Option<&Members>,
     ) -> Result<LockKey, Failure> {
         let Session { arguments, addresses, signals, .. } = *self;
+        let watch = members.map(|members| members.watch(client.another(), signals)).transpose()?;
         let ready = self.start_ready_check()?;
 
         let preference = self.ranking.and_then(|ranking| ranking.preference.as_ref());
         let standby = Standby { key: &arguments.key, ttl: self.ttl, wait: arguments.wait, preference };
         let checks = check.into_iter().chain(&ready).collect();
-        let result = StandbyHost { standby, addresses, checks, signals }.take(client);
+        let result =
+            StandbyHost { standby, addresses, checks, members: watch.as_ref(), signals }.take(client);
         if let Some(ready) = ready {
             ready.stop();
+        }
+        if let Some(watch) = watch {
+            watch.stop();
         }
         result
     }

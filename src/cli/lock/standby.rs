@@ -7,6 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::lock::address::keeper::AddressKeeper;
 use crate::cli::lock::check::BackgroundCheck;
 use crate::cli::lock::ending::describe;
+use crate::cli::lock::group::standby::MemberWatch;
 use crate::cli::lock::holders::Holders;
 use crate::cli::process::boot_time::BootTime;
 use crate::cli::process::job::Job;
@@ -23,6 +24,7 @@ pub(super) struct StandbyHost<'a> {
     pub(super) addresses: Option<&'a AddressKeeper>,
     /// The checks that must pass: `--ready`, and without a command also `--check`.
     pub(super) checks: Vec<&'a BackgroundCheck>,
+    pub(super) members: Option<&'a MemberWatch>,
     pub(super) signals: &'a Signals,
 }
 
@@ -55,7 +57,8 @@ impl StandbyHost<'_> {
         if let Some(obstacle) = self.addresses.and_then(AddressKeeper::obstacle) {
             return Some(TenureEnd::Obstacle(obstacle));
         }
-        if self.checks.iter().any(|check| !check.is_passing()) {
+        let has_active_member = self.members.is_some_and(|members| !members.is_idle());
+        if has_active_member || self.checks.iter().any(|check| !check.is_passing()) {
             return Some(TenureEnd::Sick);
         }
         None

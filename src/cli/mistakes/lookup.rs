@@ -5,9 +5,6 @@
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::{Call, Client, Error};
 
-/// The maximum number of keys that are searched for one that the user may have meant.
-pub(crate) const NEIGHBOURS_MAX: usize = 100;
-
 /// Lists one page of keys, before the command's write. Fails only if no node can answer, so that an
 /// outage costs one timeout.
 pub(crate) fn look_before(call: &mut Call<'_>, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {

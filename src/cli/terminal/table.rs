@@ -1,5 +1,7 @@
 //! Formats text for people: counts, and names that cannot be misread.
 
+pub(crate) use crate::util::shell::shell_word;
+
 /// The cell for a value that is not known, or does not exist.
 pub(crate) const UNKNOWN: &str = "-";
 /// The maximum number of names in one message.
@@ -10,27 +12,6 @@ pub(crate) fn quoted(text: &str) -> String {
     let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
     let is_plain = text != UNKNOWN && text.chars().all(is_harmless);
     if is_plain { text.to_owned() } else { format!("{text:?}") }
-}
-
-/// Quotes text so that a shell reads it as one word, and runs nothing in it.
-pub(crate) fn shell_word(text: &str) -> String {
-    let is_harmless = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
-    if text.chars().all(is_harmless) {
-        return text.to_owned();
-    }
-    if !text.contains(char::is_control) {
-        return format!("'{}'", text.replace('\'', r"'\''"));
-    }
-
-    let mut word = String::from("$'");
-    for byte in text.bytes() {
-        if is_harmless(char::from(byte)) && byte.is_ascii() {
-            word.push(char::from(byte));
-        } else {
-            word += &format!("\\x{byte:02x}");
-        }
-    }
-    word + "'"
 }
 
 /// A number with its noun: `1 key`, `2 keys`.

@@ -20,7 +20,9 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
+use crate::client::lock::admission::Admission;
 use crate::client::lock::margin::ElectionMargin;
+use crate::client::lock::mount_key::MountKey;
 use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
@@ -49,6 +51,10 @@ pub struct LockKey {
     /// Whether the holder can stop instantly, as when it has only a floating IP address and runs no command. It then
     /// needs no time for a graceful stop, and tries to renew the lock until the last deadline, `kill_at`.
     pub stops_at_once: bool,
+    /// Whether the holder may start its command. [`LockKey::keep_while_needed`] asks the cluster while that is open.
+    pub admission: Admission,
+    /// The key that the holder writes before it mounts an unfenced disk, and deletes with the lock.
+    pub mount_key: Option<MountKey>,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
@@ -78,6 +84,9 @@ pub trait Holder {
 
     fn on_renewed(&mut self, deadlines: Deadlines);
 
+    /// Called when [`LockKey::admission`] has changed.
+    fn on_admission(&mut self, _admission: &Admission) {}
+
     /// Called when a renewal took so long that slow disks may be the cause. Must not block.
     fn on_slow_renewal(&mut self, _margin: ElectionMargin) {}
 }
@@ -101,6 +110,8 @@ impl LockKey {
             slots: None,
             ttl,
             stops_at_once: false,
+            admission: Admission::Given,
+            mount_key: None,
             renewal_interval: ttl / 6,
             since: host.now(),
             slowest_renewal: Duration::ZERO,
@@ -141,6 +152,9 @@ impl LockKey {
             if margin.ttl_needed(std::mem::take(&mut self.slowest_renewal)).is_some() {
                 holder.on_slow_renewal(margin);
             }
+            if self.admission.is_open() {
+                self.advance_admission(client, holder);
+            }
             if let Some(timeout) = holder.pause(client.host().time_left(due_at.min(look_at))) {
                 return Ok(Some(timeout));
             }
@@ -170,6 +184,16 @@ impl LockKey {
         }
     }
 
+    /// Asks for the admission. That may delay a renewal: nothing runs yet, and a slow link needs the time.
+    fn advance_admission(&mut self, client: &mut Client, holder: &mut dyn Holder) {
+        let deadline = self.deadlines().give_up_at.min(client.host().now() + self.ttl / 3);
+        let admission = self.ask_for_admission(&mut client.call().in_same_cluster().before(deadline));
+        if admission != self.admission {
+            holder.on_admission(&admission);
+            self.admission = admission;
+        }
+    }
+
     /// Reads the key, and returns whether it still has this client's value. The read is cancelled at `due_at`, so that
     /// it does not delay the next renewal.
     pub(crate) fn look(&self, client: &mut Client, due_at: BootTime) -> Result<bool, Error> {
@@ -180,10 +204,12 @@ impl LockKey {
         Ok(item.is_some_and(|item| item.value == self.value.as_bytes()))
     }
 
-    /// Releases the lock. Returns whether it was still held.
+    /// Releases the lock, and with it the group's mounts. Returns whether it was still held.
     pub fn release(&self, call: &mut Call<'_>) -> Result<bool, Error> {
         call.policy.keeps_cluster = true;
-        let released = call.apply(self.while_held(&json!({"delete": self.key})));
+        let mut deletions = vec![json!({"delete": self.key})];
+        deletions.extend(self.mount_key.as_ref().map(|mount_key| json!({"delete": mount_key.key()})));
+        let released = call.apply(self.while_held(&deletions));
         Ok(if_condition_met(released)?.is_some())
     }
 
@@ -211,7 +237,7 @@ impl LockKey {
     /// works with every release of Keva.
     pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
-        let mut write = self.while_held(&put).harmless_twice().prepare(call.host());
+        let mut write = self.while_held(&[put]).harmless_twice().prepare(call.host());
         let result = send_lock_write(call, &mut write);
         self.record_write(&write, result)
     }
@@ -222,9 +248,9 @@ impl LockKey {
         json!({"key": self.key, "value": self.value})
     }
 
-    /// A transaction that runs `operation` only while this lock is held.
-    fn while_held(&self, operation: &Value) -> Request {
-        let body = json!({"if": [self.held_condition()], "then": [operation]});
+    /// A transaction that runs `operations` only while this lock is held.
+    fn while_held(&self, operations: &[Value]) -> Request {
+        let body = json!({"if": [self.held_condition()], "then": operations});
         Request::write("POST", TXN_PATH, body.to_string().into_bytes())
     }
 

@@ -4,6 +4,7 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `lock_key`, `waiting`, `renewal` | how a lock is taken, kept and released |
+//! | `admission`, `mount_key` | whether a new holder may start, and when an unfenced mount is free |
 //! | `tenure` | in which order a command stops, its addresses go, and the lock is released |
 //! | `health` | when a check is due, and when the service is sick |
 //! | `margin` | whether its time to live outlasts an election on slow disks |
@@ -13,10 +14,12 @@
 //! | `stop` | when the stop command runs, and which run allows the release |
 
 mod addresses;
+mod admission;
 mod health;
 mod held_key;
 mod lock_key;
 mod margin;
+mod mount_key;
 mod preference;
 mod renewal;
 mod standby;
@@ -28,11 +31,13 @@ mod tenure_tests;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
+pub use self::admission::Admission;
 pub use self::health::{CheckOutcome, Health};
 pub use self::held_key::HeldKey;
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
 pub use self::margin::ElectionMargin;
+pub use self::mount_key::MountKey;
 pub use self::preference::Preference;
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
 pub use self::stop::{StopSchedule, StopStep};

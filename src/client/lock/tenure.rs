@@ -2,7 +2,7 @@
 //!
 //! | step | why it comes here |
 //! |---|---|
-//! | 1. the addresses are added | the command may bind to them |
+//! | 1. after the [`Admission`], the addresses are added | the command may bind to them |
 //! | 2. the command starts, if the lock is still safe | a grant can arrive late |
 //! | 3. all its processes exit: SIGTERM, then SIGKILL | each of them could start the service again |
 //! | 4. a run of the stop command succeeds that has begun after step 3 | a daemon may run the service, where no signal reaches it |
@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 use crate::client::lock::addresses::Obstacle;
+use crate::client::lock::admission::Admission;
 use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
 use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
@@ -77,6 +78,7 @@ pub enum RenewerStage {
 pub struct TenureFacts {
     pub deadlines: Deadlines,
     pub renewer: RenewerStage,
+    pub admission: Admission,
     /// Whether the last `AddAddresses` or `RemoveAddresses` step is complete.
     pub are_addresses_settled: bool,
     pub obstacle: Option<Obstacle>,
@@ -109,7 +111,7 @@ impl TenureFacts {
 pub enum TenureEnd {
     /// The command has ended, by itself or after a signal.
     Exited,
-    /// The command cannot be started, or the lock was too close to expiring to start it safely.
+    /// The command cannot be started, was not admitted, or the lock was too close to expiring to start it safely.
     NotStarted,
     /// `keva` received a signal while it ran no command.
     Signal,
@@ -266,6 +268,7 @@ impl Tenure {
         let was_start_due = self.options.has_command && self.stage == TenureStage::Serving;
         match facts.command {
             None if was_start_due => Some(TenureEnd::NotStarted),
+            None if facts.admission == Admission::OtherFormHeld => Some(TenureEnd::NotStarted),
             Some(command) if command.is_over() => Some(TenureEnd::Exited),
             None if self.options.has_command && !facts.is_safe(now) => Some(TenureEnd::NotStarted),
             _ if !facts.is_safe(now) => Some(TenureEnd::Lost),
@@ -290,6 +293,9 @@ impl Tenure {
             let start_at = self.start_at(facts);
             if now < start_at {
                 return TenureStep::Wait(start_at.min(facts.deadlines.give_up_at));
+            }
+            if facts.admission != Admission::Given {
+                return TenureStep::Wait(facts.deadlines.give_up_at.min(self.look_at));
             }
             self.stage = TenureStage::Adding;
             return TenureStep::AddAddresses;

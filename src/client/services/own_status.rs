@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::client::host::BootTime;
-use crate::client::lock::{LockKey, Tenure, TenureEnd, TenureFacts};
-use crate::services::{CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState};
+use crate::client::lock::{Admission, LockKey, Tenure, TenureEnd, TenureFacts};
+use crate::services::{
+    CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState, Setup,
+};
 
 /// A command that fails within this time of its start counts as a failed start.
 pub(super) const START_TIME: Duration = Duration::from_secs(10);
@@ -31,6 +33,9 @@ pub struct OwnStatus {
     pub lacks_program: bool,
     pub candidacy: Candidacy,
     pub(crate) address_checksum: Option<u32>,
+    /// The checksum of what `keva lock` runs, or of the key of `keva once`.
+    pub checksum: Option<u16>,
+    pub setup: Setup,
     has_exited: bool,
 }
 
@@ -87,6 +92,8 @@ impl OwnStatus {
             lacks_program: false,
             candidacy: Candidacy::default(),
             address_checksum: None,
+            checksum: None,
+            setup: Setup::default(),
             has_exited: false,
         }
     }
@@ -109,8 +116,14 @@ impl OwnStatus {
         has_passed_check: bool,
         command_end: Option<Reason>,
     ) {
+        self.setup.awaited_mount = None;
         if let Some(end) = tenure.end() {
             self.end(now, end.reason(command_end));
+        } else if let Admission::Awaits(mount_key) = &facts.admission {
+            // The wait is no part of a run, or a start that fails after it would look like a long run.
+            self.run = None;
+            self.setup.awaited_mount = Some(mount_key.name().to_owned());
+            self.set(now, ReportedState::Waiting);
         } else if facts.command.is_some_and(|command| command.is_ending()) {
             self.set(now, ReportedState::Stopping);
         } else if tenure.is_serving(facts) && has_passed_check {

@@ -65,6 +65,7 @@ impl Recording<'_> {
             lock: self.status.lock.clone(),
             candidacy: self.status.candidacy,
             address_checksum: self.status.address_checksum,
+            setup: self.status.setup.clone(),
         })
     }
 
@@ -81,8 +82,9 @@ impl Recording<'_> {
         }
         // Another process of this host has taken this one for dead.
         record.last_end.take_if(|end| end.reason == Reason::Vanished && end.process == self.process);
-        if let Some(call) = &self.status.call {
-            self.add_call(record, call);
+        match &self.status.call {
+            Some(call) => self.add_call(record, call),
+            None => self.add_command(record),
         }
         for end in self.new_ends() {
             self.add_end(record, end);
@@ -95,9 +97,6 @@ impl Recording<'_> {
                 Some(OpenRun { process: self.process.to_owned(), began_at, revision: self.revision() });
         }
         if run.was_active {
-            if record.active_at.is_none() {
-                record.is_first_run = true;
-            }
             record.active_at = Some(self.clock.second);
         }
     }
@@ -122,6 +121,14 @@ impl Recording<'_> {
         self.status.call.as_ref()?.revision
     }
 
+    /// Records this process's command. The runs of another command prove nothing for it.
+    fn add_command(&self, record: &mut Record) {
+        let former = mem::replace(&mut record.command_checksum, self.status.checksum);
+        if former.is_some() && former != self.status.checksum {
+            record.active_at = None;
+        }
+    }
+
     fn add_call(&self, record: &mut Record, own: &OwnCall) {
         let at = self.clock.second_at(own.at);
         let mut call = JobCall { at, period: own.period.clone(), first_skip_at: None };
@@ -139,6 +146,7 @@ impl Recording<'_> {
             success: None,
             run_period: None,
             lacks_program: false,
+            key_checksum: None,
         });
         if own.revision.is_some() {
             job.run_period = job.run_period.take().max(Some(own.period.clone()));
@@ -149,6 +157,7 @@ impl Recording<'_> {
 
         job.limit_s = limit_s;
         job.lacks_program = self.status.lacks_program;
+        job.key_checksum = self.status.checksum;
         let previous = mem::replace(&mut job.call, call);
         if previous.period != own.period {
             job.earlier_call = Some(previous);
@@ -166,13 +175,10 @@ impl Recording<'_> {
             process: self.process.to_owned(),
             number: end.number,
         });
-        if end.run.is_some_and(|run| run.was_active) {
-            if !end.is_failed_start {
-                record.active_at = Some(at);
-            } else if record.is_first_run {
-                record.active_at = None;
-            }
-            record.is_first_run = false;
+        if end.is_failed_start {
+            record.active_at = None;
+        } else if end.run.is_some_and(|run| run.was_active) {
+            record.active_at = Some(at);
         }
 
         if let (Some(job), Some(call)) = (&mut record.job, &self.status.call) {
@@ -331,10 +337,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_run_that_has_worked_proves_a_host() {
+    fn a_run_proves_only_its_own_command() {
+        // A record of 0.8.0 names no command.
+        let mut record = Record { active_at: Some(1), ..Record::new(Kind::Lock) };
+        for (checksum, is_proven) in [(7, true), (7, true), (8, false), (7, false)] {
+            let mut status = started(1_000, ReportedState::Waiting);
+            status.checksum = Some(checksum);
+            assert!(write(&mut record, &status, 1_000));
+            assert_eq!(record.active_at.is_some(), is_proven, "{checksum}");
+        }
+    }
+
+    #[test]
+    fn a_run_that_has_worked_proves_a_host_until_a_start_fails() {
         let mut record = Record::new(Kind::Lock);
         for (second, run_s, is_proven) in
-            [(1_000, 9, false), (2_000, 9, false), (3_000, 10, true), (4_000, 1, true)]
+            [(1_000, 9, false), (2_000, 9, false), (3_000, 10, true), (4_000, 1, false)]
         {
             let mut status = started(second, ReportedState::Active);
             assert!(write(&mut record, &status, second) && write(&mut record, &status, second));

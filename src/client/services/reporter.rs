@@ -13,10 +13,10 @@ use crate::client::lock::unique_value;
 use crate::client::rollout::REPORT_TTL;
 use crate::client::services::own_status::OwnStatus;
 use crate::client::services::recording::{NodeClock, Recording};
-use crate::client::services::roster::{KeyJson, RECORD_TTL, list_facts, put_fact};
+use crate::client::services::roster::{FactListing, KeyJson, RECORD_TTL, list_facts, put_fact};
 use crate::client::transaction::{Condition, Operation, transaction};
-use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, Record, folder_of};
-use crate::util::holder_name::plain_name;
+use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, OnlyNode, Record, folder_of};
+use crate::util::holder_name::{is_same_host, plain_name};
 
 /// The pause between two calls of [`Reporter::advance`] while the status does not change, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,6 +34,8 @@ pub struct Reporter {
     /// confirmed.
     written: Option<OwnStatus>,
     has_written: bool,
+    /// Whether the last write has said that this process knows only one node. The client can learn of more.
+    has_written_only_node: bool,
     recorded_ends: u64,
     /// The revision that the record had when this process last renewed its time to live.
     renewed_revision: Option<u64>,
@@ -61,6 +63,7 @@ struct HostKeys {
     has_report: bool,
     /// The names of the reports of this host's other processes.
     others: Vec<String>,
+    only_node: Option<OnlyNode>,
 }
 
 /// The name under which a host appears in its services.
@@ -68,6 +71,15 @@ pub(crate) fn reported_name(host: &dyn Host) -> String {
     let mut name = plain_name(&host.name());
     name.truncate(NAME_LEN_MAX);
     name
+}
+
+/// Describes `node`, which has just answered, if the client knows no other.
+fn only_node(call: &Call<'_>, node: &str) -> Option<OnlyNode> {
+    let endpoint = call.client.nodes.only_endpoint()?;
+    let own_name = call.host().name();
+    let is_local =
+        endpoint.is_local() || is_same_host(endpoint.host(), &own_name) || is_same_host(node, &own_name);
+    Some(OnlyNode { checksum: crc32c::crc32c(node.as_bytes()), is_local })
 }
 
 impl Reporter {
@@ -80,6 +92,7 @@ impl Reporter {
             host: name,
             written: None,
             has_written: false,
+            has_written_only_node: false,
             recorded_ends: 0,
             renewed_revision: None,
         }
@@ -96,7 +109,8 @@ impl Reporter {
         }
 
         let is_intact = keys.record.is_some() && keys.has_report == status.reported_state().is_some();
-        let is_unchanged = self.written.as_ref() == Some(&status);
+        let is_unchanged =
+            self.written.as_ref() == Some(&status) && self.has_written_only_node == keys.only_node.is_some();
         if is_intact && is_unchanged {
             self.renew(call, &keys)?;
             return Ok(idle);
@@ -108,6 +122,7 @@ impl Reporter {
         self.written = None;
         if if_condition_met(call.apply(transaction(conditions, &Vec::from_iter(&operations))))?.is_some() {
             self.has_written = true;
+            self.has_written_only_node = keys.only_node.is_some();
             self.recorded_ends = status.end_count();
             self.written = Some(status);
         }
@@ -123,7 +138,7 @@ impl Reporter {
     fn read(&self, call: &mut Call<'_>) -> Result<HostKeys, Error> {
         let record_key = self.key(&self.host);
         let report_prefix = format!("{record_key}:");
-        let (listed_keys, second) = list_facts(call, &record_key)?;
+        let FactListing { keys: listed_keys, now: second, node } = list_facts(call, &record_key)?;
         let clock = NodeClock { second, read_at: call.now() };
 
         let mut keys = HostKeys {
@@ -133,6 +148,7 @@ impl Reporter {
             marks: Marks::default(),
             has_report: false,
             others: Vec::new(),
+            only_node: only_node(call, &node),
         };
         for listed in listed_keys {
             match listed.fact() {
@@ -179,6 +195,7 @@ impl Reporter {
         let mut record = stored.unwrap_or(Record::new(status.kind));
         // No command could clear the marks of a service that cannot move.
         record.marks = if status.candidacy.yields { keys.marks.clone() } else { Marks::default() };
+        record.only_node = keys.only_node;
         if let Some(end) = &record.last_end
             && end.process == self.process
         {

@@ -51,12 +51,24 @@ impl KeyJson {
     }
 }
 
-/// Lists the keys with a prefix, up to the number that a node judges. Also returns the node's wall clock, in seconds
-/// since 1970.
-pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<(Vec<KeyJson>, u64), Error> {
+/// Keys of a service, and the node that has listed them.
+pub(super) struct FactListing {
+    pub(super) keys: Vec<KeyJson>,
+    /// The node's wall clock, in seconds since 1970.
+    pub(super) now: u64,
+    /// The node's identity. It is empty behind a proxy that removes it.
+    pub(super) node: String,
+}
+
+/// Lists the keys with a prefix, up to the number that a node judges.
+pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<FactListing, Error> {
     let listing = Listing { with_values: true, ..Listing::limited(prefix, KEYS_MAX) };
     let reply = call.execute(listing.request().header("Accept", "application/json"))?;
-    Ok((reply.parse::<PageJson<KeyJson>>()?.keys, reply.date()?.as_secs()))
+    Ok(FactListing {
+        keys: reply.parse::<PageJson<KeyJson>>()?.keys,
+        now: reply.date()?.as_secs(),
+        node: reply.head.header("keva-node").unwrap_or_default().to_owned(),
+    })
 }
 
 impl Call<'_> {
@@ -103,7 +115,7 @@ impl RosterHost {
 impl Roster {
     pub(super) fn read(call: &mut Call<'_>, service: &str) -> Result<Roster, Error> {
         let folder = folder_of(service);
-        let (keys, now) = list_facts(call, &folder)?;
+        let FactListing { keys, now, .. } = list_facts(call, &folder)?;
         let mut hosts = BTreeMap::new();
         // The key of a record sorts before the keys of its reports.
         for listed in keys {

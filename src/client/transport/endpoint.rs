@@ -233,6 +233,12 @@ impl Endpoint {
         if self.is_alias { self.addresses.len() } else { self.addresses.len().max(1) }
     }
 
+    /// Whether the name has resolved to more than one host. One host may have an IPv4 and an IPv6 address.
+    pub(super) fn has_several_hosts(&self) -> bool {
+        let ipv4_count = self.addresses.iter().filter(|address| address.is_ipv4()).count();
+        ipv4_count > 1 || self.addresses.len() - ipv4_count > 1
+    }
+
     /// Creates an endpoint with the same port and scheme at another host, without credentials.
     pub(super) fn with_host(&self, host: &str) -> Result<Endpoint, Error> {
         let other = Endpoint::parse(&host_and_port(host, self.port), None)?;

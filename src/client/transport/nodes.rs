@@ -147,6 +147,16 @@ impl Nodes {
         self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint)).cloned().collect()
     }
 
+    /// The endpoint of a client that knows only one node.
+    pub(in crate::client) fn only_endpoint(&self) -> Option<&Endpoint> {
+        let mut in_use = self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint));
+        let first = in_use.next()?;
+        if first.has_several_hosts() || in_use.any(|other| !other.is_at(first)) {
+            return None;
+        }
+        Some(first)
+    }
+
     /// Prepares for a new request: applies the members and the cluster ID learned so far. If a former member has
     /// answered last, the client stays with it.
     pub(super) fn begin_request(&mut self) {

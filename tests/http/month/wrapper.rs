@@ -45,8 +45,8 @@ impl Wrapper {
     pub(super) fn start(service: &'static str, kind: Kind, system: System) -> Wrapper {
         let system = Arc::new(system);
         let timeout = Duration::from_secs(15);
-        let setup =
-            ClientSetup { endpoints: vec!["192.0.2.1".into()], access_path: None, access: None, timeout };
+        let endpoints = vec!["192.0.2.1".into(), "192.0.2.2".into()];
+        let setup = ClientSetup { endpoints, access_path: None, access: None, timeout };
         Wrapper {
             service,
             status: OwnStatus::new(system.now(), kind, service != "address"),

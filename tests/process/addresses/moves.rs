@@ -85,7 +85,7 @@ fn a_move_passes_other_waiters_and_a_failed_one_is_taken_back() {
     first.check_failure("keva service move has chosen another host");
     assert!(second.process.is_running());
     site.await_view("host3 active (chosen)");
-    site.await_view("host2 ready never active");
+    site.await_view("host2 ready unproved");
     assert_eq!(site.run("cat starts"), "host1\nhost3\n");
 
     let _first = site.start(1, "ready");

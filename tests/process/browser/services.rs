@@ -69,16 +69,12 @@ fn a_service_is_followed_through_a_move_and_an_outage() {
     let holder = start_worker(&cluster, "alpha");
     console.sees("worker lock ok no alpha active");
     let _standby = start_worker(&cluster, "beta");
-    console.sees("worker lock ok yes alpha active");
     console.sees("beta ready");
-    console.sees("never active");
+    console.sees("knows only one node: check --endpoint; unproved until: keva service move worker beta");
     console.has_header("good", "1 service ok");
-    for (command, survives, standby) in
-        [("drain", "no", "beta ready drained"), ("undrain", "yes", "beta ready")]
-    {
+    for (command, standby) in [("drain", "beta ready drained"), ("undrain", "beta ready")] {
         let arguments = [command, "beta", "--endpoint", &url(&cluster, 0)];
         assert_eq!(outcome(launch::command(launch::program()).args(arguments)).0, 0);
-        console.sees(&format!("worker lock ok {survives} alpha active"));
         console.sees(standby);
         if command == "drain" {
             console.click("Cluster");

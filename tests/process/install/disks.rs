@@ -11,15 +11,17 @@ pub(super) fn add_scsi_disk(host: &BootedHost) {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
-fn each_installation_warns_until_the_disk_is_reserved() {
+fn each_installation_says_that_an_unfenced_mount_needs_an_operator() {
     let Some(host) = BootedHost::start() else { return };
     add_scsi_disk(&host);
     for option in ["--print", "", ""] {
         let output = host.run(&format!("keva service install web {option} --unit /data 2>&1"));
-        assert!(output.contains("put --unit 'keva-scsi@data' before"), "{output}");
+        assert!(output.contains("/data has no reservation"), "{output}");
     }
-    let output = host.run("keva service install web --unit keva-scsi@data --unit /data 2>&1");
-    assert!(!output.contains("keva-scsi"), "{output}");
+    for remedy in ["--unfenced /data", "--unit keva-scsi@data"] {
+        let output = host.run(&format!("keva service install web {remedy} --unit /data 2>&1"));
+        assert!(!output.contains("no reservation"), "{output}");
+    }
 }
 
 #[test]

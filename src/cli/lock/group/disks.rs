@@ -1,15 +1,31 @@
-//! The block devices of a group's mounts, and what can protect each kind.
+//! Decides which mounts of a group are *fenced*: safe to mount while their last holder may still run.
 //!
 //! A lock does not protect a shared disk: a host that was cut off or paused sends its pending writes when it returns.
 //! Only the storage can refuse them. The unit `keva-scsi@.service` arranges that, and this program knows only its name.
+//! For all other mounts, see `client/lock/mount_key.rs`.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::cli::systemd::unit::Unit;
-use crate::cli::terminal::table::shell_word;
+use crate::cli::lock::group::rules::{GroupFacts, Member};
+use crate::cli::systemd::unit_file::last_value;
 
 /// The name of the unit that reserves the disk of a mount, without its instance.
 const RESERVER_PREFIX: &str = "keva-scsi@";
+/// The file systems that keep their files in memory.
+const MEMORY_TYPES: [&str; 2] = ["tmpfs", "ramfs"];
+
+/// A mount of a group, as its unit's files describe it.
+#[derive(Clone, Debug)]
+pub(super) struct GroupMount {
+    pub(super) mount_point: PathBuf,
+    /// The device, the directory, the image file or the share.
+    pub(super) source: PathBuf,
+    /// Whether an earlier member reserves its disk.
+    pub(super) is_reserved: bool,
+    /// Whether it is read-only or in memory, or `--unfenced` names it.
+    is_exempt: bool,
+}
 
 /// The mount unit whose disk this unit reserves. `None` if it reserves no disk.
 pub(super) fn mount_reserved_by(unit: &str) -> Option<String> {
@@ -17,80 +33,139 @@ pub(super) fn mount_reserved_by(unit: &str) -> Option<String> {
     Some(format!("{instance}.mount"))
 }
 
-/// The block device of a mount unit, without symbolic links if it exists. `None` for other units and sources.
-///
-/// The unit's files have the source as it was configured. While a directory or an image file is mounted, the unit's
-/// property names the device below it instead.
-pub(super) fn device_of(unit: &Unit, configured_source: Option<&str>) -> Option<PathBuf> {
-    unit.mount_point()?;
-    let source = Path::new(configured_source.unwrap_or(unit.text("What")));
-    // Other sources are not touched: any access to a dead NFS mount hangs.
-    if !source.starts_with("/dev") || source.is_dir() {
-        return None;
+impl Member {
+    /// A setting of a mount as it was configured. While the unit is mounted, its properties show the kernel's view
+    /// instead, such as the device below a bound directory.
+    pub(super) fn mount_setting(&self, name: &'static str) -> &str {
+        last_value(name, &self.own_file, &self.drop_ins).unwrap_or_default()
     }
-    Some(source.canonicalize().unwrap_or(source.to_owned()))
+
+    fn writes_to_no_disk(&self) -> bool {
+        let access = self.mount_setting("Options").split(',').rfind(|option| matches!(*option, "ro" | "rw"));
+        access == Some("ro") || MEMORY_TYPES.contains(&self.mount_setting("Type"))
+    }
 }
 
-/// The warning for a mount whose device is not reserved, with the remedy for that kind of device.
-pub(super) fn unprotected_warning(mount: &Unit, device: &Path) -> String {
-    let device = device.to_string_lossy();
-    let is_any_of = |prefixes: &[&str]| prefixes.iter().any(|prefix| device.starts_with(prefix));
-    let subject = format!("keva does not protect {} ({device})", mount.text("Where"));
-    if is_any_of(&["/dev/drbd"]) {
-        return format!(
-            "{subject}: the service can start on a stale copy; keep Pacemaker, unless this is DRBD 9 with its own \
-             quorum: see keva help groups"
-        );
+impl GroupFacts {
+    /// The mounts among the members, in order.
+    pub(super) fn mounts(&self) -> Vec<GroupMount> {
+        let mut reserved_units = Vec::new();
+        let mut mounts = Vec::new();
+        for member in &self.members {
+            reserved_units.extend(mount_reserved_by(member.unit.name()));
+            let Some(mount_point) = member.unit.mount_point().map(PathBuf::from) else { continue };
+            mounts.push(GroupMount {
+                source: PathBuf::from(member.mount_setting("What")),
+                is_reserved: reserved_units.iter().any(|name| name == member.unit.name()),
+                is_exempt: member.writes_to_no_disk() || self.unfenced.contains(&mount_point),
+                mount_point,
+            });
+        }
+        mounts
     }
+}
 
-    let instance = mount.name().strip_suffix(".mount").unwrap_or_default();
-    let option = format!("--unit {}", shell_word(&format!("{RESERVER_PREFIX}{instance}")));
-    let remedy = if is_any_of(&["/dev/sd"]) {
-        format!("put {option} before the mount")
-    } else if is_any_of(&["/dev/dm-", "/dev/mapper/", "/dev/md"]) {
-        format!("move the data to a SCSI disk without LVM, multipath, RAID or encryption, and add {option}")
-    } else {
-        format!("use a SCSI disk, as on iSCSI, and put {option} before the mount")
-    };
-    format!(
-        "{subject}: if hosts share it, one pulled cable or paused host can destroy its data; {remedy}: see keva help \
-         iscsi"
-    )
+/// The mount points for which a new holder must wait until the last one has let go. The answer can change when a
+/// device appears.
+pub(super) fn awaited_mount_points(mounts: &[GroupMount]) -> Vec<&Path> {
+    let mut mount_points = Vec::new();
+    for (position, mount) in mounts.iter().enumerate() {
+        let is_covered = mounts[..position].iter().any(|earlier| covers(earlier, mount));
+        if !mount.is_reserved && !mount.is_exempt && !is_covered {
+            mount_points.push(mount.mount_point.as_path());
+        }
+    }
+    mount_points
+}
+
+/// Whether `mount` writes only through `earlier`, or to the disk that is reserved for it.
+fn covers(earlier: &GroupMount, mount: &GroupMount) -> bool {
+    if mount.source.starts_with(&earlier.mount_point) {
+        return true;
+    }
+    earlier.is_reserved && whole_disk(&earlier.source) == whole_disk(&mount.source)
+}
+
+/// The block device of a source, without symbolic links. `None` if it is missing, and for other sources: any access to
+/// a dead NFS mount hangs.
+fn device_of(source: &Path) -> Option<PathBuf> {
+    if !source.starts_with("/dev") {
+        return None;
+    }
+    source.canonicalize().ok()
+}
+
+/// A path that is equal for all names and partitions of one disk, as far as the kernel knows that disk.
+fn whole_disk(source: &Path) -> PathBuf {
+    let Some(device) = device_of(source) else { return source.to_owned() };
+    let entry = Path::new("/sys/class/block").join(device.file_name().unwrap_or_default());
+    let disk = if entry.join("partition").exists() { entry.join("..") } else { entry };
+    disk.canonicalize().unwrap_or(device)
+}
+
+/// Whether a source is a device of DRBD 8. That version lets a stale copy become the primary.
+pub(super) fn is_drbd_8(source: &Path) -> bool {
+    let device = device_of(source).unwrap_or(source.to_owned());
+    let version = fs::read_to_string("/sys/module/drbd/version").unwrap_or_default();
+    device.to_string_lossy().starts_with("/dev/drbd") && version.starts_with("8.")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::lock::group::rules::tests::{APP, RESERVER, group};
+    use crate::cli::systemd::unit_file::UnitFile;
 
-    fn mount(properties: &str) -> Unit {
-        Unit::parse(&format!("ActiveState=active\nId=my\\x2ddata.mount\n{properties}"))
-            .expect("it has a state")
+    const DATA: &str = "Id=data.mount Where=/data What=/dev/missing";
+
+    fn awaited(facts: &GroupFacts) -> Vec<String> {
+        awaited_mount_points(&facts.mounts()).iter().map(|path| path.display().to_string()).collect()
     }
 
     #[test]
-    fn each_kind_of_device_has_its_remedy() {
-        for (device, remedy) in [
-            ("/dev/sdb1", r"data; put --unit 'keva-scsi@my\x2ddata' before"),
-            ("/dev/drbd0", "keep Pacemaker"),
-            ("/dev/dm-3", "without LVM"),
-            ("/dev/vdb", "use a SCSI disk"),
+    fn only_an_earlier_reservation_of_its_disk_fences_a_mount() {
+        let subvolume = "Id=logs.mount Where=/logs What=/dev/missing";
+        for (units, expected) in [
+            (&[APP][..], &[][..]),
+            (&[DATA], &["/data"]),
+            (&["Id=data.mount Where=/data What=server:/share"], &["/data"]),
+            (&["Id=data.mount Where=/data What=/srv/bound"], &["/data"]),
+            (&[RESERVER, DATA], &[]),
+            (&[DATA, RESERVER], &["/data"]),
+            (&[RESERVER, DATA, "Id=logs.mount Where=/logs What=/dev/other"], &["/logs"]),
+            (&[RESERVER, DATA, subvolume], &[]),
+            (&[subvolume, RESERVER, DATA], &["/logs"]),
+            (&[RESERVER, DATA, "Id=logs.mount Where=/logs What=/data/logs"], &[]),
+            (&[RESERVER, DATA, "Id=logs.mount Where=/logs What=/database"], &["/logs"]),
         ] {
-            let warning = unprotected_warning(&mount(""), Path::new(device));
-            assert!(warning.contains(remedy), "{warning}");
+            assert_eq!(awaited(&group(units)), expected, "{units:?}");
         }
     }
 
     #[test]
-    fn the_configured_source_decides_whether_a_mount_has_a_device() {
-        let unit = mount("What=/dev/sda1");
-        for (source, device) in [
-            ("/dev/missing", Some("/dev/missing")),
-            ("/dev/../dev/null", Some("/dev/null")),
-            ("/srv/bound", None),
-            ("/dev", None),
-            ("server:/share", None),
+    fn a_mount_that_writes_to_no_disk_needs_no_fence() {
+        for (setting, is_awaited) in [
+            ("Type=tmpfs", false),
+            ("Type=ext4", true),
+            ("Options=noauto,ro", false),
+            ("Options=ro,rw", true),
+            ("Options=errors=remount-ro", true),
         ] {
-            assert_eq!(device_of(&unit, Some(source)), device.map(PathBuf::from), "{source}");
+            assert_eq!(!awaited(&group(&[&format!("{DATA} {setting}")])).is_empty(), is_awaited, "{setting}");
         }
+    }
+
+    #[test]
+    fn the_configured_options_count_and_not_those_after_a_disk_error() {
+        let mut facts = group(&[&format!("{DATA} Options=ro")]);
+        facts.members[0].own_file = UnitFile::parse("", "");
+        assert_eq!(awaited(&facts), ["/data"]);
+    }
+
+    #[test]
+    fn the_user_opts_out_for_one_mount_at_a_time() {
+        let mut facts = group(&[DATA, "Id=logs.mount Where=/logs What=/dev/missing"]);
+        facts.unfenced.push("/data/".into());
+        assert_eq!(awaited(&facts), ["/logs"]);
     }
 }

@@ -1,20 +1,21 @@
 //! Collects what the rules for groups need to know, and describes the guards.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::cli::failure::Failure;
+use crate::cli::lock::group::Group;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
-use crate::cli::lock::group::disks::device_of;
+use crate::cli::lock::group::disks::{awaited_mount_points, is_drbd_8};
 use crate::cli::lock::group::hazards::find_hazards;
 use crate::cli::lock::group::order::{WrapperOrder, describe_boot_cycles};
 use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name};
 use crate::cli::systemd::start_links::start_links;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::kind_of;
-use crate::cli::systemd::unit_file::last_value;
 use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
+use crate::util::shell::shell_word;
 
 /// What the installation of a group must do, and tell the user.
 #[derive(Default, Debug)]
@@ -59,17 +60,16 @@ fn guard_text(service: &str, member: &Member) -> String {
 
 /// The check before an installation. It fails with the first refusal.
 pub(super) fn inspect(
-    service: &str,
-    units: &[String],
+    group: &Group,
     has_check: bool,
     systemctl: Systemctl<'_>,
 ) -> Result<Inspection, Failure> {
-    let facts = read_facts(service, units, systemctl)?;
+    let facts = read_facts(group, systemctl)?;
     facts.check_installable().map_err(Failure::usage)?;
 
     let mut inspection = Inspection {
         warnings: facts.warnings(has_check),
-        dangers: facts.unprotected_disks(),
+        dangers: awaited_mount_points(&facts.mounts()).into_iter().map(describe_unfenced).collect(),
         order: WrapperOrder::read(&facts, systemctl)?,
         ..Inspection::default()
     };
@@ -84,7 +84,7 @@ pub(super) fn inspect(
         let unit = &member.unit;
         let name = unit.name();
         inspection.units.push(name.to_owned());
-        inspection.guards.push((guard_path(service, name), guard_text(service, member)));
+        inspection.guards.push((guard_path(&group.service, name), guard_text(&group.service, member)));
         inspection.mount_points.extend(unit.mount_point().map(String::from));
         if !unit.is_down() {
             inspection.running.push(name.to_owned());
@@ -97,24 +97,30 @@ pub(super) fn inspect(
     Ok(inspection)
 }
 
+/// Says why a service with this mount will not survive the loss of a host.
+fn describe_unfenced(mount_point: &Path) -> String {
+    let path = shell_word(&mount_point.to_string_lossy());
+    format!(
+        "{path} has no reservation, so after the loss of a host, the service waits until that host returns or you \
+         confirm that it is off. For an automatic takeover, see keva help iscsi; if hosts do not share this disk, add \
+         --unfenced {path}"
+    )
+}
+
 /// The check at each start of `keva lock`. Most refusals are only warnings here: an upgrade of a package can cause
 /// one on all hosts, and must not keep the service down.
-pub(super) fn check_installed(
-    service: &str,
-    units: &[String],
-    systemctl: Systemctl<'_>,
-) -> Result<(), Failure> {
-    let facts = read_facts(service, units, systemctl)?;
+pub(super) fn check_installed(group: &Group, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
+    let facts = read_facts(group, systemctl)?;
     facts.check_runnable().map_err(Failure::usage)?;
     if let Err(refusal) = facts.check_installable() {
         warn(&refusal.to_string());
     }
-    Ok(())
+    Ok(facts)
 }
 
-fn read_facts(service: &str, units: &[String], systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
+fn read_facts(group: &Group, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
     let mut members = Vec::new();
-    for name in units {
+    for name in &group.units {
         let unit = systemctl.show(name)?;
         let mut required_mounts = Vec::new();
         for required in [unit.list("Requires"), unit.list("BindsTo")].concat() {
@@ -124,9 +130,10 @@ fn read_facts(service: &str, units: &[String], systemctl: Systemctl<'_>) -> Resu
         }
         let own_file = unit.read_own_file();
         let drop_ins = unit.read_drop_ins();
-        let device = device_of(&unit, last_value("What", &own_file, &drop_ins));
-        members.push(Member { unit, own_file, drop_ins, device, required_mounts });
+        let mut member = Member { unit, own_file, drop_ins, is_on_drbd_8: false, required_mounts };
+        member.is_on_drbd_8 = is_drbd_8(Path::new(member.mount_setting("What")));
+        members.push(member);
     }
     let own_paths = [env::current_dir(), env::current_exe()].into_iter().flatten().collect();
-    Ok(GroupFacts { service: service.to_owned(), members, own_paths })
+    Ok(GroupFacts { service: group.service.clone(), members, unfenced: group.unfenced.clone(), own_paths })
 }

@@ -6,10 +6,12 @@
 //! |---|---|
 //! | a guard | It is a drop-in of a unit, and lets systemd start the unit only while the file `held` exists |
 //! | the runner | It is the lock's command. It creates `held`, and starts, watches and stops the units |
+//! | `standby` | It watches that a host without the lock runs nothing, and lets go of its mounts |
 //! | the stop command | It repeats the stop after the runner has exited, and so proves that the lock may be released |
 //!
 //! Before that, `inspection` reads the units. `rules`, `hazards` and `containers` decide whether they can form a group.
-//! `order` places the wrapper's unit among the others, and `warnings` and `disks` advise the user.
+//! `order` places the wrapper's unit among the others, `disks` says which mounts are fenced, and `warnings` advises the
+//! user.
 
 pub(crate) mod command;
 mod containers;
@@ -20,30 +22,41 @@ pub(in crate::cli) mod inspection;
 mod order;
 mod rules;
 mod runner;
+pub(super) mod standby;
 mod stop;
 mod unmount;
 mod warnings;
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::path::PathBuf;
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::command::COMMAND_NAME;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::inspection::Inspection;
+use crate::cli::lock::group::standby::Members;
 use crate::cli::process::signals::Signals;
 use crate::cli::systemd::systemctl::Systemctl;
+use crate::cli::terminal::output::warn;
+use crate::client::Client;
 use crate::os::processes::running_image;
 
 /// The units of a service, in the order in which they start.
 pub(in crate::cli) struct Group {
     service: String,
     units: Vec<String>,
+    /// The mount points of `--unfenced`.
+    unfenced: Vec<PathBuf>,
 }
 
 impl Group {
     pub(in crate::cli) fn new(service: &str, units: &[String]) -> Group {
-        Group { service: service.to_owned(), units: units.to_vec() }
+        Group { service: service.to_owned(), units: units.to_vec(), unfenced: Vec::new() }
+    }
+
+    pub(super) fn with_unfenced(self, mount_points: &[PathBuf]) -> Group {
+        Group { unfenced: mount_points.to_vec(), ..self }
     }
 
     /// Checks that the units can form a group, and tells what their installation needs. It changes nothing.
@@ -52,7 +65,7 @@ impl Group {
         has_check: bool,
         systemctl: Systemctl<'_>,
     ) -> Result<Inspection, Failure> {
-        inspection::inspect(&self.service, &self.units, has_check, systemctl)
+        inspection::inspect(self, has_check, systemctl)
     }
 
     /// The arguments with which the program `keva` is the stop command.
@@ -84,13 +97,23 @@ impl Group {
 
     /// Makes this host a standby: checks the guards, and stops the units that run. No other `keva lock` can use the
     /// group while the returned file is open.
-    pub(super) fn prepare(&self, signals: &Signals) -> Result<File, Failure> {
-        inspection::check_installed(&self.service, &self.units, Systemctl::new(signals))?;
+    pub(super) fn prepare(
+        &self,
+        lock: &str,
+        client: &Client,
+        signals: &Signals,
+    ) -> Result<(File, Members), Failure> {
+        let facts = inspection::check_installed(self, Systemctl::new(signals))?;
         let directory = GroupDirectory::of(&self.service);
         let reservation = directory.reserve()?;
+        // The stop command verifies nothing while a runner lives.
+        if directory.exclude_runner()?.is_none() {
+            warn("waiting until the earlier keva of this service has stopped its units");
+            drop(directory.lock_as_runner()?);
+        }
         // Unlike a run of the stop command, this call gives a service that still runs all the time that it needs.
         stop::clean_up(&directory, &self.units, signals)?;
-        Ok(reservation)
+        Ok((reservation, Members::new(&self.units, facts.mounts(), lock, client)))
     }
 
     /// Whether the runner has yet to finish the start of the last unit.

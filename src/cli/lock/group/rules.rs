@@ -105,6 +105,13 @@ pub(super) enum GroupRefusal {
          single quotes"
     )]
     UnmatchedReserver(String),
+    #[error("--unfenced {0} matches no listed mount; give it the mount point of a --unit")]
+    UnmatchedUnfenced(String),
+    #[error(
+        "{0} is on DRBD 8, where the service can start on a stale copy and lose writes; keep Pacemaker, or see keva \
+         help groups"
+    )]
+    Drbd(String),
 }
 
 /// A drop-in that ties a unit to the lock of a service.
@@ -119,8 +126,8 @@ pub(super) struct Member {
     pub(super) own_file: UnitFile,
     /// The drop-ins that systemd has loaded, in the order in which it applies them.
     pub(super) drop_ins: Vec<UnitFile>,
-    /// The block device, if the unit is a mount that has one.
-    pub(super) device: Option<PathBuf>,
+    /// Whether the unit mounts a device of DRBD 8.
+    pub(super) is_on_drbd_8: bool,
     /// The mounts that systemd starts for this unit.
     pub(super) required_mounts: Vec<Unit>,
 }
@@ -149,6 +156,8 @@ impl Member {
 pub(super) struct GroupFacts {
     pub(super) service: String,
     pub(super) members: Vec<Member>,
+    /// The mount points of `--unfenced`.
+    pub(super) unfenced: Vec<PathBuf>,
     /// The working directory and the program of this process.
     pub(super) own_paths: Vec<PathBuf>,
 }
@@ -172,6 +181,15 @@ impl GroupFacts {
             check_order(&member.unit, &self.members[position + 1..])?;
             check_mount(&member.unit)?;
             self.check_dependencies(member)?;
+            if member.is_on_drbd_8 {
+                return Err(GroupRefusal::Drbd(member.unit.text("Where").to_owned()));
+            }
+        }
+        let mounts = self.mounts();
+        for path in &self.unfenced {
+            if !mounts.iter().any(|mount| mount.mount_point == *path) {
+                return Err(GroupRefusal::UnmatchedUnfenced(path.display().to_string()));
+            }
         }
         Ok(())
     }
@@ -358,16 +376,20 @@ pub(super) mod tests {
     pub(in crate::cli::lock::group) fn group(units: &[&str]) -> GroupFacts {
         let member = |properties: &&str| {
             let unit = unit(properties);
-            let device = unit.list("What").first().map(PathBuf::from);
             Member {
                 unit,
-                own_file: UnitFile::parse("", ""),
-                device,
+                own_file: UnitFile::parse("", &properties.replace(' ', "\n")),
+                is_on_drbd_8: false,
                 drop_ins: vec![],
                 required_mounts: vec![],
             }
         };
-        GroupFacts { service: "web".into(), members: units.iter().map(member).collect(), own_paths: vec![] }
+        GroupFacts {
+            service: "web".into(),
+            members: units.iter().map(member).collect(),
+            unfenced: vec![],
+            own_paths: vec![],
+        }
     }
 
     #[test]
@@ -415,6 +437,15 @@ pub(super) mod tests {
         assert_eq!(facts.check_installable(), Ok(()));
         facts.own_paths.push("/data/base".into());
         assert_eq!(facts.check_installable(), Err(GroupRefusal::InsideMount("/data".into())));
+    }
+
+    #[test]
+    fn an_opt_out_must_name_a_listed_mount() {
+        let mut facts = group(&[MOUNT, APP]);
+        facts.unfenced.push("/data/".into());
+        assert_eq!(facts.check_installable(), Ok(()));
+        facts.unfenced.push("/date".into());
+        assert_eq!(facts.check_installable(), Err(GroupRefusal::UnmatchedUnfenced("/date".into())));
     }
 
     #[test]

@@ -3,30 +3,11 @@
 use std::path::Path;
 
 use crate::cli::lock::group::containers::{Containers, judge_containers};
-use crate::cli::lock::group::disks::{mount_reserved_by, unprotected_warning};
 use crate::cli::lock::group::hazards::Hazard;
 use crate::cli::lock::group::rules::{GroupFacts, Member, has_timer, is_helper, own_instances};
 use crate::cli::systemd::unit::{Unit, kind_of};
 
 impl GroupFacts {
-    /// Describes each mount on a block device that no earlier member has reserved. That is no refusal, because the
-    /// device may have a protection of its own, or may not be shared.
-    pub(super) fn unprotected_disks(&self) -> Vec<String> {
-        let mut reserved_mounts = Vec::new();
-        let mut reserved_devices = Vec::new();
-        let mut warnings = Vec::new();
-        for Member { unit, device, .. } in &self.members {
-            reserved_mounts.extend(mount_reserved_by(unit.name()));
-            let Some(device) = device else { continue };
-            if reserved_mounts.iter().any(|mount| mount == unit.name()) {
-                reserved_devices.push(device);
-            } else if !reserved_devices.contains(&device) {
-                warnings.push(unprotected_warning(unit, device));
-            }
-        }
-        warnings
-    }
-
     /// Describes what is allowed, but often a mistake.
     pub(super) fn warnings(&self, has_check: bool) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -114,24 +95,7 @@ fn describe_survivors(unit: &Unit) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::cli::lock::group::rules::tests::{APP, MOUNT, RESERVER, group, service};
-
-    #[test]
-    fn only_an_earlier_reservation_of_its_device_protects_a_mount() {
-        let data = "Id=data.mount What=/dev/sdb";
-        let subvolume = "Id=logs.mount What=/dev/sdb";
-        for (units, unprotected) in [
-            (&[MOUNT, APP][..], 0),
-            (&[data], 1),
-            (&[RESERVER, data], 0),
-            (&[data, RESERVER], 1),
-            (&[RESERVER, data, "Id=logs.mount What=/dev/sdc"], 1),
-            (&[RESERVER, data, subvolume], 0),
-            (&[subvolume, RESERVER, data], 1),
-        ] {
-            assert_eq!(group(units).unprotected_disks().len(), unprotected, "{units:?}");
-        }
-    }
+    use crate::cli::lock::group::rules::tests::{APP, MOUNT, group, service};
 
     #[test]
     fn what_outlives_a_unit_gets_the_remedy_that_reaches_it() {

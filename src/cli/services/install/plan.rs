@@ -6,8 +6,6 @@
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::Lock;
-use crate::cli::lock::group::Group;
 use crate::cli::lock::group::inspection::Inspection;
 use crate::cli::services::install::files::{self, PlannedFile, PreparedFile, Update};
 use crate::cli::services::install::guards::warn_of_leftover_guards;
@@ -40,9 +38,10 @@ impl<'a> InstallPlan<'a> {
     ) -> Result<InstallPlan<'a>, Failure> {
         let name = &request.name;
         let mut group = Inspection::default();
-        if request.is_group() {
-            let has_check = request.wrapper.lock().is_some_and(Lock::has_check);
-            group = Group::new(name.as_str(), request.wrapper.units()).inspect(has_check, systemctl)?;
+        if let Some(lock) = request.wrapper.lock()
+            && request.is_group()
+        {
+            group = lock.group(name.as_str()).inspect(lock.has_check(), systemctl)?;
         }
 
         let mut files = Vec::new();

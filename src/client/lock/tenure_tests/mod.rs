@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 use crate::client::lock::{
-    Deadlines, Obstacle, RenewerStage, Tenure, TenureFacts, TenureOptions, TenureStep,
+    Admission, Deadlines, Obstacle, RenewerStage, Tenure, TenureFacts, TenureOptions, TenureStep,
 };
 use crate::client::shutdown::{ExitCause, ExitSignal, Remains, STUCK_AFTER, Shutdown, ShutdownStep};
 
@@ -41,6 +41,10 @@ const EVENTS: &[Event] = &[
     ),
     ("the renewals fail", World::is_renewing, |world| world.facts.renewer = RenewerStage::Failed),
     ("the key is gone", World::is_renewing, |world| world.facts.renewer = RenewerStage::Ended),
+    ("the start is admitted", World::awaits_admission, |world| world.facts.admission = Admission::Given),
+    ("the other form is held", World::awaits_admission, |world| {
+        world.facts.admission = Admission::OtherFormHeld
+    }),
     ("SIGTERM", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Terminate)),
     ("SIGINT", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Interrupt)),
     ("the check fails", |world| !world.facts.is_sick, |world| world.facts.is_sick = true),
@@ -78,8 +82,17 @@ struct Setup {
     has_stop_command: bool,
     /// Whether the lock has floating addresses. If so, another host is the preferred one, and can claim the lock.
     has_addresses: bool,
+    needs_admission: bool,
     grace: Option<Duration>,
 }
+
+const WITH_ADDRESSES: Setup = Setup {
+    has_command: true,
+    has_stop_command: false,
+    has_addresses: true,
+    needs_admission: false,
+    grace: None,
+};
 
 /// When a run of the stop command has begun, relative to the exit of the command's last process.
 #[derive(Clone, Copy, PartialEq)]
@@ -181,6 +194,7 @@ impl World {
         let facts = TenureFacts {
             deadlines: deadlines_from(BootTime::default()),
             renewer: RenewerStage::Renewing,
+            admission: if setup.needs_admission { Admission::Pending } else { Admission::Given },
             are_addresses_settled: true,
             obstacle: None,
             is_sick: false,
@@ -207,6 +221,10 @@ impl World {
 
     fn is_renewing(&self) -> bool {
         self.facts.renewer == RenewerStage::Renewing
+    }
+
+    fn awaits_admission(&self) -> bool {
+        self.facts.admission == Admission::Pending
     }
 
     fn is_safe(&self) -> bool {
@@ -424,13 +442,15 @@ impl Search {
 
 #[test]
 fn every_order_of_events_keeps_the_rules() {
-    let mut setups =
-        vec![Setup { has_command: false, has_stop_command: false, has_addresses: true, grace: None }];
+    let mut setups = vec![
+        Setup { has_command: false, ..WITH_ADDRESSES },
+        Setup { needs_admission: true, has_stop_command: true, ..WITH_ADDRESSES },
+    ];
     // One grace is shorter than the defaults. The other is longer, and can last beyond `kill_at`.
     for grace in [None, Some(Duration::from_secs(3)), Some(Duration::from_secs(15))] {
         for (has_stop_command, has_addresses) in [(false, false), (false, true), (true, false), (true, true)]
         {
-            setups.push(Setup { has_command: true, has_stop_command, has_addresses, grace });
+            setups.push(Setup { has_stop_command, has_addresses, grace, ..WITH_ADDRESSES });
         }
     }
 
@@ -452,9 +472,8 @@ fn every_order_of_events_keeps_the_rules() {
 #[test]
 fn a_look_without_an_answer_delays_the_start_by_a_second_unless_ranks_are_in_use() {
     let at = |seconds| BootTime(Duration::from_secs(seconds));
-    let setup = Setup { has_command: true, has_stop_command: false, has_addresses: true, grace: None };
     for (may_be_outranked, start_at) in [(false, at(1)), (true, at(15))] {
-        let World { mut tenure, mut facts, .. } = World::new(setup, at(0));
+        let World { mut tenure, mut facts, .. } = World::new(WITH_ADDRESSES, at(0));
         assert_eq!(tenure.next_step(at(0), &facts), TenureStep::LookUpRanks);
         assert_eq!(tenure.next_step(at(0), &facts), TenureStep::Wait(at(1)));
         facts.may_be_outranked = may_be_outranked;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Checked, DEFAULT_GRACE, MOVE_GRACE, Progress, World, require};
 use crate::client::host::BootTime;
-use crate::client::lock::{TenureOutcome, TenureStep};
+use crate::client::lock::{Admission, TenureOutcome, TenureStep};
 use crate::client::shutdown::{CHILD_GRACE, Remains, STUCK_AFTER};
 
 impl World {
@@ -52,6 +52,7 @@ impl World {
         match step {
             TenureStep::AddAddresses => {
                 require(self.past.progress == Progress::Granted, "the addresses are added first")?;
+                require(self.facts.admission == Admission::Given, "nothing starts before the admission")?;
                 require(self.is_safe(), "the addresses are added only under a safe lock")
             }
             TenureStep::StartCommand => {
@@ -105,9 +106,10 @@ impl World {
     /// Checks that nothing is due now, and that the caller wakes in time for all that will be due.
     pub(super) fn check_wait(&self) -> Checked {
         let wakes_while_safe = self.is_safe() && self.wake_at <= self.facts.deadlines.give_up_at;
-        if self.facts.command.is_none() && self.past.progress == Progress::Added {
-            let must_end = self.must_give_way() || self.signal.is_some();
-            return require(wakes_while_safe && !must_end, "addresses without a command go at once");
+        if self.facts.command.is_none() && matches!(self.past.progress, Progress::Granted | Progress::Added) {
+            let is_refused = self.facts.admission == Admission::OtherFormHeld;
+            let must_end = self.must_give_way() || self.signal.is_some() || is_refused;
+            return require(wakes_while_safe && !must_end, "a holder without a command gives up at once");
         }
         if !self.has_processes() {
             return require(self.wake_at < BootTime::NEVER, "each wait after the last exit has a limit");

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{
-    Deadlines, Hindrance, Obstacle, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOutcome, TenureStep,
+    Admission, Deadlines, Hindrance, Obstacle, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOutcome,
+    TenureStep,
 };
 use keva::client::shutdown::{CommandStage, STUCK_AFTER, Shutdown, ShutdownStep};
 
@@ -122,6 +123,7 @@ impl Holding {
         TenureFacts {
             deadlines: self.deadlines,
             renewer: self.renewer,
+            admission: Admission::Given,
             are_addresses_settled: keeper.is_none_or(is_settled),
             obstacle: keeper.and_then(|keeper| keeper.obstacle.clone()),
             is_sick,

@@ -2,6 +2,7 @@
 //!
 //! Each change takes time, and a stop can fail. `Failover` has the hard cases; here they meet ranks and moves.
 
+use super::mounts::Mounting;
 use super::wrapper::Wrapper;
 use super::{SECOND_US, WorkerSetup};
 use crate::workloads::real_clients::host::Shared;
@@ -61,6 +62,9 @@ impl<'a> Leftovers<'a> {
 
     pub(super) fn start_service(&mut self, now: u64) {
         self.is_service_running = self.setup.has_stop_command;
+        if self.setup.has_mount {
+            self.wrapper.lock().mounting = Some(Mounting { began_at: now, ended_at: None });
+        }
         self.record(now);
     }
 
@@ -79,7 +83,10 @@ impl<'a> Leftovers<'a> {
         }
         let result = self.stop_ends_at.take_if(|at| *at <= now).map(|_| self.failing_stops == 0);
         match result {
-            Some(true) => self.is_service_running = false,
+            Some(true) => {
+                self.is_service_running = false;
+                self.wrapper.lock().unmount(now);
+            }
             Some(false) => self.failing_stops -= 1,
             None => {}
         }

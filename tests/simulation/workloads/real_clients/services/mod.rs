@@ -9,6 +9,7 @@
 //! | `wrapper` | what the two threads of a process share, and the one that runs the product's `Reporter` |
 //! | `worker`, `job` | the main threads of `keva lock` and `keva once` |
 //! | `leftovers` | the addresses and the stop command of a worker, with `Moves` |
+//! | `mounts` | the unfenced mount of a worker, with `Moves` |
 //! | `operator` | `keva service move`, `keva drain` and `keva undrain` |
 //! | `ranks` | the final phase with `Moves`: the worker must settle on the right host |
 //! | `truth` | derives the right verdicts from what the processes have really done |
@@ -16,6 +17,7 @@
 
 mod job;
 mod leftovers;
+mod mounts;
 mod observer;
 mod operator;
 mod ranks;
@@ -64,6 +66,8 @@ struct WorkerSetup {
     is_bare: bool,
     has_addresses: bool,
     has_stop_command: bool,
+    /// The stop command also unmounts an unfenced disk.
+    has_mount: bool,
 }
 
 impl Service {
@@ -115,6 +119,7 @@ impl Services {
             setup.is_bare = rng.u32(..3) == 0;
             setup.has_addresses = setup.is_bare || rng.bool();
             setup.has_stop_command = !setup.is_bare && rng.bool();
+            setup.has_mount = setup.has_stop_command && stream(env.plan.seed, 14_500).u32(..3) > 0;
             services = [Service::Worker, Service::Operator];
         }
 

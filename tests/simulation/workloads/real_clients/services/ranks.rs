@@ -32,6 +32,10 @@ impl World {
                 unit.kill(env);
             }
         });
+        let has_mount = self.services().setup.has_mount;
+        if has_mount {
+            self.confirm_lost_hosts(core);
+        }
         if self.workers().iter().any(|unit| unit.condition.can_serve()) {
             self.settle();
             self.env.mark(Mark::WorkerSettled);
@@ -50,13 +54,19 @@ impl World {
             self.move_to_each_repaired_host();
         }
 
+        if has_mount {
+            self.for_each_unit(Unit::repair);
+            self.pause_holder_of_mount();
+        }
+
         self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Dead));
+        self.check_that_mounts_never_overlap();
         self.check_that_runs_never_overlap();
         self.services().is_running = false;
         self.await_recovery(core);
     }
 
-    fn workers(&self) -> Vec<&Unit> {
+    pub(super) fn workers(&self) -> Vec<&Unit> {
         self.real_clients.services.as_ref().expect("the run has services").units_of(Service::Worker)
     }
 
@@ -67,7 +77,7 @@ impl World {
     }
 
     /// Waits until one run has lasted, and returns its host.
-    fn settle(&mut self) -> usize {
+    pub(super) fn settle(&mut self) -> usize {
         let begun_at = self.env.now;
         loop {
             if let Some((host, since)) = self.current_run()

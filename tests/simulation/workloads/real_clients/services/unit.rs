@@ -9,6 +9,7 @@ use keva::client::{Client, ClientSetup};
 
 use super::job::PERIOD_US;
 use super::leftovers::Occupation;
+use super::mounts::Mounting;
 use super::operator::{Order, operate};
 use super::wrapper::{Outcome, ProcessFacts, Wrapper, keep_reporting};
 use super::{SECOND_US, Service, WorkerSetup, job, worker};
@@ -147,6 +148,17 @@ impl Unit {
         self.wrappers.iter().flat_map(|wrapper| wrapper.lock().occupations.clone())
     }
 
+    pub(super) fn mountings(&self) -> impl Iterator<Item = Mounting> {
+        self.wrappers.iter().filter_map(|wrapper| wrapper.lock().mounting)
+    }
+
+    /// Ends the mount that a killed process has left.
+    fn unmount(&self, now: u64) {
+        for wrapper in &self.wrappers {
+            wrapper.lock().unmount(now);
+        }
+    }
+
     /// The lock value of its newest process.
     pub(super) fn lock_value(&self) -> Option<String> {
         self.wrappers.last()?.lock().lock_value.clone()
@@ -163,6 +175,7 @@ impl Unit {
         }
         if condition == Condition::Dead {
             self.kill(env);
+            self.unmount(env.now);
         } else if self.condition.has_other_wrapper() || condition.has_other_wrapper() {
             self.terminate(env);
         }
@@ -260,6 +273,7 @@ impl Unit {
     fn start(&mut self, env: &Env) {
         env.trace(|| format!("{} starts", self.name()));
         let service = self.service;
+        self.unmount(env.now);
         self.next_start_at = u64::MAX;
         if service == Service::Job {
             self.next_start_at = (env.now + 1).next_multiple_of(PERIOD_US) + self.rng.u64(..SECOND_US);

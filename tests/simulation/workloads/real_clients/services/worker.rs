@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use keva::client::host::{BootTime, Host as _};
 use keva::client::lock::{
-    Candidate, Deadlines, Health, Holder, LockKey, Preference, RANK_POLL_INTERVAL, RenewerStage, Standby,
-    StandbyEvent, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd,
+    Admission, Candidate, Deadlines, Health, Holder, LockKey, Preference, RANK_POLL_INTERVAL, RenewerStage,
+    Standby, StandbyEvent, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd,
 };
 use keva::client::services::{Ranking, Yielding};
 use keva::client::shutdown::{ExitCause, ExitSignal, Remains};
@@ -15,6 +15,7 @@ use keva::client::{Client, Error};
 use keva::services::Reason;
 
 use super::leftovers::Leftovers;
+use super::mounts::mount_key;
 use super::unit::Condition;
 use super::wrapper::{Outcome, Wrapper};
 use super::{Service, WorkerSetup};
@@ -23,7 +24,7 @@ use crate::runner::marks::Mark;
 use crate::workloads::real_clients::host::{Shared, SimHost, micros};
 use crate::workloads::real_clients::jobs::effect_of;
 
-const KEY: &str = "client/worker";
+pub(super) const KEY: &str = "client/worker";
 const TTL: Duration = Duration::from_secs(6);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A bad command looks well for this long.
@@ -78,6 +79,9 @@ pub(super) fn serve(
 ) {
     loop {
         let preference = ranking.and_then(|ranking| ranking.preference.as_ref());
+        if setup.has_mount {
+            let_go(host, &mut client);
+        }
         let lock = match (Waiter { host, wrapper }).take(&mut client, preference) {
             Ok(lock) => lock,
             Err(error) => {
@@ -90,6 +94,20 @@ pub(super) fn serve(
         }
         host.mark(Mark::LockPassedOn);
         wrapper.lock().defers_signal = false;
+    }
+}
+
+/// Deletes the host's mount key, as a standby does.
+fn let_go(host: &SimHost, client: &mut Client) {
+    loop {
+        match mount_key(&host.name()).let_go(&mut client.call()) {
+            Ok(true) => return host.mark(Mark::MountLetGo),
+            Ok(false) => return,
+            Err(error) => {
+                effect_of(host, &error);
+            }
+        }
+        host.pause(CLEANUP_PAUSE);
     }
 }
 
@@ -144,6 +162,10 @@ fn hold(
 ) -> bool {
     wrapper.lock().defers_signal = true;
     wrapper.lock().lock_value = Some(lock.value.clone());
+    if setup.has_mount {
+        lock.admission = Admission::Pending;
+        lock.mount_key = Some(mount_key(&host.name()));
+    }
     let mut holding = Holding::new(host, wrapper, &lock, setup, ranking, client);
     holding.on_renewed(lock.deadlines());
     let kept = lock.keep_while_needed(client, &mut holding);
@@ -200,6 +222,7 @@ impl<'a> Holding<'a> {
         let facts = TenureFacts {
             deadlines: lock.deadlines(),
             renewer: RenewerStage::Renewing,
+            admission: lock.admission.clone(),
             are_addresses_settled: true,
             obstacle: None,
             is_sick: false,
@@ -337,6 +360,13 @@ impl Holder for Holding<'_> {
         }
         self.host.pause(time);
         self.advance()
+    }
+
+    fn on_admission(&mut self, admission: &Admission) {
+        if matches!(admission, Admission::Awaits(_)) {
+            self.host.mark(Mark::MountAwaited);
+        }
+        self.facts.admission = admission.clone();
     }
 
     fn on_renewed(&mut self, deadlines: Deadlines) {

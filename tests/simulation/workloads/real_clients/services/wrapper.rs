@@ -9,6 +9,7 @@ use keva::client::services::{OwnStatus, Progress, REPORT_INTERVAL, Reporter, Rou
 use keva::services::{Kind, Reason};
 
 use super::leftovers::Occupation;
+use super::mounts::Mounting;
 use super::unit::Condition;
 use super::{SECOND_US, Service};
 use crate::runner::marks::Mark;
@@ -29,6 +30,8 @@ pub(super) struct Wrapper {
     pub(super) exit_by: u64,
     pub(super) facts: ProcessFacts,
     pub(super) occupations: Vec<Occupation>,
+    /// A process mounts the disk at most once.
+    pub(super) mounting: Option<Mounting>,
     /// The value of its newest tenure.
     pub(super) lock_value: Option<String>,
     /// The main thread has asked the lookout to read the ranks.
@@ -123,6 +126,7 @@ impl Wrapper {
             must_crash: false,
             exit_by: u64::MAX,
             occupations: Vec::new(),
+            mounting: None,
             lock_value: None,
             is_look_due: false,
             may_be_outranked: false,
@@ -139,6 +143,13 @@ impl Wrapper {
             self.facts.was_terminated = true;
             self.status.end(boot_time(now), Reason::Signal);
             self.begin_exit(now);
+        }
+    }
+
+    /// Ends its mount, if it has one.
+    pub(super) fn unmount(&mut self, now: u64) {
+        if let Some(mounting) = &mut self.mounting {
+            mounting.ended_at.get_or_insert(now);
         }
     }
 
