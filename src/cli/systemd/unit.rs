@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::time::Duration;
 
 use crate::cli::systemd::unit_file::UnitFile;
+use crate::config::units::parse_duration_ms;
 use crate::os::control_groups::{has_stuck_process, is_populated};
 
 /// The settings and the state of a unit at one moment. See org.freedesktop.systemd1(5) for the names.
@@ -18,8 +20,8 @@ impl Unit {
     pub(in crate::cli) fn parse(output: &str) -> Option<Unit> {
         let mut properties = BTreeMap::<String, String>::new();
         for (name, value) in output.lines().filter_map(|line| line.split_once('=')) {
-            // A oneshot service has this line for each of its commands.
-            if name == "ExecStart"
+            // A setting such as `ExecStart=` has a line for each of its commands.
+            if name.starts_with("Exec")
                 && let Some(commands) = properties.get_mut(name)
             {
                 *commands += &format!("\n{value}");
@@ -55,11 +57,17 @@ impl Unit {
         words
     }
 
-    /// The words of each command of `ExecStart=`, beginning with the path of its program. `systemctl` prints no quotes
-    /// here, so the script of a shell is split into words too.
-    pub(in crate::cli) fn start_commands(&self) -> Vec<Vec<&str>> {
+    /// The value of a property that is a time, such as `1min 30s`. `None` if it is infinite, or a week or more.
+    pub(in crate::cli) fn duration(&self, property: &str) -> Option<Duration> {
+        let text = self.text(property).replace("min", "m").replace(' ', "");
+        parse_duration_ms(&text).ok().map(Duration::from_millis)
+    }
+
+    /// The words of each command of a setting such as `ExecStart`, beginning with the path of its program. `systemctl`
+    /// prints no quotes here, so the script of a shell is split into words too.
+    pub(in crate::cli) fn commands(&self, setting: &str) -> Vec<Vec<&str>> {
         let mut commands = Vec::new();
-        for line in self.text("ExecStart").lines() {
+        for line in self.text(setting).lines() {
             let fields = line.trim_start_matches("{ path=");
             let (program, fields) = fields.split_once(" ; argv[]=").unwrap_or((fields, ""));
             let arguments =
@@ -109,13 +117,15 @@ impl Unit {
         matches!(self.text("ActiveState"), "inactive" | "failed") && !self.has_job()
     }
 
-    /// Whether nothing is left of the unit. On a hanging disk, a service, `mount` or `umount` survives SIGKILL. systemd
-    /// then gives up and shows the unit as failed, but the process writes to the disk as soon as that works again.
+    /// Whether nothing is left of the unit. A service has stopped when its control group is empty, whatever its result.
+    ///
+    /// systemd's state is not enough. `KillMode=process` leaves workers running. On a hanging disk, a service, `mount` or
+    /// `umount` survives SIGKILL, and writes to the disk as soon as that works again.
     pub(in crate::cli) fn has_stopped(&self) -> bool {
         if !self.is_down() {
             return false;
         }
-        if self.is_service() && self.stops_all_processes() {
+        if self.is_service() {
             return !self.has_processes();
         }
         // Other units may leave harmless processes, such as the SSH connection of a mount.
@@ -127,11 +137,6 @@ impl Unit {
     fn has_processes(&self) -> bool {
         self.text("TasksCurrent").parse::<u32>().is_ok_and(|tasks| tasks > 0)
             || is_populated(self.text("ControlGroup"))
-    }
-
-    /// Whether a stop of the unit ends all its processes.
-    pub(in crate::cli) fn stops_all_processes(&self) -> bool {
-        !matches!(self.text("KillMode"), "process" | "none")
     }
 }
 
@@ -166,7 +171,17 @@ mod tests {
     fn a_command_begins_with_the_path_of_its_program() {
         let command = "ExecStart={ path=/my bin/sh ; argv[]=sh -c a ; b ; ignore_errors=no ; pid=0 }";
         let unit = Unit::parse(&format!("ActiveState=active\n{command}\n{command}")).expect("it has a state");
-        assert_eq!(unit.start_commands(), [["/my bin/sh", "-c", "a", ";", "b"]; 2]);
+        assert_eq!(unit.commands("ExecStart"), [["/my bin/sh", "-c", "a", ";", "b"]; 2]);
+    }
+
+    #[test]
+    fn a_time_may_have_several_units() {
+        for (text, millis) in
+            [("1min 30s", Some(90_000)), ("1h", Some(3_600_000)), ("500ms", Some(500)), ("infinity", None)]
+        {
+            let unit = Unit::parse(&format!("ActiveState=active\nTime={text}")).expect("it has a state");
+            assert_eq!(unit.duration("Time"), millis.map(Duration::from_millis), "{text}");
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A hazard is a refusal only for a unit that is new to its service. An installed group must keep running, so it gets
 //! the same text as a warning.
 
-use crate::cli::lock::group::containers::{Containers, judge_containers};
+use crate::cli::lock::group::containers::has_loose_container;
 use crate::cli::lock::group::rules::{GroupFacts, Member, guard_name, own_instances};
 use crate::cli::systemd::unit_file::UnitFile;
 
@@ -16,10 +16,6 @@ pub(super) enum Hazard {
          ExecStopPost=: see keva help 'Docker Compose'. A oneshot may use exec, or run with --rm and without -d"
     )]
     Container(String),
-    #[error(
-        "'{path}' gives {unit} KillMode=none, so it can still run when the next host starts it; remove that line"
-    )]
-    NeverKilled { unit: String, path: String },
     #[error("{unit} starts {instance}, which could then run on a standby; list {instance} instead, or too")]
     UnlistedInstance { unit: String, instance: String },
     #[error(
@@ -38,7 +34,7 @@ pub(super) enum Hazard {
 pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool) -> Vec<Hazard> {
     let unit = member.unit.name().to_owned();
     let mut hazards = Vec::new();
-    if judge_containers(&member.unit) == Containers::Loose {
+    if has_loose_container(&member.unit) {
         hazards.push(Hazard::Container(unit.clone()));
     }
     if let Some(instance) = own_instances(&member.unit).into_iter().find(|name| !group.lists(name)) {
@@ -54,11 +50,6 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool)
             path: file.path.clone(),
             file_name: file_name(file),
         });
-    }
-    if let Some((path, "none")) = last_setting(&later, "KillMode")
-        && member.unit.is_service()
-    {
-        hazards.push(Hazard::NeverKilled { unit: unit.clone(), path });
     }
     if let Some((path, policy)) = last_setting(&later, "Restart")
         && policy != "no"
@@ -113,8 +104,6 @@ mod tests {
             (&[("/a/override.conf", "Restart=always")], true, 0),
             (&[("/z/10-own.conf", "Restart=always\nConditionHost=")], false, 0),
             (&[("/a/override.conf", "Restart=always"), ("/a/z.conf", "Restart=no")], false, 0),
-            (&[("/a/override.conf", "KillMode=none")], true, 1),
-            (&[("/a/10-own.conf", "KillMode=none"), ("/a/override.conf", "KillMode=process")], false, 0),
             (&[("/a/override.conf", "ConditionHost=")], true, 1),
             (&[("/a/override.conf", "ConditionHost=a")], false, 0),
         ] {

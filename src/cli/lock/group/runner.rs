@@ -1,9 +1,11 @@
 //! The runner: the process that lives as long as the units of a group run.
 
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
 
 use crate::cli::failure::Failure;
+use crate::cli::lock::group::daemons::Daemons;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::stop::{poll_pause, stop_units};
 use crate::cli::lock::group::unmount::StopMode;
@@ -22,6 +24,8 @@ const QUESTION_INTERVAL: Duration = Duration::from_secs(60);
 const START_REQUESTS_MAX: u32 = 3;
 /// The pause between those requests.
 const START_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before a stop of the group that has failed begins again.
+const STOP_RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts the units, and stops them all at a signal or when one has ended. Only a signal leads to success.
 pub(super) fn run(
@@ -39,7 +43,8 @@ pub(super) fn run(
         warn(&failure.reason);
     }
 
-    let runner = Runner { units, systemctl: Systemctl::new(signals), signals };
+    let mut runner =
+        Runner { units, daemons: Daemons::default(), systemctl: Systemctl::new(signals), signals };
     let result = runner.serve(directory);
     if let Err(failure) = &result {
         warn(&failure.reason);
@@ -49,6 +54,7 @@ pub(super) fn run(
     // An exit now would make the stop command kill the services. `keva lock` kills this process if the lock is lost.
     while let Err(failure) = stop_units(units, StopMode::Orderly, signals) {
         warn(&format!("{failure}; keeping the lock and trying again"));
+        thread::sleep(STOP_RETRY_PAUSE);
     }
     directory.clear(Marker::Unfinished)?;
     result.map_err(|_| Failure::failed("stopped the whole group, so that another host can take over"))
@@ -57,12 +63,13 @@ pub(super) fn run(
 /// Starts and watches the units. Each of its waits ends at a signal.
 struct Runner<'a> {
     units: &'a [String],
+    daemons: Daemons,
     systemctl: Systemctl<'a>,
     signals: &'a Signals,
 }
 
 impl Runner<'_> {
-    fn serve(&self, directory: &GroupDirectory) -> Result<(), Failure> {
+    fn serve(&mut self, directory: &GroupDirectory) -> Result<(), Failure> {
         for name in self.units {
             self.request_start(name)?;
             self.await_start(name)?;
@@ -76,14 +83,15 @@ impl Runner<'_> {
         self.watch()
     }
 
-    fn watch(&self) -> Result<(), Failure> {
+    fn watch(&mut self) -> Result<(), Failure> {
         let mut asked_at = BootTime::now();
         loop {
             self.pause(WATCH_INTERVAL);
             if self.signals.is_pending() {
                 return Ok(());
             }
-            if asked_at.elapsed() >= QUESTION_INTERVAL || !self.units.iter().all(|name| seems_to_run(name)) {
+            let seem_to_run = self.units.iter().all(|name| seems_to_run(name)) && self.daemons.seem_to_run();
+            if asked_at.elapsed() >= QUESTION_INTERVAL || !seem_to_run {
                 self.check_units()?;
                 asked_at = BootTime::now();
             }
@@ -106,11 +114,14 @@ impl Runner<'_> {
     }
 
     /// Waits until the unit is up. Its own `TimeoutStartSec=` limits that.
-    fn await_start(&self, name: &str) -> Result<(), Failure> {
+    fn await_start(&mut self, name: &str) -> Result<(), Failure> {
         let began_at = BootTime::now();
         while !self.signals.is_pending() {
             match self.systemctl.show(name) {
-                Ok(unit) if unit.is_up() => break,
+                Ok(unit) if unit.is_up() => {
+                    self.daemons.observe(&unit);
+                    break;
+                }
                 Ok(unit) if unit.is_down() => return Err(unit_failure(&unit, "did not start")),
                 _ => self.pause(poll_pause(began_at)),
             }
@@ -119,8 +130,8 @@ impl Runner<'_> {
     }
 
     /// Fails if a unit has ended. Without an answer from systemd, the units most likely still run.
-    fn check_units(&self) -> Result<(), Failure> {
-        if self.are_all_active() {
+    fn check_units(&mut self) -> Result<(), Failure> {
+        if self.daemons.seem_to_run() && self.are_all_active() {
             return Ok(());
         }
         for name in self.units {
@@ -129,7 +140,10 @@ impl Runner<'_> {
             }
             match self.systemctl.show(name) {
                 Ok(unit) if unit.is_down() => return Err(unit_failure(&unit, "has ended")),
-                Ok(_) => {}
+                Ok(unit) if self.daemons.has_died(&unit) => {
+                    return Err(unit_failure(&unit, "has lost its daemon"));
+                }
+                Ok(unit) => self.daemons.observe(&unit),
                 Err(failure) => warn(&format!("{failure}; assuming that {name} still runs")),
             }
         }

@@ -7,9 +7,10 @@ use rustix::process::Signal;
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
+use crate::cli::lock::group::oneshots::check_stop_commands;
 use crate::cli::lock::group::unmount::{StopMode, check_unmounted, signal_users};
 use crate::cli::process::boot_time::BootTime;
-use crate::cli::process::signals::Signals;
+use crate::cli::process::signals::{Signals, signal_text};
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::Unit;
 use crate::cli::terminal::output::warn;
@@ -22,6 +23,8 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(300);
 const UNMOUNTS_BEFORE_KILL: u32 = 4;
 /// How long a stop may stay in systemd's queue until it is requested again. A busy systemd answers questions first.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(5);
+/// How long the processes that a service has left may take to exit, if the service has no limit. It is systemd's default.
+const LEFTOVER_TIME_MAX: Duration = Duration::from_secs(90);
 /// The shortest pause between two questions about a unit that is starting or stopping.
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The longest such pause.
@@ -74,18 +77,27 @@ fn needs_kill(unit: &Unit) -> bool {
 /// Stops all units. It ends at the first one that does not stop, because that one may still need the earlier ones.
 pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) -> Result<(), Failure> {
     let systemctl = Systemctl::new(signals);
+    let mut result = Ok(());
     for (position, name) in units.iter().enumerate().rev() {
-        UnitStop {
+        let unit = UnitStop {
             name,
             all_units: units,
             earlier_units: &units[..position],
             mode,
             systemctl,
             failed_unmounts: 0,
+            has_sent_term: false,
         }
         .run()?;
+        if let Err(failure) = check_stop_commands(&unit, systemctl) {
+            // An urgent stop cannot wait for the operator, because the next host may soon mount the disk.
+            if mode == StopMode::Orderly {
+                return Err(failure);
+            }
+            result = Err(failure);
+        }
     }
-    Ok(())
+    result
 }
 
 /// The stop of one unit.
@@ -97,28 +109,31 @@ struct UnitStop<'a> {
     systemctl: Systemctl<'a>,
     mode: StopMode,
     failed_unmounts: u32,
+    /// Whether the processes that the service has left have got SIGTERM, and their time to exit.
+    has_sent_term: bool,
 }
 
 impl UnitStop<'_> {
-    fn run(mut self) -> Result<(), Failure> {
+    /// Returns the state of the unit after its stop.
+    fn run(mut self) -> Result<Unit, Failure> {
         for _ in 1..ATTEMPTS_MAX {
-            if self.attempt().is_ok() {
-                return Ok(());
+            if let Ok(unit) = self.attempt() {
+                return Ok(unit);
             }
             thread::sleep(ATTEMPT_PAUSE);
         }
         self.attempt()
     }
 
-    fn attempt(&mut self) -> Result<(), Failure> {
-        let was_down = self.systemctl.show(self.name)?.is_down();
+    fn attempt(&mut self) -> Result<Unit, Failure> {
         let request = self.request();
-        let unit = self.await_end()?;
+        let mut unit = self.await_end()?;
+        if has_leftovers(&unit) {
+            unit = self.end_leftovers(unit)?;
+        }
         if unit.has_stopped() {
-            if !was_down {
-                warn_of_unclean_stop(&unit);
-            }
-            return check_unmounted(&unit, self.earlier_units, self.all_units, self.systemctl);
+            check_unmounted(&unit, self.earlier_units, self.all_units, self.systemctl)?;
+            return Ok(unit);
         }
 
         request?;
@@ -151,6 +166,32 @@ impl UnitStop<'_> {
         }
     }
 
+    /// Ends the processes that a service has left, as `KillMode=control-group` would: with SIGTERM at the first attempt,
+    /// and with SIGKILL after the service's `TimeoutStopSec=`. Returns the new state of the unit.
+    fn end_leftovers(&mut self, mut unit: Unit) -> Result<Unit, Failure> {
+        if self.has_sent_term || self.mode == StopMode::Urgent {
+            self.signal_leftovers(Signal::KILL);
+            return self.systemctl.show(self.name);
+        }
+
+        self.has_sent_term = true;
+        self.signal_leftovers(Signal::TERM);
+        let time_limit = unit.duration("TimeoutStopUSec").unwrap_or(LEFTOVER_TIME_MAX);
+        let began_at = BootTime::now();
+        while has_leftovers(&unit) && began_at.elapsed() < time_limit {
+            thread::sleep(poll_pause(began_at));
+            unit = self.systemctl.show(self.name)?;
+        }
+        Ok(unit)
+    }
+
+    fn signal_leftovers(&self, signal: Signal) {
+        let name = signal_text(signal);
+        warn(&format!("{} has left processes running; sending them {name}", self.name));
+        // They may have just ended. The next question finds out.
+        let _ = self.systemctl.run(&["kill", &format!("--signal={name}"), "--", self.name]);
+    }
+
     fn on_failed_unmount(&mut self, mount_point: &str) {
         self.failed_unmounts += 1;
         if self.mode == StopMode::Urgent || self.failed_unmounts >= UNMOUNTS_BEFORE_KILL {
@@ -161,14 +202,9 @@ impl UnitStop<'_> {
     }
 }
 
-/// Warns if a service has failed while it stopped. systemd counts it as stopped even if its `ExecStop=` has failed.
-fn warn_of_unclean_stop(unit: &Unit) {
-    if unit.is_service() && unit.text("ActiveState") == "failed" {
-        warn(&format!(
-            "{} has failed while it stopped, and counts as stopped; check that it has left nothing running",
-            unit.name()
-        ));
-    }
+/// Whether a service has processes, although systemd has finished its stop.
+fn has_leftovers(unit: &Unit) -> bool {
+    unit.is_service() && unit.is_down() && !unit.has_stopped()
 }
 
 #[cfg(test)]
@@ -183,7 +219,7 @@ mod tests {
             ("Id=a.service ActiveState=deactivating SubState=stop-post", false, false),
             ("Id=a.mount ActiveState=deactivating", false, false),
             ("Id=a.service ActiveState=failed TasksCurrent=1", false, true),
-            ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", true, false),
+            ("Id=a.service ActiveState=failed TasksCurrent=1 KillMode=process", false, true),
             ("Id=a.service ActiveState=failed TasksCurrent=0", true, false),
             ("Id=a.mount ActiveState=failed TasksCurrent=1", true, false),
             // Older versions of systemd print this number for "unknown".

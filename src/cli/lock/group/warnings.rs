@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use crate::cli::lock::group::containers::{Containers, judge_containers};
 use crate::cli::lock::group::disks::{mount_reserved_by, unprotected_warning};
-use crate::cli::lock::group::hazards::Hazard;
 use crate::cli::lock::group::rules::{GroupFacts, Member, has_timer, is_helper, own_instances};
 use crate::cli::systemd::unit::{Unit, kind_of};
 
@@ -66,14 +64,9 @@ impl GroupFacts {
                 warnings.push(format!(
                     "{name} stays active, so its timer cannot start it again; run a job with keva once"
                 ));
-            } else if has_check {
+            } else if !has_check && unit.text("Type") != "forking" {
                 warnings.push(format!(
-                    "{name} counts as stopped even if its ExecStop= fails; if another unit runs the server, list that"
-                ));
-            } else {
-                warnings.push(format!(
-                    "{name} stays active after a crash, and counts as stopped even if its ExecStop= fails; add a \
-                     --check, or list the unit that runs the server"
+                    "{name} stays active after a crash; add a --check, or list the unit that runs the server"
                 ));
             }
         }
@@ -87,29 +80,22 @@ impl GroupFacts {
     }
 }
 
-/// Describes what can outlive the stop of a unit, with the remedy that fits. A container or a login session is outside
-/// the unit's control group, so no `KillMode=` reaches it.
-fn describe_survivors(unit: &Unit) -> Vec<String> {
+/// Describes what a unit starts outside its control group, where Keva cannot see it: containers, or a login session.
+fn describe_survivors(unit: &Unit) -> Option<String> {
     let name = unit.name();
-    let commands = unit.start_commands();
+    let commands = unit.commands("ExecStart");
     if commands.iter().any(|words| Path::new(words[0]).ends_with("dockerd")) {
-        return vec![format!(
+        return Some(format!(
             "the containers of {name} can outlive it, and then run on two hosts; let Docker run on all hosts, and list \
              a unit for the containers instead: see keva help 'Docker Compose'"
-        )];
-    }
-
-    let mut warnings = Vec::new();
-    if judge_containers(unit) == Containers::Supervised {
-        warnings.push(Hazard::Container(name.to_owned()).to_string());
+        ));
     }
     if commands.iter().flatten().any(|word| Path::new(word).ends_with("su")) {
-        warnings
-            .push(format!("what {name} starts with su can outlive it; remove su, and give the unit User="));
-    } else if unit.text("KillMode") == "process" {
-        warnings.push(format!("processes of {name} can outlive its stop; give it KillMode=mixed"));
+        return Some(format!(
+            "what {name} starts with su can outlive it; remove su, and give the unit User="
+        ));
     }
-    warnings
+    None
 }
 
 #[cfg(test)]
@@ -139,10 +125,9 @@ mod tests {
             ("/usr/sbin/dockerd -H fd://", "KillMode=process", "list a unit for the containers"),
             ("/bin/su - app -c server", "KillMode=process", "give the unit User="),
             ("/bin/sh -c exec su app", "", "give the unit User="),
-            ("/usr/bin/docker compose up", "ExecStopPost=stop", "no restart policy"),
         ] {
-            let warnings = super::describe_survivors(&service(&[command], properties));
-            assert!(matches!(&warnings[..], [warning] if warning.contains(advice)), "{warnings:?}");
+            let warning = super::describe_survivors(&service(&[command], properties));
+            assert!(warning.is_some_and(|text| text.contains(advice)), "{command}");
         }
     }
 
@@ -150,7 +135,9 @@ mod tests {
     fn likely_mistakes_get_one_warning_each() {
         assert!(group(&[MOUNT, APP]).warnings(false).is_empty());
         let checked = group(&["Id=a.service RemainAfterExit=yes"]);
-        assert!(!checked.warnings(true).concat().contains("--check"));
+        assert!(checked.warnings(true).is_empty());
+        let init_script = group(&["Id=a.service Type=forking RemainAfterExit=yes KillMode=process"]);
+        assert!(init_script.warnings(false).is_empty());
         for (units, advice) in [
             (&[APP, MOUNT][..], "list it before"),
             (&["Id=a.service TriggeredBy=a.timer"], "disable the timer"),
@@ -163,7 +150,6 @@ mod tests {
             (&["Id=a.service RemainAfterExit=yes ConsistsOf=b.service"], "add a --check"),
             (&["Id=a.service RemainAfterExit=yes"], "add a --check"),
             (&["Id=a.service RequiredBy=b.service"], "b.service needs a.service"),
-            (&["Id=a.service KillMode=process"], "KillMode=mixed"),
         ] {
             let warnings = group(units).warnings(false);
             assert!(matches!(&warnings[..], [warning] if warning.contains(advice)), "{warnings:?}");

@@ -1,0 +1,57 @@
+//! Notices the death of a daemon whose unit stays active.
+//!
+//! The unit of an init script has `Type=forking` and `RemainAfterExit=yes`. When its daemon dies, only its substate
+//! changes, from `running` to `exited`. Units of other types make that change even when they are healthy. An init script
+//! without a daemon is never `running`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::cli::systemd::unit::Unit;
+use crate::os::control_groups::is_populated;
+
+/// The daemons of the forking services that were seen running, by the names of their units.
+#[derive(Default)]
+pub(super) struct Daemons(BTreeMap<String, Daemon>);
+
+/// Where the kernel shows a daemon.
+struct Daemon {
+    control_group: String,
+    /// The ID of the main process. It is `0` if systemd does not know that process.
+    main_process: String,
+}
+
+impl Daemons {
+    /// Remembers the daemon of a unit, if one runs.
+    pub(super) fn observe(&mut self, unit: &Unit) {
+        if unit.text("Type") == "forking"
+            && unit.text("RemainAfterExit") == "yes"
+            && unit.text("SubState") == "running"
+        {
+            let daemon = Daemon {
+                control_group: unit.text("ControlGroup").to_owned(),
+                main_process: unit.text("MainPID").to_owned(),
+            };
+            self.0.insert(unit.name().to_owned(), daemon);
+        }
+    }
+
+    /// Whether the unit had a daemon, and has none now.
+    pub(super) fn has_died(&self, unit: &Unit) -> bool {
+        self.0.contains_key(unit.name()) && unit.is_up() && unit.text("SubState") == "exited"
+    }
+
+    /// Whether the kernel still shows each daemon. This only saves questions to systemd, which cost far more.
+    pub(super) fn seem_to_run(&self) -> bool {
+        self.0.values().all(Daemon::seems_to_run)
+    }
+}
+
+impl Daemon {
+    fn seems_to_run(&self) -> bool {
+        if self.main_process == "0" {
+            return is_populated(&self.control_group);
+        }
+        Path::new("/proc").join(&self.main_process).exists()
+    }
+}
