@@ -6,7 +6,15 @@ use std::iter::once;
 /// The settings of one file, in their order.
 pub(in crate::cli) struct UnitFile {
     pub(in crate::cli) path: String,
-    settings: Vec<(String, String)>,
+    settings: Vec<Setting>,
+}
+
+/// A line of the form `name=value`.
+struct Setting {
+    name: String,
+    value: String,
+    /// Whether the line is in the section `[Service]`.
+    is_for_service: bool,
 }
 
 impl UnitFile {
@@ -15,22 +23,39 @@ impl UnitFile {
         UnitFile::parse(path, &String::from_utf8_lossy(&fs::read(path).unwrap_or_default()))
     }
 
-    /// Sections are ignored, because each setting that Keva asks for can be in only one of them.
     pub(in crate::cli) fn parse(path: &str, text: &str) -> UnitFile {
-        let lines: Vec<&str> =
-            text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])).collect();
+        let lines: Vec<&str> = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim)
+            .filter(|line| !line.starts_with(['#', ';']))
+            .collect();
         let mut settings = Vec::new();
+        let mut is_for_service = false;
         for line in lines.join("\n").replace("\\\n", " ").lines() {
-            if let Some((name, value)) = line.split_once('=') {
-                settings.push((name.trim().to_owned(), value.trim().to_owned()));
+            if line.starts_with('[') {
+                is_for_service = line == "[Service]";
+            } else if let Some((name, value)) = line.split_once('=') {
+                settings.push(Setting {
+                    name: name.trim().to_owned(),
+                    value: value.trim().to_owned(),
+                    is_for_service,
+                });
             }
         }
         UnitFile { path: path.to_owned(), settings }
     }
 
-    /// The name and the value of each setting.
+    /// The name and the value of each setting, in any section.
     pub(in crate::cli) fn settings(&self) -> impl DoubleEndedIterator<Item = (&str, &str)> {
-        self.settings.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+        self.settings.iter().map(|setting| (setting.name.as_str(), setting.value.as_str()))
+    }
+
+    /// The name and the value of each setting in `[Service]`. The unit of a Podman quadlet has settings of the same names
+    /// in another section, where they describe the container.
+    pub(in crate::cli) fn service_settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        let settings = self.settings.iter().filter(|setting| setting.is_for_service);
+        settings.map(|setting| (setting.name.as_str(), setting.value.as_str()))
     }
 
     /// The values of one setting.

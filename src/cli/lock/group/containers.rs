@@ -1,103 +1,86 @@
 //! Judges the units that run containers. It does no I/O.
 //!
-//! A container belongs to its engine, and not to the unit that has started it. So systemd cannot stop it, and the engine
-//! may start it at boot. A command line shows only some of those cases: a restart policy may be in a file, or in a
-//! container that already exists. So each such unit gets the same advice, and is refused only if its line shows one.
+//! A container belongs to its engine, and not to the unit that has started it. So it is outside the unit's control group,
+//! and only the unit's `ExecStopPost=` stops it in every case.
 
-use crate::cli::mistakes::delegated::{CONTAINER_STARTS, is_container_client};
+use crate::cli::mistakes::delegated::{ClientCall, is_container_client};
 use crate::cli::systemd::unit::Unit;
 
-/// The subcommands that use a running container. The words after them are no subcommands, even if one is `start`.
-const CONTAINER_VISITS: [&str; 2] = ["exec", "logs"];
 /// The short options of `run` that take no value, in Docker and in Compose.
 const RUN_SWITCHES: &str = "diqtPT";
 
-/// What the `ExecStart=` of a unit shows about its containers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Containers {
-    /// The unit calls no container client.
-    Unused,
-    /// The containers end with the unit, unless they have a restart policy that the unit does not show.
-    Supervised,
-    /// A container can run while the unit does not.
-    Loose,
+/// Whether a unit calls a container client, to start or to stop.
+pub(super) fn calls_container_client(unit: &Unit) -> bool {
+    let commands = [unit.commands("ExecStart"), unit.commands("ExecStopPost")].concat();
+    commands.iter().any(|command| !ClientCall::find_all(command).is_empty())
 }
 
-pub(super) fn judge_containers(unit: &Unit) -> Containers {
-    let mut verdict = Containers::Unused;
-    for command in unit.start_commands() {
+/// Whether the `ExecStart=` of a unit shows that a container can run while the unit does not.
+pub(super) fn has_loose_container(unit: &Unit) -> bool {
+    for command in unit.commands("ExecStart") {
         let is_direct = is_container_client(command[0]);
-        // A shell may call the client several times.
-        let script = command.join(" ").replace("&&", ";").replace("||", ";");
-        for arguments in script.split(';').filter_map(client_arguments) {
-            if is_loose(unit, &arguments, is_direct) {
-                return Containers::Loose;
-            }
-            verdict = Containers::Supervised;
+        if ClientCall::find_all(&command).iter().any(|call| is_loose(unit, call, is_direct)) {
+            return true;
         }
     }
-    verdict
+    false
 }
 
 /// Whether a call of a container client can leave something running. `is_direct`: no shell or `env` comes before it.
-fn is_loose(unit: &Unit, arguments: &[&str], is_direct: bool) -> bool {
+fn is_loose(unit: &Unit, call: &ClientCall, is_direct: bool) -> bool {
+    let arguments = &call.arguments;
     let is_oneshot = unit.text("Type") == "oneshot";
     let stays_active = unit.text("RemainAfterExit") == "yes";
     let is_stopped = !unit.text("ExecStopPost").is_empty();
     let has_policy = arguments.windows(2).any(|pair| pair[0] == "--restart" && pair[1] != "no");
-    let runs_to_its_end = arguments.contains(&"--rm") && !arguments.iter().any(|word| is_detach_option(word));
+    let is_removed = arguments.iter().any(|word| word == "--rm");
+    let is_detached = arguments.iter().any(|word| is_detach_option(word));
 
-    match subcommand(arguments) {
+    match call.subcommand() {
         Some("logs") => false,
         // In a shell, it may be only a step before the server.
         None | Some("exec") => is_direct && !is_oneshot && !is_stopped,
-        Some("run") if is_oneshot && runs_to_its_end => false,
+        Some("run") if is_oneshot && is_removed && !is_detached => false,
         Some(_) => has_policy || stays_active || !is_stopped,
     }
 }
 
-/// The first argument that starts or visits a container.
-fn subcommand<'a>(arguments: &[&'a str]) -> Option<&'a str> {
-    let mut follows_option = false;
-    for word in arguments {
-        // A project or a profile may be named `logs`.
-        if CONTAINER_STARTS.contains(word) || (CONTAINER_VISITS.contains(word) && !follows_option) {
-            return Some(word);
-        }
-        follows_option = word.starts_with('-');
-    }
-    None
-}
-
-/// Whether a word is `--detach`, or `-d` alone or together with other switches, as in `-itd`.
+/// Whether a word is `--detach`, or has `-d` among its short options. The last of those may take a value, as in `-itdp`
+/// or `-dp80:80`.
 fn is_detach_option(word: &str) -> bool {
     let Some(letters) = word.strip_prefix('-') else { return false };
-    let are_switches = letters.chars().all(|letter| RUN_SWITCHES.contains(letter));
-    word == "--detach" || (are_switches && letters.contains('d'))
-}
-
-/// The words after the container client, if this step of a script has one. `sudo` or `env` may come before it.
-fn client_arguments(step: &str) -> Option<Vec<&str>> {
-    let mut words = step.split([' ', '=']).filter(|word| !word.is_empty()).peekable();
-    let mut previous = "";
-    while let Some(word) = words.next() {
-        // A directory, a user or the last argument of another program may have such a name too.
-        if is_container_client(word) && !matches!(previous, "cd" | "-u") && words.peek().is_some() {
-            return Some(words.collect());
-        }
-        previous = word;
-    }
-    None
+    let rest = letters.trim_start_matches(|letter| RUN_SWITCHES.contains(letter));
+    let switches = &letters[..letters.len() - rest.len()];
+    // The program in the container may have long options with one dash, such as `-database`.
+    let is_long = rest.len() > 1 && rest.chars().all(|letter| letter.is_ascii_lowercase() || letter == '-');
+    word == "--detach" || (switches.contains('d') && !is_long)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Containers::{Loose, Supervised, Unused};
+    use self::Containers::{Loose, Supervised, Unused};
     use super::*;
     use crate::cli::lock::group::rules::tests::service;
 
     const ONESHOT: &str = "Type=oneshot RemainAfterExit=yes";
     const STOPPED: &str = "ExecStopPost=stop";
+
+    #[derive(PartialEq, Eq, Debug)]
+    enum Containers {
+        Unused,
+        Supervised,
+        Loose,
+    }
+
+    fn judge_containers(unit: &Unit) -> Containers {
+        if has_loose_container(unit) {
+            Loose
+        } else if calls_container_client(unit) {
+            Supervised
+        } else {
+            Unused
+        }
+    }
 
     #[track_caller]
     fn assert_verdicts(cases: &[(&str, &str, Containers)]) {
@@ -153,6 +136,16 @@ mod tests {
             ("/bin/sh -c docker run --rm app migrate; docker compose up -d", ONESHOT, Loose),
             ("/bin/sh -c docker exec db ready && sudo docker compose up -d", ONESHOT, Loose),
         ]);
+    }
+
+    #[test]
+    fn combined_options_can_detach() {
+        for options in ["-dp 80:80", "-dp80:80", "-dv /a:/a", "-dv/a:/a", "-ditp 80:80", "-tde A=b", "-dP"] {
+            assert_verdicts(&[(&format!("/usr/bin/docker run --rm {options} app"), ONESHOT, Loose)]);
+        }
+        for options in ["-itp 80:80", "-udaemon", "-w/data"] {
+            assert_verdicts(&[(&format!("/usr/bin/docker run --rm {options} app"), ONESHOT, Supervised)]);
+        }
     }
 
     #[test]

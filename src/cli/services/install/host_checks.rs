@@ -8,14 +8,12 @@ use std::time::Duration;
 use rustix::process::geteuid;
 
 use crate::cli::failure::Failure;
-use crate::cli::mistakes::delegated::warn_of_delegated_service;
 use crate::cli::process::capture::capture;
 use crate::cli::process::signals::Signals;
 use crate::cli::services::install::files::GeneratedUnit;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::{UNIT_DIRECTORY, unit_path};
-use crate::services::Kind;
 use crate::util::files::read_small;
 
 /// How long a program such as `id` may take to answer.
@@ -49,9 +47,6 @@ pub(super) fn check_host(request: &InstallRequest, signals: &Signals) -> Result<
         return Err(Failure::usage(format!(
             "systemd-analyze does not accept --at ({error}); write a time such as 03:00; see man systemd.time"
         )));
-    }
-    if request.wrapper.kind() == Kind::Lock && request.wrapper.stop_script().is_none() {
-        warn_of_delegated_service(request.wrapper.command());
     }
     Ok(())
 }
