@@ -11,7 +11,7 @@ pub struct Interface {
     pub name: String,
     /// The hardware address. `None` if it is not an Ethernet interface.
     pub mac_address: Option<[u8; 6]>,
-    /// The interface is up, and connected.
+    /// The interface is up, and connected. A bridge with physical ports is connected only if one of those is.
     pub has_carrier: bool,
     /// The interface forwards IPv6 packets.
     pub is_router: bool,

@@ -6,7 +6,7 @@ mod moves;
 use rustix::process::Signal;
 
 use self::lan::{Lan, Logged, Machine};
-use support::cluster::wait_until;
+use support::cluster::{report, wait_until};
 
 const V4: &str = "192.0.2.100";
 const V6: &str = "2001:db8::100";
@@ -404,4 +404,39 @@ fn two_capabilities_are_needed_and_not_passed_on() {
         output.contains("added 2001:db8::100") && output.contains("CapEff:\t0000000000000400\n"),
         "{output}"
     );
+}
+
+/// Moves the addresses of `eth0` to the bridge `br0`, whose ports are `eth0` and the cable of a guest.
+const ADD_BRIDGE: &str = "ip link add br0 up type bridge; ip link set eth0 master br0
+    ip link add guest up master br0 type veth peer inside; ip link set inside up
+    ip address flush dev eth0; ip address add 192.0.2.11/24 dev br0";
+
+#[test]
+fn a_bridge_with_only_virtual_ports_has_its_own_carrier() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    host.run(ADD_BRIDGE);
+    host.run("ip link set eth0 down");
+    let _holder = host.keva("first", "lock seat --ttl 10h --address 192.0.2.100");
+    host.await_address(V4);
+}
+
+#[test]
+fn a_bridge_has_the_carrier_of_its_physical_port() {
+    let Some(lan) = Lan::start() else { return };
+    let host = lan.add_host(1);
+    host.run(ADD_BRIDGE);
+    // A tunnel counts as a physical port. tests/shared_disk has real ones.
+    if !host.run("ip link add port up master br0 type vxlan id 1 dstport 4789 2>&1 || true").is_empty() {
+        report("\n!!!! SKIPPED a bridge with a physical port: it needs VXLAN !!!!\n");
+        return;
+    }
+    let holder = host.keva("first", "lock seat --ttl 10h --address 192.0.2.100");
+    host.await_address(V4);
+
+    host.run("ip link set port down");
+    holder.await_line("br0 has no carrier");
+    wait_until("the address is gone", || !host.has(V4));
+    host.run("ip link show br0 | grep LOWER_UP; ip link set port up");
+    host.await_address(V4);
 }

@@ -125,15 +125,20 @@ impl FloatingAddresses {
         self.look_at
     }
 
-    /// Checks that this host could add the addresses now. Changes nothing.
-    pub(crate) fn check(&self, host: &dyn Host, network: &mut dyn Network) -> Result<(), Obstacle> {
+    /// Finds the interface of each address. Fails unless this host could add the addresses now. Changes nothing.
+    pub(crate) fn find_interfaces(
+        &self,
+        host: &dyn Host,
+        network: &mut dyn Network,
+    ) -> Result<Vec<(IpAddr, Interface)>, Obstacle> {
         let assigned = network.addresses().map_err(|error| failed("list the addresses", &error))?;
         // A running process may have the addresses with a longer TTL.
         let mut step = Step { host, network, report: &mut |_, _| {}, assigned, ttl: Duration::MAX };
+        let mut found = Vec::new();
         for floating in &self.addresses {
-            step.find_interface(floating, self.interface_name.as_deref())?;
+            found.push((floating.address, step.find_interface(floating, self.interface_name.as_deref())?));
         }
-        Ok(())
+        Ok(found)
     }
 
     /// Adds, refreshes, announces or removes the addresses, as far as that is due. `deadlines` is `None` unless this

@@ -4,3 +4,4 @@
 pub(super) mod keeper;
 pub(in crate::cli) mod members;
 pub(super) mod options;
+mod probe;

@@ -11,6 +11,7 @@ use crate::cli::lock::address::members;
 use crate::cli::process::signals::Signals;
 use crate::client::Client;
 use crate::client::lock::{ADDRESS_TTL_MIN, FloatingAddresses};
+use crate::os::interfaces::Interface;
 use crate::os::network::open_network;
 
 /// The maximum length of an interface's name on Linux.
@@ -39,9 +40,15 @@ impl AddressOptions {
             return Ok(());
         }
         check_ttl(ttl)?;
+        self.find_interfaces(client)?;
+        Ok(())
+    }
+
+    /// Finds the interface that each address would get.
+    pub(super) fn find_interfaces(&self, client: &Client) -> Result<Vec<(IpAddr, Interface)>, Failure> {
         let mut network = open_network().map_err(Failure::failed)?;
-        let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ttl);
-        addresses.check(client.host(), network.as_mut()).map_err(Failure::failed)
+        let addresses = FloatingAddresses::new(&self.addresses, self.interface.clone(), ADDRESS_TTL_MIN);
+        addresses.find_interfaces(client.host(), network.as_mut()).map_err(Failure::failed)
     }
 
     /// Starts the thread that manages the floating addresses. Returns `None` without `--address`.

@@ -2,6 +2,7 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::members::nodes_at;
+use crate::cli::mistakes::delegated::delegated_service;
 use crate::cli::mistakes::lookup::{find_permanent, look_before};
 use crate::cli::mistakes::names::{most_similar, unfinished_key};
 use crate::cli::services::install::request::InstallRequest;
@@ -21,10 +22,13 @@ pub(super) fn doubts_of_line(request: &InstallRequest) -> Vec<String> {
     if matches!(wrapper.kind(), Kind::Lock | Kind::Hold) && !wrapper.has_slots() {
         doubts.extend(unfinished_key(wrapper.key()));
     }
+    if wrapper.kind() == Kind::Lock && wrapper.stop_script().is_none() {
+        doubts.extend(delegated_service(wrapper.command()));
+    }
     doubts
 }
 
-/// Describes the mistakes that the cluster shows.
+/// Describes the mistakes that the cluster or the network shows.
 pub(super) fn doubts_of_cluster(
     request: &InstallRequest,
     client: &mut Client,
@@ -36,6 +40,11 @@ pub(super) fn doubts_of_cluster(
     }
     if !wrapper.addresses().is_empty() {
         doubts.extend(nodes_at(&client.call().cluster()?.members, wrapper.addresses()));
+    }
+    if let Some(lock) = wrapper.lock()
+        && !request.force.is_given()
+    {
+        doubts.extend(lock.find_used_addresses(client)?);
     }
     if let Some(lock) = wrapper.lock()
         && let Some(preferred) = lock.preferred_host()

@@ -1,8 +1,10 @@
 //! Linux's side of floating addresses. It makes no decisions: see `client::lock::FloatingAddresses`.
 
-mod announcement;
+mod carrier;
+mod frames;
 mod netlink;
 mod packet_socket;
+mod probe;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -12,9 +14,11 @@ use rustix::io::Errno;
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 
 use crate::os::interfaces::{AssignedAddress, Interface, Network};
-use crate::os::linux::network::announcement::Announcement;
+use crate::os::linux::network::carrier::is_connected;
+use crate::os::linux::network::frames::Frame;
 use crate::os::linux::network::netlink::Netlink;
 use crate::os::linux::network::packet_socket::PacketSocket;
+pub(crate) use crate::os::linux::network::probe::probe_address;
 
 /// No interface has this index.
 const NO_INTERFACE: u32 = 0;
@@ -65,7 +69,9 @@ impl Network for HostNetwork {
     }
 
     fn interface(&mut self, index: u32) -> io::Result<Option<Interface>> {
-        self.netlink.interface(index)
+        let Some(link) = self.netlink.link(index)? else { return Ok(None) };
+        let has_carrier = is_connected(&link, &mut self.netlink)?;
+        Ok(Some(Interface { has_carrier, ..link.interface }))
     }
 
     fn interface_index(&mut self, name: &str) -> io::Result<Option<u32>> {
@@ -86,7 +92,7 @@ impl Network for HostNetwork {
 
     fn announce(&mut self, interface: &Interface, address: IpAddr) {
         let Some(mac_address) = interface.mac_address else { return };
-        let announcement = Announcement::new(address, mac_address, interface.is_router);
+        let announcement = Frame::announcement(address, mac_address, interface.is_router);
         // The queue may be full, or the interface just gone. The next announcement follows soon.
         let _ = self.packets.send(interface.index, &announcement);
     }

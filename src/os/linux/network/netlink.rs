@@ -42,6 +42,17 @@ pub(super) struct Netlink {
     datagram: Vec<u8>,
 }
 
+/// An interface as the kernel reports it, with its relation to other interfaces.
+pub(super) struct Link {
+    pub(super) interface: Interface,
+    /// The type that `ip link add` takes, such as `bridge`. It is empty for most hardware.
+    pub(super) kind: String,
+    /// The interface through which a VLAN sends. `None` if that is in another network namespace.
+    pub(super) parent: Option<u32>,
+    /// The bridge or the bond whose port this interface is.
+    master: Option<u32>,
+}
+
 /// The messages of a reply, without their headers.
 #[derive(Default)]
 struct Messages {
@@ -57,20 +68,39 @@ impl Netlink {
     }
 
     pub(super) fn addresses(&mut self) -> io::Result<Vec<AssignedAddress>> {
+        let bodies = self.list(libc::RTM_GETADDR, &[0; ADDRESS_HEADER_BYTES])?;
+        Ok(bodies.iter().filter_map(|body| parse_address(body)).collect())
+    }
+
+    /// The ports of a bridge or a bond.
+    pub(super) fn ports(&mut self, master: u32) -> io::Result<Vec<Link>> {
+        let mut request = vec![0; LINK_HEADER_BYTES];
+        push_attribute(&mut request, libc::IFLA_MASTER, &master.to_ne_bytes());
+        let bodies = self.list(libc::RTM_GETLINK, &request)?;
+        // A kernel may ignore the request's filter.
+        Ok(bodies
+            .iter()
+            .filter_map(|body| parse_link(body))
+            .filter(|link| link.master == Some(master))
+            .collect())
+    }
+
+    /// Reads a list that has not changed meanwhile, and returns the bodies of its messages.
+    fn list(&mut self, kind: u16, request: &[u8]) -> io::Result<Vec<Vec<u8>>> {
         for _ in 0..LIST_ATTEMPTS_MAX {
-            let list = self.ask(libc::RTM_GETADDR, libc::NLM_F_DUMP, &[0; ADDRESS_HEADER_BYTES])?;
+            let list = self.ask(kind, libc::NLM_F_DUMP, request)?;
             if !list.is_inconsistent {
-                return Ok(list.bodies.iter().filter_map(|body| parse_address(body)).collect());
+                return Ok(list.bodies);
             }
         }
         Err(io::Error::other("they changed during each attempt to read them"))
     }
 
-    pub(super) fn interface(&mut self, index: u32) -> io::Result<Option<Interface>> {
+    pub(super) fn link(&mut self, index: u32) -> io::Result<Option<Link>> {
         let mut header = [0; LINK_HEADER_BYTES];
         header[4..8].copy_from_slice(&index.to_ne_bytes());
         match self.ask(libc::RTM_GETLINK, libc::NLM_F_ACK, &header) {
-            Ok(found) => Ok(found.bodies.first().and_then(|body| parse_interface(body))),
+            Ok(found) => Ok(found.bodies.first().and_then(|body| parse_link(body))),
             Err(Errno::NODEV) => Ok(None),
             Err(error) => Err(error.into()),
         }
@@ -211,6 +241,24 @@ fn parse_address(body: &[u8]) -> Option<AssignedAddress> {
     })
 }
 
+fn parse_link(body: &[u8]) -> Option<Link> {
+    let attributes = body.get(LINK_HEADER_BYTES..)?;
+    let number = |kind| attribute(attributes, kind).and_then(|value| u32_at(value, 0));
+    let kind =
+        attribute(attributes, libc::IFLA_LINKINFO).and_then(|info| attribute(info, libc::IFLA_INFO_KIND));
+    let is_parent_elsewhere = number(libc::IFLA_LINK_NETNSID).is_some();
+    Some(Link {
+        interface: parse_interface(body)?,
+        kind: parse_text(kind.unwrap_or_default()),
+        parent: if is_parent_elsewhere { None } else { number(libc::IFLA_LINK) },
+        master: number(libc::IFLA_MASTER),
+    })
+}
+
+fn parse_text(value: &[u8]) -> String {
+    String::from_utf8_lossy(value).trim_end_matches('\0').to_owned()
+}
+
 fn parse_interface(body: &[u8]) -> Option<Interface> {
     let attributes = body.get(LINK_HEADER_BYTES..)?;
     let name = attribute(attributes, libc::IFLA_IFNAME)?;
@@ -223,7 +271,7 @@ fn parse_interface(body: &[u8]) -> Option<Interface> {
     let connected = libc::IFF_UP | libc::IFF_LOWER_UP | libc::IFF_RUNNING;
     Some(Interface {
         index: u32_at(body, 4)?,
-        name: String::from_utf8_lossy(name).trim_end_matches('\0').to_owned(),
+        name: parse_text(name),
         mac_address,
         has_carrier: u32_at(body, 8)?.cast_signed() & connected == connected,
         is_router: ipv6_forwarding(attributes).is_some_and(|setting| setting != 0),
