@@ -317,7 +317,10 @@ fn a_process_that_systemd_does_not_count_keeps_the_lock() {
     host.set_control_file("app.service", "cgroup.events", "populated 1");
     lock.send(Signal::TERM);
     host.await_text("log", "app.service has not stopped");
-    host.assert_events(&WHOLE_RUN[..3]);
+    let events = host.text("events");
+    let mut distinct_events = Vec::from_iter(events.lines());
+    distinct_events.dedup();
+    assert_eq!(distinct_events, [&WHOLE_RUN[..3], &["kill app.service"]].concat());
     host.set_control_file("app.service", "cgroup.events", "populated 0");
     host.assert_released(lock, 0);
 }

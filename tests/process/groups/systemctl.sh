@@ -22,7 +22,7 @@ set_state() {
 
 show() {
     printf '%s\n' "Id=$unit" "ActiveState=$state" LoadState=loaded FragmentPath=/etc/unit "DropInPaths=$PWD/guard"
-    echo "ControlGroup=/$unit"
+    printf '%s\n' "ControlGroup=/$unit" TimeoutStopUSec=100ms
     if rm "$unit.queued" 2>/dev/null; then echo Job=7; fi
     if [[ $unit == *.mount ]]; then printf '%s\n' "Where=$PWD/data" "What=$(sed 's/.* //' source)"; fi
 }

@@ -108,6 +108,18 @@ fn other_failures_of_a_stop_do_not_keep_the_lock() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn the_crash_of_the_server_of_a_oneshot_does_not_keep_the_lock() {
+    let Some(host) = BootedHost::start() else { return };
+    install(&host, &format!("{ONESHOT}{DAEMON}ExecStop=sh -c 'kill $(cat /daemon.pid)'\n"));
+    host.run("kill -9 $(cat /daemon.pid)");
+    await_success(&host, "! test -e /proc/$(cat /daemon.pid)");
+    host.run("systemctl stop --no-block keva-web");
+    await_success(&host, "grep reset-failed /log || systemctl is-active keva-web | grep -x inactive");
+    assert!(!is_held(&host));
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_failed_start_of_a_oneshot_does_not_keep_the_lock() {
     let Some(host) = BootedHost::start() else { return };
     install(&host, &format!("{ONESHOT}ExecStart=test ! -e /broken\nExecStop=true\n"));

@@ -7,15 +7,41 @@
 use crate::cli::failure::Failure;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit::Unit;
+use crate::os::control_groups::is_populated;
 
-/// Fails if a stopped unit is a oneshot service that was up, and whose `ExecStop=` has failed.
-pub(super) fn check_stop_commands(unit: &Unit, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+/// The oneshot services whose start has left a server in their control group.
+///
+/// An `ExecStop=` such as `pg_ctl stop` fails after the crash of its server, and a crash must not keep the lock.
+#[derive(Default)]
+pub(super) struct OneshotServers(Vec<Unit>);
+
+impl OneshotServers {
+    /// Remembers a unit that has just started, if it is such a service.
+    pub(super) fn observe(&mut self, unit: &Unit) {
+        if unit.text("Type") == "oneshot" && is_populated(unit.text("ControlGroup")) {
+            self.0.push(unit.clone());
+        }
+    }
+
+    /// The names of the services whose server is gone. Call it before their stop.
+    pub(super) fn crashed(&self) -> Vec<&str> {
+        self.0.iter().filter(|unit| !is_populated(unit.text("ControlGroup"))).map(Unit::name).collect()
+    }
+}
+
+/// Fails if a stopped unit is a oneshot service that was up, and whose `ExecStop=` has failed. The units in `crashed`
+/// had nothing left to stop.
+pub(super) fn check_stop_commands(
+    unit: &Unit,
+    crashed: &[&str],
+    systemctl: Systemctl<'_>,
+) -> Result<(), Failure> {
     if !has_failed_in_stop(unit) {
         return Ok(());
     }
     let name = unit.name();
-    if unit.text("ExecStop").lines().all(has_succeeded) {
-        // A reload of systemd erases the results of the commands, so this failure would later look like one of them.
+    if crashed.contains(&name) || unit.text("ExecStop").lines().all(has_succeeded) {
+        // A later process could not tell that this failure is harmless: a reload erases the results of the commands.
         systemctl.run(&["reset-failed", "--", name])?;
         return Ok(());
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::daemons::Daemons;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
+use crate::cli::lock::group::oneshots::OneshotServers;
 use crate::cli::lock::group::stop::{poll_pause, stop_units};
 use crate::cli::lock::group::unmount::StopMode;
 use crate::cli::process::boot_time::BootTime;
@@ -43,16 +44,22 @@ pub(super) fn run(
         warn(&failure.reason);
     }
 
-    let mut runner =
-        Runner { units, daemons: Daemons::default(), systemctl: Systemctl::new(signals), signals };
+    let mut runner = Runner {
+        units,
+        daemons: Daemons::default(),
+        oneshot_servers: OneshotServers::default(),
+        systemctl: Systemctl::new(signals),
+        signals,
+    };
     let result = runner.serve(directory);
     if let Err(failure) = &result {
         warn(&failure.reason);
     }
     directory.clear(Marker::Held)?;
     directory.clear(Marker::Started)?;
+    let crashed = runner.oneshot_servers.crashed();
     // An exit now would make the stop command kill the services. `keva lock` kills this process if the lock is lost.
-    while let Err(failure) = stop_units(units, StopMode::Orderly, signals) {
+    while let Err(failure) = stop_units(units, &crashed, StopMode::Orderly, signals) {
         warn(&format!("{failure}; keeping the lock and trying again"));
         thread::sleep(STOP_RETRY_PAUSE);
     }
@@ -64,6 +71,7 @@ pub(super) fn run(
 struct Runner<'a> {
     units: &'a [String],
     daemons: Daemons,
+    oneshot_servers: OneshotServers,
     systemctl: Systemctl<'a>,
     signals: &'a Signals,
 }
@@ -120,6 +128,7 @@ impl Runner<'_> {
             match self.systemctl.show(name) {
                 Ok(unit) if unit.is_up() => {
                     self.daemons.observe(&unit);
+                    self.oneshot_servers.observe(&unit);
                     break;
                 }
                 Ok(unit) if unit.is_down() => return Err(unit_failure(&unit, "did not start")),

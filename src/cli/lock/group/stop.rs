@@ -49,7 +49,7 @@ pub(super) fn clean_up(
         mode = StopMode::Urgent;
         kill_services(units, Systemctl::new(signals));
     }
-    stop_units(units, mode, signals)?;
+    stop_units(units, &[], mode, signals)?;
     directory.clear(Marker::Unfinished)
 }
 
@@ -75,7 +75,13 @@ fn needs_kill(unit: &Unit) -> bool {
 }
 
 /// Stops all units. It ends at the first one that does not stop, because that one may still need the earlier ones.
-pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) -> Result<(), Failure> {
+/// `crashed` names the oneshot services whose `ExecStop=` may fail.
+pub(super) fn stop_units(
+    units: &[String],
+    crashed: &[&str],
+    mode: StopMode,
+    signals: &Signals,
+) -> Result<(), Failure> {
     let systemctl = Systemctl::new(signals);
     let mut result = Ok(());
     for (position, name) in units.iter().enumerate().rev() {
@@ -89,7 +95,7 @@ pub(super) fn stop_units(units: &[String], mode: StopMode, signals: &Signals) ->
             has_sent_term: false,
         }
         .run()?;
-        if let Err(failure) = check_stop_commands(&unit, systemctl) {
+        if let Err(failure) = check_stop_commands(&unit, crashed, systemctl) {
             // An urgent stop cannot wait for the operator, because the next host may soon mount the disk.
             if mode == StopMode::Orderly {
                 return Err(failure);
