@@ -9,8 +9,8 @@ ADDRESS = "203.0.113.100"
 UNIT = "bridged-address"
 # The ports that the guest gets. They lead nowhere, so the group's own network is not affected.
 PORTS = ("eth2", "eth3")
-# The other ports stand for a container and a virtual machine. They keep the carrier of the bridge up.
-ADD_BRIDGE = """ip link add vmbr0 up type bridge
+# The other ports stand for a container and a virtual machine. The first keeps the carrier of the bridge up.
+ADD_BRIDGE = """modprobe tun; ip link add vmbr0 up type bridge
     ip link add container up master vmbr0 type veth peer inside; ip link set inside up
     ip tuntap add machine mode tap; ip link set machine up master vmbr0"""
 ADD_BOND = """ip link add bond0 type bond mode active-backup miimon 100
