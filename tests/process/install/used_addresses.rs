@@ -55,9 +55,9 @@ fn the_holder_of_the_lock_may_answer() {
 fn a_host_that_takes_the_lock_during_the_probe_may_answer() {
     let Some(host) = start_with_neighbour() else { return };
     // Only the probe binds a socket. strace stops `install` there, after its first read of the lock.
-    let install = "keva service install web --ttl 1h --address 192.0.2.100";
-    let mut command = host.shell(&format!("strace -o /trace -e trace=bind -e inject=bind:signal=STOP:when=1 sh -c 'echo $$ >/install.pid; exec {install}'"));
-    let mut installation = Running(command.spawn().expect("it starts"));
+    let script = "strace -o /trace -e trace=bind -e inject=bind:signal=STOP:when=1 \
+                  sh -c 'echo $$ >/install.pid; exec keva service install web --ttl 1h --address 192.0.2.100'";
+    let mut installation = Running(host.shell(script).spawn().expect("it starts"));
     wait_until("the probe begins", || host.outcome("grep 'stopped by SIGSTOP' /trace").0 == 0);
 
     host.run("grep AF_PACKET /trace; keva put web/lock other --ttl 1h; kill -s CONT $(cat /install.pid)");
