@@ -84,7 +84,6 @@ haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/hapr
 nginx-in-front       src/help/api.md           nginx    upstream keva
 haproxy-in-front     src/help/api.md           text     backend keva
 service-tokens       src/help/services.md      sh       keva access add address
-address-probe        src/help/floating-address.md sh    arping -D
 address-install      src/help/floating-address.md sh    service install address --address
 worker-install       src/help/services.md      sh       service install worker
 container-install    src/help/services.md      sh       service install container

@@ -182,7 +182,6 @@ step_tokens() {
     run_excerpt monitor-token
     keva ca --secret-file keva.secret >keva.pem
     scp -p {monitor,root}.access keva.pem monitor:
-    run_excerpt address-probe
     # The drill has written the first files.
     run_excerpt files-publish
     run_excerpt firewall-publish

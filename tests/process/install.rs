@@ -1,10 +1,13 @@
 //! `keva service install` and `uninstall`, with a real systemd in namespaces.
 
+mod containers;
 mod disks;
 mod earlier_units;
 mod host;
 mod mistakes;
 mod own_units;
+mod stops;
+mod used_addresses;
 
 use std::cell::Cell;
 use std::ffi::OsStr;

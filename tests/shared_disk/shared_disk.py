@@ -9,6 +9,7 @@ from subprocess import TimeoutExpired
 
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
+from bridges import BRIDGES
 from guests import make_switches
 from harness.commands import Failure, enter_home
 from operations import OPERATIONS
@@ -19,7 +20,7 @@ from unfenced import UNFENCED
 
 
 def scenarios_of(storage: str) -> dict[str, Callable[[Pair], None]]:
-    return OUTAGES | OPERATIONS | STORAGE_CHANGES if storage == "reserved" else UNFENCED
+    return OUTAGES | OPERATIONS | STORAGE_CHANGES | BRIDGES if storage == "reserved" else UNFENCED
 
 
 def play(pair: Pair, name: str) -> None:

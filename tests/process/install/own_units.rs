@@ -43,13 +43,13 @@ fn a_container_in_the_foreground_needs_a_stop() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
-fn a_container_that_runs_to_its_end_is_accepted_with_the_advice() {
+fn a_container_that_runs_to_its_end_is_accepted() {
     let Some(host) = BootedHost::start() else { return };
     host.run("mkdir /opt; ln -s /usr/bin/true /opt/docker");
     let text = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/opt/docker run --rm app migrate\n";
     host.add_unit("migrate.service", text);
     let output = host.run("keva service install web --unit migrate --unit app 2>&1");
-    assert_eq!(output.matches("no restart policy").count(), 1, "{output}");
+    assert!(!output.contains("the containers of"), "{output}");
 }
 
 #[test]

@@ -15,11 +15,14 @@
 
 pub(crate) mod command;
 mod containers;
+mod daemons;
 mod directory;
 mod disks;
 mod hazards;
 pub(in crate::cli) mod inspection;
+mod oneshots;
 mod order;
+mod returned_containers;
 mod rules;
 mod runner;
 pub(super) mod standby;
@@ -113,6 +116,7 @@ impl Group {
         }
         // Unlike a run of the stop command, this call gives a service that still runs all the time that it needs.
         stop::clean_up(&directory, &self.units, signals)?;
+        returned_containers::stop_containers(&self.units, Systemctl::new(signals))?;
         Ok((reservation, Members::new(&self.units, facts.mounts(), lock, client)))
     }
 

@@ -2,13 +2,11 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::lock::address::members::nodes_at;
-use crate::cli::mistakes::lookup::{find_permanent, look_before};
+use crate::cli::mistakes::delegated::delegated_service;
 use crate::cli::mistakes::names::{most_similar, unfinished_key};
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::quoted;
 use crate::client::Client;
-use crate::client::listing::Listing;
 use crate::client::services::reported_name;
 use crate::services::{Kind, folder_of, host_of};
 use crate::util::holder_name::is_same_host;
@@ -21,21 +19,30 @@ pub(super) fn doubts_of_line(request: &InstallRequest) -> Vec<String> {
     if matches!(wrapper.kind(), Kind::Lock | Kind::Hold) && !wrapper.has_slots() {
         doubts.extend(unfinished_key(wrapper.key()));
     }
+    if wrapper.kind() == Kind::Lock && wrapper.stop_script().is_none() {
+        doubts.extend(delegated_service(wrapper.command()));
+    }
     doubts
 }
 
-/// Describes the mistakes that the cluster shows.
+/// Describes the mistakes that the cluster or the network shows.
 pub(super) fn doubts_of_cluster(
     request: &InstallRequest,
     client: &mut Client,
 ) -> Result<Vec<String>, Failure> {
     let wrapper = &request.wrapper;
     let mut doubts = Vec::new();
-    if wrapper.kind() == Kind::Hold {
-        doubts.extend(permanent_key(client, wrapper.key())?);
+    // The wrapper refuses this too, so only its own `--force` counts.
+    if let Some(hold) = wrapper.hold() {
+        hold.force.refuse(hold.permanent_key(&mut client.call())?)?;
     }
     if !wrapper.addresses().is_empty() {
         doubts.extend(nodes_at(&client.call().cluster()?.members, wrapper.addresses()));
+    }
+    if let Some(lock) = wrapper.lock()
+        && !request.force.is_given()
+    {
+        doubts.extend(lock.find_used_addresses(client)?);
     }
     if let Some(lock) = wrapper.lock()
         && let Some(preferred) = lock.preferred_host()
@@ -43,17 +50,6 @@ pub(super) fn doubts_of_cluster(
         doubts.extend(mistyped_host(request, client, preferred)?);
     }
     Ok(doubts)
-}
-
-fn permanent_key(client: &mut Client, key: &str) -> Result<Option<String>, Failure> {
-    let listed = look_before(&mut client.call(), Listing::limited(key, 1))?;
-    if find_permanent(&listed, key).is_none() {
-        return Ok(None);
-    }
-    Ok(Some(format!(
-        "{} is a permanent key, which keva hold would replace and then delete; name another key",
-        quoted(key)
-    )))
 }
 
 /// Describes a typo in `--prefer`. An unknown host without a similar one only gets a warning, because hosts are

@@ -43,7 +43,7 @@ pub(super) struct Wrapper {
     matches: ArgMatches,
     /// The value of `--timeout`.
     pub(super) timeout: Duration,
-    /// The `--force` among the arguments of a wrapper that has no such option itself.
+    /// The `--force` among the wrapper's arguments. That of `pull` has another meaning, and does not count.
     pub(super) force_of_install: Force,
 }
 
@@ -72,7 +72,7 @@ impl Wrapper {
         let (_, matches) = all_matches.remove_subcommand().expect("the line names a wrapper");
         let options = InstallOptions::from_arg_matches(&matches).map_err(refuse)?;
         let timeout = *matches.get_one(timeout.get_id().as_str()).expect("it has a default");
-        let force_of_install = if has_own_force {
+        let force_of_install = if matches!(parsed, WrapperCommand::Pull(_)) {
             Force::default()
         } else {
             Force::from_arg_matches(&matches).map_err(refuse)?
@@ -137,6 +137,11 @@ impl Wrapper {
     /// The arguments of `keva lock`. `None` for the other wrappers.
     pub(super) fn lock(&self) -> Option<&Lock> {
         if let WrapperCommand::Lock(lock) = &self.parsed { Some(lock) } else { None }
+    }
+
+    /// The arguments of `keva hold`. `None` for the other wrappers.
+    pub(super) fn hold(&self) -> Option<&Hold> {
+        if let WrapperCommand::Hold(hold) = &self.parsed { Some(hold) } else { None }
     }
 
     /// The floating addresses.
