@@ -8,6 +8,7 @@
 //! | `health` | when a check is due, and when the service is sick |
 //! | `margin` | whether its time to live outlasts an election on slow disks |
 //! | `held_key` | how the key of `keva hold` is written and kept |
+//! | `job_keys`, `job_run` | whether a job of `keva once` runs, and when its period counts as done |
 //! | `addresses`, `subnet` | when floating addresses come and go, and on which interface |
 //! | `standby`, `preference` | when a host waits in the queue, and when the preferred one claims the lock |
 //! | `stop` | when the stop command runs, and which run allows the release |
@@ -15,6 +16,8 @@
 mod addresses;
 mod health;
 mod held_key;
+mod job_keys;
+mod job_run;
 mod lock_key;
 mod margin;
 mod preference;
@@ -30,6 +33,8 @@ mod waiting;
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
 pub use self::health::{CheckOutcome, Health};
 pub use self::held_key::HeldKey;
+pub use self::job_keys::{JOB_LEASE_TTL, JobLease, JobPlan};
+pub use self::job_run::{JobEnd, JobRun, JobStart};
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
 pub use self::margin::ElectionMargin;

@@ -2,37 +2,40 @@
 
 mod clock_check;
 mod period;
+mod renewer;
+mod skip;
 
 use std::ffi::OsString;
-use std::io::{IsTerminal as _, stderr};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use jiff::Timestamp;
 
-use crate::cli::duration::{duration_or_zero, rough_text, ttl};
+use crate::cli::duration::{duration_or_zero, ttl};
 use crate::cli::failure::Failure;
 use crate::cli::lock::deletion::deletion_timeout;
 use crate::cli::lock::once::clock_check::check_clock;
 use crate::cli::lock::once::period::{Period, local_zone};
-use crate::cli::mistakes::lookup::{find_permanent, look_after, look_before};
+use crate::cli::lock::once::renewer::{Renewer, finish};
+use crate::cli::lock::once::skip::{explain_busy, explain_taken};
+use crate::cli::mistakes::lookup::look_before;
 use crate::cli::mistakes::names::warn_of_unfinished_key;
 use crate::cli::process::boot_time::BootTime;
+use crate::cli::process::exit::Exit;
 use crate::cli::process::job::Job;
 use crate::cli::process::running_command::Protection;
 use crate::cli::process::signals::Signals;
+use crate::cli::process::worker::IdleWorker;
 use crate::cli::reporting::{ServiceOption, extend_exit_wait, report};
-use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::{quoted, shell_word};
 use crate::client::Client;
-use crate::client::listing::{ListedKey, Listing};
-use crate::client::lock::{LockKey, RELEASE_TIMEOUT};
+use crate::client::listing::Listing;
+use crate::client::lock::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart, RELEASE_TIMEOUT};
+use crate::client::observer::Silent;
 use crate::client::shutdown::Shutdown;
 use crate::services::{Kind, Reason};
 
-/// How much older than its TTL a key may be without a warning. The time of a write is in whole seconds, and a key
-/// expires a little late.
-const AGE_MARGIN: Duration = Duration::from_secs(2);
+/// The default of `--ttl`.
+const TTL_DEFAULT: Duration = Duration::from_hours(20);
 
 const HELP: &str = "\
 Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
@@ -43,14 +46,18 @@ With --every, the command runs once in each period, however often the hosts try.
 the beginning of the period, which the command gets in KEVA_PERIOD. Periods above an hour follow local time.
   keva once report --every 1d -- make-report
 
-To get one successful run a day, let all hosts try every hour:
+To get one successful run a day, even if a host crashes during the job, let all hosts try every hour:
   keva once report --every 1d --until-success -- make-report
 
+While an earlier run goes on, a call prints that run's host and age, and exits with 0. A run whose host is cut off \
+for 30 seconds no longer holds other runs back, but is never stopped.
+
 Without --every, --ttl must be shorter than the time between two runs, and longer than any host may be late. \
-It stands still while the cluster is down, so an outage can cost the next run; keva then warns.
+It stands still while the cluster is down, so an outage can cost the next run. Without either option, a key \
+that is over 10 minutes old is an error.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
-  0    the key exists already, so the command was not run
+  0    the key exists already, or an earlier run goes on, so the command was not run
   125  keva failed: invalid usage, no node answers, or with --every, the clock is wrong
   126  the command cannot be started (127: it was not found); nothing was done";
 
@@ -65,13 +72,17 @@ pub struct Once {
     #[arg(long, value_name = "PERIOD", value_parser = Period::parse, conflicts_with = "ttl")]
     every: Option<Period>,
 
-    /// Time to live of the key; after it expires, the command can run again
-    #[arg(long, value_name = "TIME", default_value = "20h", value_parser = ttl)]
-    ttl: Duration,
+    /// Time to live of the key; after it expires, the command can run again [default: 20h]
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    ttl: Option<Duration>,
 
-    /// Delete the key if the command fails, so that a later call tries again
+    /// Keep the key only if the command succeeds, so that a later call tries again after a failure or a crash
     #[arg(long)]
     until_success: bool,
+
+    /// Run the command even while an earlier run goes on
+    #[arg(long)]
+    allow_overlap: bool,
 
     /// How long the command and its child processes may take to exit after SIGTERM, until they are killed
     /// [default: no limit]
@@ -99,10 +110,10 @@ struct PeriodRun {
 }
 
 impl PeriodRun {
-    /// Reports for `--service` that `keva once` was invoked in this period. `revision` is set if this host has created
+    /// Reports for `--service` that `keva once` was invoked for `period`. `revision` is set if this host has created
     /// the period's key.
-    fn report_call(&self, revision: Option<u64>) {
-        report(|status, now| status.call(now, &self.name, self.late_after, revision));
+    fn report_call(&self, period: &str, revision: Option<u64>) {
+        report(|status, now| status.call(now, period, self.late_after, revision));
     }
 
     fn check_delay(&self) -> Result<(), Failure> {
@@ -130,58 +141,93 @@ impl Once {
 
     fn call(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         warn_of_unfinished_key(&self.key);
-        let Some(period) = self.every else {
-            let key = LockKey::new(client.host(), &self.key, self.ttl);
-            return self.run_if_first(client, key, None, signals);
-        };
         if self.key.is_empty() {
             return Err(Failure::usage("the key is empty"));
         }
-
         let time = SystemTime::now();
         let read_at = BootTime::now();
-        let name = period.name(Timestamp::try_from(time).map_err(Failure::failed)?, &local_zone());
-        let folder = self.key.strip_suffix('/').unwrap_or(&self.key);
-        let key = LockKey::new(client.host(), &format!("{folder}/{name}"), period.ttl());
+        let mut plan = self.plan(Timestamp::try_from(time).map_err(Failure::failed)?);
+        let Some(period) = self.every else { return self.run_if_first(client, &plan, None, signals) };
 
+        let name = period.name(plan.called_at, &local_zone());
+        plan.period = Some(name.clone());
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
-        look_before(&mut client.call(), Listing::limited(&key.key, 1))?;
+        look_before(&mut client.call(), Listing::limited(&plan.period_key(), 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;
         let late_after = self.late_after.unwrap_or(period.late_after());
         let run = PeriodRun { name, latest_start: read_at + period.delay_max(), late_after };
-        self.run_if_first(client, key, Some(&run), signals)
+        self.run_if_first(client, &plan, Some(&run), signals)
+    }
+
+    /// The plan of a call at `called_at`, still without the name of its period.
+    fn plan(&self, called_at: Timestamp) -> JobPlan {
+        let ttl = self.ttl.unwrap_or(TTL_DEFAULT);
+        JobPlan {
+            key: self.key.clone(),
+            period: None,
+            ttl: self.every.map_or(ttl, Period::ttl),
+            interval: self.every.map_or(ttl, Period::length),
+            lease_ttl: JOB_LEASE_TTL,
+            until_success: self.until_success,
+            allows_overlap: self.allow_overlap,
+            called_at,
+        }
     }
 
     fn run_if_first(
         &self,
         mut client: Client,
-        mut key: LockKey,
+        plan: &JobPlan,
         period_run: Option<&PeriodRun>,
         signals: &Signals,
     ) -> Result<(), Failure> {
         let timeout = client.timeout();
+        let worker = IdleWorker::start(signals.waker())?;
 
         // A signal must not leave the key behind without the command having run.
         let deferral = signals.defer();
-        let taken = key.try_take(&mut client.call().unless(&|| signals.is_pending()));
-        if taken != Ok(true) {
-            drop(deferral);
-            taken?;
-            if let Some(run) = period_run {
-                run.report_call(None);
+        let run = match JobRun::start(&mut client.call().unless(&|| signals.is_pending()), plan) {
+            Ok(JobStart::Run(run)) => *run,
+            skipped => {
+                drop(deferral);
+                return self.skip(&mut client, plan, period_run, &skipped?);
             }
-            self.explain_skip(&mut client, &key.key);
-            return Ok(());
-        }
+        };
         if signals.is_pending() {
-            release(&mut client, &key, RELEASE_TIMEOUT);
+            finish(&mut client, &run, plan, JobEnd::NotStarted, RELEASE_TIMEOUT);
             return Ok(());
-        }
-        if let Some(run) = period_run {
-            run.report_call(Some(key.revision));
-            run.check_delay()?;
         }
 
+        // The command uses the terminal now.
+        client.report_to(Silent);
+        let revision = run.revision;
+        let renewer = Renewer::start(worker, client, run, plan);
+        let exit = self.run_command(period_run, revision, signals);
+        if exit.as_ref().is_ok_and(|exit| !exit.was_asked_to_stop()) {
+            // Without its record, the run would count as killed until the next one.
+            extend_exit_wait(BootTime::now() + timeout);
+        }
+
+        let end = match &exit {
+            Ok(exit) if exit.has_succeeded() => JobEnd::Succeeded,
+            Ok(_) => JobEnd::Failed,
+            Err(_) => JobEnd::NotStarted,
+        };
+        renewer.finish(end, deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals));
+        exit?.result()
+    }
+
+    /// Runs the command, and reports its start and its end. `revision` has created the period's key.
+    fn run_command(
+        &self,
+        period_run: Option<&PeriodRun>,
+        revision: u64,
+        signals: &Signals,
+    ) -> Result<Exit, Failure> {
+        if let Some(run) = period_run {
+            run.report_call(&run.name, Some(revision));
+            run.check_delay()?;
+        }
         let mut job = Job::new(signals);
         job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| match period_run {
             Some(run) => process.env("KEVA_PERIOD", &run.name),
@@ -190,66 +236,30 @@ impl Once {
         let exit = job.finish();
         let reason = exit.as_ref().map_or(Reason::NotStarted, |exit| Reason::Exited { code: exit.code() });
         report(|status, now| status.end(now, reason));
-        if exit.as_ref().is_ok_and(|exit| !exit.was_asked_to_stop()) {
-            // Without its record, the run would count as killed until the next one.
-            extend_exit_wait(BootTime::now() + timeout);
-        }
-
-        let is_to_be_retried = match &exit {
-            Ok(exit) => self.until_success && !exit.has_succeeded(),
-            Err(_) => true,
-        };
-        if is_to_be_retried {
-            // No host retries until the key is gone.
-            release(&mut client, &key, deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals));
-        } else {
-            deferral.keep_until_exit();
-        }
-        exit?.result()
+        exit
     }
 
-    /// Tells the user why the command was skipped. Without a terminal, as under cron, it warns only of a key that never
-    /// expires or, without `--every`, is older than `--ttl`.
-    fn explain_skip(&self, client: &mut Client, key: &str) {
-        let listed = look_after(client, Listing::limited(key, 1));
-        let shown = quoted(key);
-        if find_permanent(&listed, key).is_some() {
-            warn(&format!(
-                "the key {shown} never expires, so the command never runs; name another key, or delete this one"
-            ));
-        } else if self.every.is_none()
-            && let Some(age) = find_age(&listed, key)
-            && age > self.ttl + AGE_MARGIN
-        {
-            warn(&format!(
-                "the command was not run, although the key {shown} is {} old, which is more than --ttl; keys \
-                 expire late after an outage: delete this one, and use --every",
-                rough_text(age)
-            ));
-        } else if stderr().is_terminal() {
-            warn(&format!(
-                "the command was not run, because an earlier run has written its key; to run it again: keva delete {}",
-                shell_word(key)
-            ));
+    /// Reports a call that does not run the command, and tells the user why.
+    fn skip(
+        &self,
+        client: &mut Client,
+        plan: &JobPlan,
+        period_run: Option<&PeriodRun>,
+        start: &JobStart,
+    ) -> Result<(), Failure> {
+        if let JobStart::Busy(lease) = start {
+            if let Some(run) = period_run {
+                run.report_call(lease.period_to_report(&run.name), None);
+            }
+            explain_busy(lease);
+            return Ok(());
         }
-    }
-}
 
-/// The time since `key` was written, by the wall clock. `None` if that is unknown, as in a cluster that keeps no
-/// history.
-fn find_age(listed: &[ListedKey], key: &str) -> Option<Duration> {
-    let found = listed.iter().find(|listed| listed.key == key)?;
-    let written = found.written.as_ref()?.parse().ok()?;
-    Timestamp::now().duration_since(written).try_into().ok()
-}
-
-/// Deletes the key, unless another client has written it since.
-fn release(client: &mut Client, key: &LockKey, timeout: Duration) {
-    if let Err(reason) = key.release(&mut client.call().within(timeout)) {
-        warn(&format!(
-            "cannot delete the key \"{}\", so no host retries until it expires: {reason}",
-            key.key
-        ));
+        if let Some(run) = period_run {
+            run.report_call(&run.name, None);
+        }
+        let has_schedule = self.every.is_some() || self.ttl.is_some();
+        explain_taken(client, plan, has_schedule)
     }
 }
 
@@ -266,8 +276,9 @@ mod tests {
         let once = Once {
             key: String::from("job"),
             every: None,
-            ttl: Duration::from_secs(60),
+            ttl: None,
             until_success: false,
+            allow_overlap: false,
             grace: None,
             service: ServiceOption::default(),
             late_after: None,
@@ -275,9 +286,9 @@ mod tests {
         };
         let signals = Signals::new().expect("a socket pair");
         let failure = |latest_start| {
-            let run = PeriodRun { name: String::from("today"), latest_start, late_after: once.ttl };
-            let key = LockKey::new(&host, &once.key, once.ttl);
-            once.run_if_first(host.client(&[A]), key, Some(&run), &signals).expect_err("nothing runs")
+            let run = PeriodRun { name: String::from("today"), latest_start, late_after: TTL_DEFAULT };
+            let plan = once.plan(Timestamp::UNIX_EPOCH);
+            once.run_if_first(host.client(&[A]), &plan, Some(&run), &signals).expect_err("nothing runs")
         };
         assert_eq!(failure(BootTime::NEVER).code, EXIT_NOT_FOUND);
         assert!(failure(BootTime::now()).reason.contains("long after the period today"));

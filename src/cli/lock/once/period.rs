@@ -43,6 +43,10 @@ impl Period {
         Ok(Period { seconds })
     }
 
+    pub(super) fn length(self) -> Duration {
+        Duration::from_secs(self.seconds.unsigned_abs())
+    }
+
     /// Whether the period follows local time instead of UTC. A daily job must move with daylight saving, as cron does.
     /// An hourly job uses UTC, because it must also run in the repeated hour.
     fn is_local(self) -> bool {
