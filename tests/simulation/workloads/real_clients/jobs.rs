@@ -30,6 +30,7 @@ enum Kind {
     Lock,
     Slot,
     Once,
+    PeriodicJob,
     Hold,
     WatchEvents,
     WatchSet,
@@ -83,6 +84,9 @@ impl Workload {
             site: None,
             server: None,
         };
+        if plan.classes.has(Class::Jobs) {
+            workload.kinds = &[Kind::PeriodicJob];
+        }
         if plan.classes.has(Class::Failover) {
             let site = Site::new(number, plan);
             workload.kinds = &[Kind::Failover];
@@ -213,6 +217,7 @@ impl Job {
             Kind::Lock => self.lock(host, client, None),
             Kind::Slot => self.lock(host, client, Some(self.slots)),
             Kind::Once => self.once(host, client),
+            Kind::PeriodicJob => self.call_job(host, client),
             Kind::Hold => self.hold(host, client),
             Kind::WatchEvents => self.watch_events(host, client),
             Kind::WatchSet => self.watch_set(host, client),

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use keva::client::Client;
 use keva::client::host::Host as _;
-use keva::client::lock::LockKey;
+use keva::client::lock::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart, RELEASE_TIMEOUT};
 use keva::services::Reason;
 
 use super::SECOND_US;
@@ -20,36 +21,62 @@ const KEY_TTL: Duration = Duration::from_secs(3600);
 const RUN_TIME: Duration = Duration::from_secs(2);
 
 pub(super) fn call(host: &SimHost, mut client: Client, shared: &Shared<Wrapper>) {
-    let period = host.true_time() / PERIOD_US;
     // The names of periods sort by time.
-    let name = format!("{period:04}");
-    let mut key = LockKey::new(host, &format!("job/{name}"), KEY_TTL);
+    let name = format!("{:04}", host.true_time() / PERIOD_US);
     shared.lock().defers_signal = true;
-    let revision = match key.try_take(&mut client.call()) {
-        Ok(true) => Some(key.revision),
-        Ok(false) => None,
+    let mut run = match JobRun::start(&mut client.call(), &plan(&name)) {
+        Ok(JobStart::Run(run)) => run,
+        Ok(JobStart::Taken) => return report_call(host, shared, &name, None),
+        Ok(JobStart::Busy(lease)) => return report_call(host, shared, lease.period_to_report(&name), None),
         Err(error) => {
             effect_of(host, &error);
             return;
         }
     };
 
-    let at = host.true_time();
-    shared.lock().facts.call = Some(JobCall { at, period });
-    shared.lock().status.call(host.now(), &name, Duration::from_micros(LIMIT_US), revision);
-    let Some(revision) = revision else { return };
+    report_call(host, shared, &name, Some(run.revision));
+    shared.lock().facts.begin_run(host.true_time(), run.revision);
+    let code = run_command(host, &mut client, &mut run, shared);
+    let (outcome, end) = match code {
+        0 => (Outcome::Succeeded, JobEnd::Succeeded),
+        _ => (Outcome::Failed, JobEnd::Failed),
+    };
+    shared.lock().facts.end_run(host.true_time(), outcome);
+    shared.lock().status.end(host.now(), Reason::Exited { code });
+    if let Err(error) = run.finish(&mut client, end, RELEASE_TIMEOUT) {
+        effect_of(host, &error);
+    }
+}
 
-    shared.lock().facts.begin_run(at, revision);
-    let code = run_command(host, shared);
-    let mut wrapper = shared.lock();
-    wrapper.facts.end_run(host.true_time(), if code == 0 { Outcome::Succeeded } else { Outcome::Failed });
-    wrapper.status.end(host.now(), Reason::Exited { code });
+fn plan(period: &str) -> JobPlan {
+    JobPlan {
+        key: String::from("job"),
+        period: Some(period.to_owned()),
+        ttl: KEY_TTL,
+        interval: Duration::from_micros(PERIOD_US),
+        lease_ttl: JOB_LEASE_TTL,
+        until_success: false,
+        allows_overlap: false,
+        called_at: Timestamp::UNIX_EPOCH,
+    }
+}
+
+fn report_call(host: &SimHost, shared: &Shared<Wrapper>, name: &str, revision: Option<u64>) {
+    let period = name.parse().expect("the name of a period is a number");
+    shared.lock().facts.call = Some(JobCall { at: host.true_time(), period });
+    shared.lock().status.call(host.now(), name, Duration::from_micros(LIMIT_US), revision);
 }
 
 /// Returns the exit code.
-fn run_command(host: &SimHost, shared: &Shared<Wrapper>) -> u8 {
+fn run_command(host: &SimHost, client: &mut Client, run: &mut JobRun, shared: &Shared<Wrapper>) -> u8 {
     loop {
-        host.pause(RUN_TIME);
+        let step_ends_at = host.now() + RUN_TIME;
+        if run.due_at() <= host.now()
+            && let Err(error) = run.keep(client, &|| step_ends_at <= host.now())
+        {
+            effect_of(host, &error);
+        }
+        host.pause(step_ends_at.since(host.now()));
         let mut wrapper = shared.lock();
         match wrapper.condition {
             _ if wrapper.has_signal || wrapper.must_crash => return 143,
