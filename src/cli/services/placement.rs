@@ -176,8 +176,9 @@ impl HostArguments {
         self.prepare(client, goal, &verdicts, &self.host)
     }
 
-    /// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, whose lock the host may
-    /// hold without reporting. If it is refused for one service, the whole command fails before any rank is changed.
+    /// Prepares a move, drain or undrain for each service that lists `host`, or, in a drain, that the host may
+    /// run without reporting, or under another name. If it is refused for one service, the whole command fails before
+    /// any rank is changed.
     fn prepare(
         &self,
         client: &mut Client,
@@ -190,7 +191,10 @@ impl HostArguments {
             // The host may hold this lock without reporting.
             let may_be_holder =
                 goal == Goal::Drain && *kind == Some(Kind::Lock) && *state == ServiceState::Unknown;
-            if !may_be_holder && !hosts.iter().any(|listed| listed.name == host) {
+            let is_listed = hosts.iter().any(|listed| listed.name == host);
+            let may_be_renamed =
+                goal == Goal::Drain && hosts.iter().any(|listed| is_same_host(&listed.name, host));
+            if !may_be_holder && !is_listed && !may_be_renamed {
                 continue;
             }
             match Placement::prepare(&mut client.call(), goal, name, host, self.wait)? {

@@ -3,6 +3,7 @@
 //! Each operation only sets marks in the hosts' records, which change their ranks, and then watches. The wrappers move
 //! the lock themselves, so an operation that is interrupted cannot leave a service without a holder.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::client::call::Call;
@@ -13,6 +14,7 @@ use crate::client::services::reading::Reading;
 use crate::client::services::reporter::REPORT_INTERVAL;
 use crate::client::services::roster::RosterHost;
 use crate::services::{End, HostState, Kind, Marks, Record, Report, describe};
+use crate::util::holder_name::is_same_host;
 
 /// The most attempts to withdraw a failed move from the record of its target host. An attempt fails if a host of the
 /// service updates its record at the same time.
@@ -59,6 +61,8 @@ pub struct Placement {
     host: String,
     /// The host that ran the service when the move, drain or undrain began.
     origin: Option<String>,
+    /// The hosts that had a record when the operation began.
+    known_hosts: BTreeSet<String>,
     /// How the last run on `host` had ended when the operation began. It distinguishes new failures from old ones.
     known_end: Option<End>,
     /// The operator's settings for `host` (drained, or the target of a move), as this operation last wrote them.
@@ -116,6 +120,7 @@ impl Placement {
             service: service.to_owned(),
             host: host.to_owned(),
             origin: None,
+            known_hosts: reading.roster.hosts.keys().cloned().collect(),
             known_end: reading.roster.hosts.get(host).and_then(|host| host.record.last_end.clone()),
             marks: None,
             unconfirmed_marks: None,
@@ -202,7 +207,9 @@ impl Placement {
 
         let obstacle = match self.goal {
             Goal::Move => self.obstacle_to_move(&reading, call.now()),
-            Goal::Drain => self.obstacle_to_drain(&reading, call.now()),
+            Goal::Drain => {
+                self.why_maybe_renamed(&reading).or_else(|| self.obstacle_to_drain(&reading, call.now()))
+            }
             Goal::Undrain => self.obstacle_to_undrain(&reading),
         };
         Ok(obstacle.map_or_else(|| Progress::Done(self.whereabouts()), Progress::Waiting))
@@ -247,6 +254,8 @@ impl Placement {
             Progress::Done(String::from("not affected"))
         } else if reading.has_state(host, HostState::Active) {
             Progress::Waiting(format!("the job still runs on {host}"))
+        } else if let Some(name) = self.find_other_name(reading) {
+            Progress::Waiting(format!("the job still runs on {name}, which may be another name of {host}"))
         } else {
             Progress::Done(format!("the job does not run on {host} now"))
         }
@@ -261,10 +270,37 @@ impl Placement {
                 self.host
             ));
         }
+        if let Some(reason) = self.why_maybe_renamed(reading) {
+            return Progress::Waiting(reason);
+        }
         match reading.why_unknown() {
             Some(reason) if self.active.is_none() => Progress::Waiting(reason),
             _ => Progress::Done(self.whereabouts()),
         }
+    }
+
+    /// Finds a host that runs a wrapper, is not drained, and may be the drained host under another name.
+    ///
+    /// A wrapper keeps its name until it restarts, as it does after each move. So only a report of the drained host
+    /// shows that it still has its name. Without one, a name counts if it differs only in its domain or case, or if it
+    /// has appeared during the drain.
+    fn find_other_name<'a>(&self, reading: &'a Reading) -> Option<&'a str> {
+        if self.goal != Goal::Drain || reading.roster.processes().any(|(name, ..)| name == self.host) {
+            return None;
+        }
+        let (name, ..) = reading.roster.processes().find(|(name, record, _)| {
+            let may_be_same = is_same_host(name, &self.host) || !self.known_hosts.contains(*name);
+            may_be_same && record.marks.drained_at.is_none()
+        })?;
+        Some(name)
+    }
+
+    fn why_maybe_renamed(&self, reading: &Reading) -> Option<String> {
+        let name = self.find_other_name(reading)?;
+        Some(format!(
+            "{} does not report, but {name} does, and is not drained; if that is the same host, run keva drain {name}",
+            self.host
+        ))
     }
 
     /// Returns why the operation has failed, if it has: another move, drain or undrain has overridden it, or the
@@ -525,6 +561,37 @@ mod tests {
 
         service.roster.hosts.remove("web1");
         assert_eq!(placement.obstacle_to_drain(&service, BootTime::default()), None);
+    }
+
+    /// A service in which web1 has stopped, and a wrapper runs under `name`.
+    fn after_a_restart_as(name: &str) -> Reading {
+        let mut service = lock_service();
+        let restarted = lock_service().roster.hosts.remove("web1").expect("it has a record");
+        service.roster.hosts.get_mut("web1").expect("it has a record").reports.clear();
+        service.roster.hosts.insert(name.to_owned(), restarted);
+        service
+    }
+
+    #[test]
+    fn a_drain_suspects_each_name_that_appears_while_its_host_does_not_report() {
+        let placement = place(Goal::Drain, "web1", &lock_service());
+        assert_eq!(placement.find_other_name(&after_a_restart_as("mail")), Some("mail"));
+    }
+
+    #[test]
+    fn among_known_names_a_drain_suspects_only_those_with_another_domain() {
+        for (name, is_suspect) in [("web1.example.org", true), ("WEB1", true), ("web10", false)] {
+            let service = after_a_restart_as(name);
+            let placement = place(Goal::Drain, "web1", &service);
+            assert_eq!(placement.find_other_name(&service).is_some(), is_suspect, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_host_that_reports_has_no_other_name() {
+        let mut service = after_a_restart_as("web1.dmz");
+        service.roster.hosts.append(&mut lock_service().roster.hosts);
+        assert_eq!(place(Goal::Drain, "web1", &service).find_other_name(&service), None);
     }
 
     #[test]

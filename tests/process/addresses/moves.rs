@@ -387,3 +387,34 @@ test_on_both_ages!(
     a_drain_waits_for_a_job_and_leaves_other_kinds_alone,
     a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_service,
 );
+
+#[test]
+fn a_drain_fails_while_its_host_runs_the_service_under_a_longer_name() {
+    let Some(site) = Site::new("lock seat --ttl 10h", "-- sleep infinity") else { return };
+    let mut before = site.start(1, "active");
+    before.process.send(Signal::TERM);
+    before.exit_code();
+    site.hosts[0].run("hostname host1.example.org");
+    let _renamed = site.hosts[0].keva("renamed", &site.arguments);
+    site.await_view("host1.example.org active");
+    site.check_failure("drain host1 --wait 12s", "run keva drain host1.example.org");
+}
+
+#[test]
+fn a_drain_fails_if_its_host_returns_under_another_name() {
+    let Some(site) = Site::new("lock seat --ttl 10h", PROGRAM) else { return };
+    let mut first = site.start(1, "active");
+    let second = site.start(2, "ready");
+    // The drain cannot end before this standby goes on.
+    second.process.send(Signal::STOP);
+    let mut drain = site.lan.switch.keva("drain", "drain host1 --wait 40s");
+    site.await_view("(drained)");
+    site.hosts[0].run("hostname mail");
+    first.process.send(Signal::TERM);
+    first.exit_code();
+    let _renamed = site.hosts[0].keva("renamed", &site.arguments);
+    site.await_view("mail ");
+    second.process.send(Signal::CONT);
+    assert_eq!(drain.exit_code(), Some(1));
+    assert!(drain.text().contains("run keva drain mail"), "{}", drain.text());
+}
