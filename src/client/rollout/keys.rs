@@ -14,7 +14,7 @@ use crate::client::rollout::stop::Stop;
 use crate::client::watch::KeySet;
 use crate::util::holder_name::is_holder_name;
 
-const FOLDER: &str = "rollout/";
+pub(super) const FOLDER: &str = "rollout/";
 /// The most attempts to get a consistent view of the keys while other clients keep changing them.
 const READS_MAX: u32 = 10;
 

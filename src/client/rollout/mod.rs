@@ -3,13 +3,14 @@
 //! Each host runs a *trial*: it applies the change, checks its service, and rolls back if the check fails. A failure on
 //! a host that was healthy halts the rollout, so a bad change goes no further.
 //!
-//! The hosts agree through three kinds of keys below `rollout/PREFIX`:
+//! The hosts agree through four kinds of keys below `rollout/PREFIX`:
 //!
 //! | key | what it is |
 //! |---|---|
 //! | `turn` | the *rollout lock*: only its holder may try the change |
 //! | `stop` | the *stop key*, without a TTL: written before a trial, and deleted when the trial has passed |
 //! | `hosts/...` | a report with a TTL from each process. Hosts only check whether the writer of `stop` has one |
+//! | `expected/...` | a lasting record from each host with `--service`. Only `keva rollout` reads them |
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -19,6 +20,7 @@
 //! | `lock` | the requests of a host that holds the rollout lock |
 //! | `participant`, `service` | the order of a host's steps, and the steps |
 //! | `report`, `report_key`, `survey` | what a host reports, how it keeps that key, and what all reports mean together |
+//! | `record` | how a host writes and deletes its record |
 
 mod backoff;
 mod change;
@@ -26,6 +28,7 @@ mod decision;
 mod keys;
 mod lock;
 mod participant;
+mod record;
 mod report;
 mod report_key;
 mod service;
@@ -38,8 +41,9 @@ pub use self::change::RolloutChange;
 pub use self::keys::Rollout;
 pub use self::lock::ROLLOUT_LOCK_TTL;
 pub use self::participant::Participant;
+pub(crate) use self::record::HostRecord;
 pub use self::report::{Fault, FaultKind, HostState, Member, OUTPUT_BYTES_MAX, REPORT_TTL, RolloutReport};
 pub(crate) use self::report_key::ReportKey;
 pub use self::service::{Service, Step, Test};
 pub use self::stop::{Stop, StopScope};
-pub use self::survey::{HostProgress, RolloutVerdict, Survey};
+pub use self::survey::{AbsentHost, HostProgress, RolloutVerdict, Survey};

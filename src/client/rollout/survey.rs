@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::keys::Rollout;
+use crate::client::rollout::record::is_record_name;
 use crate::client::rollout::report::{HostState, Member, RolloutReport};
 use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
@@ -18,6 +19,17 @@ pub struct Survey {
     pub stop: Option<Stop>,
     /// The holder of the rollout lock: `HOST:PID` for a process of keva, and otherwise the lock's value.
     pub(crate) lock_holder: Option<String>,
+    /// The hosts that have a record, and do not report. Only [`Survey::expect_recorded_hosts`] fills this list.
+    pub absent: Vec<AbsentHost>,
+    /// Whether [`Survey::expect_recorded_hosts`] has found a record.
+    pub has_records: bool,
+}
+
+/// A host that has a record, and no report: it is off, cut off or retired, or its service is stopped.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AbsentHost {
+    pub member: Member,
+    pub record_key: String,
 }
 
 /// One host in a `Survey`, with its state.
@@ -45,7 +57,8 @@ impl Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
         let turn = values.get(&rollout.lock_key()).map(|value| String::from_utf8_lossy(value));
         let lock_holder = turn.map(|name| process_of(&name).to_owned());
-        let mut survey = Survey { hosts: Vec::new(), stop, lock_holder };
+        let mut survey =
+            Survey { hosts: Vec::new(), stop, lock_holder, absent: Vec::new(), has_records: false };
 
         let folder = rollout.report_folder();
         for (key, value) in values {
@@ -69,6 +82,21 @@ impl Survey {
 
         survey.hosts.sort_by_key(|host| (!host.has_failed(), host.member.clone()));
         survey
+    }
+
+    /// Makes the verdict wait for each host that has a record among `values`.
+    pub fn expect_recorded_hosts(&mut self, rollout: &Rollout, values: &Values) {
+        let folder = rollout.record_folder();
+        let reporting: BTreeSet<&Member> = self.hosts.iter().map(|host| &host.member).collect();
+        for (key, value) in values {
+            let Some(name) = key.strip_prefix(&folder).filter(|name| is_record_name(name)) else { continue };
+            self.has_records = true;
+            let member = serde_json::from_slice(value)
+                .unwrap_or_else(|_| Member { host: name.to_owned(), path: String::new() });
+            if !reporting.contains(&member) {
+                self.absent.push(AbsentHost { member, record_key: key.clone() });
+            }
+        }
     }
 
     fn add_report(&mut self, name: &str, value: &[u8], content_hash: &str) {
@@ -112,7 +140,7 @@ impl Survey {
             RolloutVerdict::Open
         } else if self.has_failure() {
             RolloutVerdict::Failed
-        } else if self.member_count() < hosts_min {
+        } else if self.member_count() < hosts_min || !self.absent.is_empty() {
             RolloutVerdict::Open
         } else {
             RolloutVerdict::Complete
@@ -164,7 +192,25 @@ mod tests {
         let values = keys.iter().map(|(name, value)| (rollout.folder() + name, value.as_bytes().into()));
         let change =
             RolloutChange { hash: "new".into(), content_hash: "new".into(), ..RolloutChange::default() };
-        Survey::new(&rollout, &change, &values.collect()).verdict(hosts_min)
+        let values = values.collect();
+        let mut survey = Survey::new(&rollout, &change, &values);
+        survey.expect_recorded_hosts(&rollout, &values);
+        survey.verdict(hosts_min)
+    }
+
+    #[test]
+    fn each_host_with_a_record_must_have_the_change() {
+        let current = report("a", "new", None, HostState::Current);
+        for (name, value, expected) in [
+            ("expected/a:app", r#"{"host":"a","path":"/"}"#, RolloutVerdict::Complete),
+            ("expected/b:app", r#"{"host":"b","path":"/"}"#, RolloutVerdict::Open),
+            ("expected/a:other", r#"{"host":"a","path":"/other"}"#, RolloutVerdict::Open),
+            ("expected/b:app", "?", RolloutVerdict::Open),
+            // This record belongs to the rollout of `app/expected/`.
+            ("expected/expected/b:app", r#"{"host":"b","path":"/"}"#, RolloutVerdict::Complete),
+        ] {
+            assert_eq!(verdict(1, &[current.clone(), key(name, value)]), expected, "{name} = {value}");
+        }
     }
 
     #[test]

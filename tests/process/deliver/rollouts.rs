@@ -2,6 +2,7 @@
 
 mod bad_days;
 mod ill_hosts;
+mod records;
 
 use std::fs;
 use std::net::TcpListener;

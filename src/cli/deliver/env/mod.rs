@@ -179,7 +179,8 @@ impl Env {
             if needs_rollout_lock && let Some(cached) = start.good {
                 cached_start = Some((cached.values, starts_at));
             }
-            let joiner = Joiner { path, templates: None, is_empty: false, cached_start };
+            let joiner =
+                Joiner { path, service: self.service.name(), templates: None, is_empty: false, cached_start };
             link = Some(RolloutLink::start(&client, rollout, joiner, signals)?);
         }
         let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;

@@ -283,6 +283,7 @@ impl Pull {
         if let Some(rollout) = rollout {
             let joiner = Joiner {
                 path: &self.files.directory,
+                service: self.service.name(),
                 templates: contents.templates_hash(),
                 is_empty: !has_files,
                 cached_start: None,

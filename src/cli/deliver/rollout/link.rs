@@ -16,7 +16,8 @@ use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::{
-    Fault, HostState, Member, Participant, ReportKey, Rollout, RolloutReport, Service, Step, Test,
+    Fault, HostRecord, HostState, Member, Participant, REPORT_TTL, ReportKey, Rollout, RolloutReport,
+    Service, Step, Test,
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
@@ -24,6 +25,8 @@ use crate::services::Reason;
 
 /// The pause after a report that could not be written.
 const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long the write of the host's record may delay the renewal of its report.
+const RECORD_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 3);
 
 /// The main thread's handle to the threads of a rollout. It receives tasks from them, and returns the results.
 #[derive(Clone, Default)]
@@ -45,6 +48,8 @@ pub(in crate::cli::deliver) enum Task {
 pub(in crate::cli::deliver) struct Joiner<'a> {
     /// The directory or the cache file, which distinguishes this process from others on the same host.
     pub(in crate::cli::deliver) path: &'a Path,
+    /// The value of `--service`. Only a host with a service leaves a record.
+    pub(in crate::cli::deliver) service: Option<&'a str>,
     /// The hash of the host's templates, if it has any.
     pub(in crate::cli::deliver) templates: Option<String>,
     /// The directory has no files yet. If the token may not take the rollout lock, the process then exits, instead of
@@ -105,7 +110,7 @@ impl RolloutLink {
         joiner: Joiner<'_>,
         signals: &Signals,
     ) -> Result<RolloutLink, Failure> {
-        let Joiner { path, templates, is_empty, cached_start } = joiner;
+        let Joiner { path, service, templates, is_empty, cached_start } = joiner;
         let link = RolloutLink::default();
         let path = path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let member = Member { host: client.host().name(), path: path.to_string_lossy().into_owned() };
@@ -113,7 +118,10 @@ impl RolloutLink {
         let reporter = link.clone();
         let own_rollout = rollout.clone();
         let own_member = member.clone();
-        spawn_with(client, move |client| reporter.keep_report(client, &own_rollout, &own_member))?;
+        let record = service.map(|service| HostRecord::new(&rollout, client.host(), service, &member));
+        spawn_with(client, move |client| {
+            reporter.keep_report(client, &own_rollout, &own_member, record.as_ref())
+        })?;
 
         let service = LinkedService {
             link: link.clone(),
@@ -199,16 +207,26 @@ impl RolloutLink {
         drop(self.changed.wait_while(self.lock(), |state| state.watched_keys.is_none()));
     }
 
-    /// Writes and renews the host's report until the process ends. The report's key then expires.
-    fn keep_report(&self, client: &mut Client, rollout: &Rollout, member: &Member) {
+    /// Writes and renews the host's report until the process ends. The report's key then expires, and the
+    /// host's `record` stays.
+    fn keep_report(
+        &self,
+        client: &mut Client,
+        rollout: &Rollout,
+        member: &Member,
+        record: Option<&HostRecord>,
+    ) {
         let key = &rollout.new_report_key(client.host());
         let mut has_earlier_reports = true;
         let mut report_key = ReportKey::new(key);
+        let mut is_record_due = true;
         let mut pause = IDLE_WAIT;
         loop {
             let newer = self.wait(pause, |state| state.unwritten_report.is_some()).unwritten_report.take();
             if let Some(newer) = newer {
                 report_key.set(newer);
+                // A restore, or the operator, may have deleted the record.
+                is_record_due = true;
             }
 
             let is_outdated = || self.lock().unwritten_report.is_some();
@@ -217,6 +235,11 @@ impl RolloutLink {
             if has_earlier_reports {
                 let call = &mut client.call().unless(&is_outdated);
                 has_earlier_reports = rollout.delete_earlier_reports(call, member, key).is_err();
+            }
+            if is_record_due && let Some(record) = record {
+                let give_up_at = BootTime::now() + RECORD_TIME_MAX;
+                let is_late = || is_outdated() || give_up_at.has_passed();
+                is_record_due = record.keep(&mut client.call().unless(&is_late)).is_err();
             }
             if let Some(due_at) = due_at {
                 pause = due_at.time_left();

@@ -17,7 +17,7 @@ use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::cli::terminal::table::{counted, quoted};
+use crate::cli::terminal::table::{counted, quoted, shell_word};
 use crate::client::Client;
 use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, RolloutVerdict, Survey};
 use crate::client::watch::KeySet;
@@ -34,7 +34,10 @@ const MISSING_HOSTS_NOTICE: Duration = Duration::from_secs(3);
 It waits until each keva pull --rollout and keva env --rollout of the prefix has the current keys, or until one \
 has failed. Then it shows each host's result, with the output of the command that has failed. It changes nothing.
 
-  keva push conf.d nginx/ --delete && keva rollout nginx/ --hosts 3
+It also waits for each host that has taken part with --service, even if that host is off. Of the other hosts, it \
+sees only those that run: give their number with --hosts.
+
+  keva push conf.d nginx/ --delete && keva rollout nginx/
 
 Exit codes: 0 if all hosts have the keys, 1 if the rollout has failed, and 124 after --wait.")]
 pub(crate) struct AwaitRollout {
@@ -42,9 +45,9 @@ pub(crate) struct AwaitRollout {
     #[arg(value_parser = Prefix::parse)]
     prefix: Prefix,
 
-    /// Wait until at least this many hosts have the keys; a host that is off does not report
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
-    hosts: u32,
+    /// Wait until at least this many hosts have the keys, and not for other hosts that are off
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    hosts: Option<u32>,
 
     /// Give up after this time
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero, default_value = "10m")]
@@ -58,12 +61,12 @@ impl AwaitRollout {
         let rollout = Rollout::new(&self.prefix.0)?;
         let change = rollout.read_change(&mut client.call())?;
         let reports = client.call().read_set(&rollout.folder())?;
-        let mut survey = Survey::new(&rollout, &change, &reports.values);
+        let mut survey = self.survey(&rollout, &change, &reports);
         if survey.hosts.is_empty() {
             self.prefix.required_entries(&change.set)?;
         }
 
-        if survey.verdict(self.hosts as usize) == RolloutVerdict::Open {
+        if survey.verdict(self.hosts_min()) == RolloutVerdict::Open {
             let mirror = |prefix| Mirror::start(client.another(), prefix, Duration::ZERO, signals);
             let mut observer = Observer {
                 key_mirror: mirror(self.prefix.0.clone())?,
@@ -72,7 +75,7 @@ impl AwaitRollout {
                 rollout: &rollout,
                 change,
                 reports,
-                hosts_min: self.hosts as usize,
+                command: self,
                 warnings: Warnings::default(),
             };
             survey = self.await_verdict(&mut observer, survey, deadline, signals)?;
@@ -91,6 +94,18 @@ impl AwaitRollout {
         self.conclude(&survey, &rollout).and(printed)
     }
 
+    fn hosts_min(&self) -> usize {
+        self.hosts.map_or(1, |hosts| hosts as usize)
+    }
+
+    fn survey(&self, rollout: &Rollout, change: &RolloutChange, reports: &KeySet) -> Survey {
+        let mut survey = Survey::new(rollout, change, &reports.values);
+        if self.hosts.is_none() {
+            survey.expect_recorded_hosts(rollout, &reports.values);
+        }
+        survey
+    }
+
     fn await_verdict(
         &self,
         observer: &mut Observer<'_>,
@@ -100,11 +115,12 @@ impl AwaitRollout {
     ) -> Result<Survey, Failure> {
         let mut progress = ProgressMeter::start("waiting for the hosts");
         let mut notice_at = BootTime::now() + MISSING_HOSTS_NOTICE;
-        while survey.verdict(self.hosts as usize) == RolloutVerdict::Open && !deadline.has_passed() {
+        while survey.verdict(self.hosts_min()) == RolloutVerdict::Open && !deadline.has_passed() {
             if let Some(newer) = observer.take_survey(deadline)? {
                 survey = newer;
                 let done = survey.hosts.iter().filter(|host| !host.is_pending()).count();
-                progress.report(done as u64, survey.hosts.len().max(self.hosts as usize) as u64);
+                let total = survey.hosts.len() + survey.absent.len();
+                progress.report(done as u64, total.max(self.hosts_min()) as u64);
                 continue;
             }
 
@@ -120,8 +136,15 @@ impl AwaitRollout {
     }
 
     fn describe_missing_hosts(&self, survey: &Survey) -> Option<String> {
+        if let Some(host) = survey.absent.first() {
+            return Some(format!(
+                "{} does not report; start its service, or if it has left permanently, run: keva rm {}",
+                one_line(&host.member.host),
+                one_line(&shell_word(&host.record_key))
+            ));
+        }
         let count = survey.member_count();
-        if count >= self.hosts as usize {
+        if count >= self.hosts_min() {
             return None;
         }
         let advice = match survey.find_namesake() {
@@ -133,13 +156,18 @@ impl AwaitRollout {
         };
         Some(format!(
             "{count} of {} report for {}; {advice}",
-            counted(self.hosts.into(), "host"),
+            counted(self.hosts_min() as u64, "host"),
             quoted(&self.prefix.0)
         ))
     }
 
     fn conclude(&self, survey: &Survey, rollout: &Rollout) -> Result<(), Failure> {
-        if survey.verdict(self.hosts as usize) == RolloutVerdict::Complete {
+        if survey.verdict(self.hosts_min()) == RolloutVerdict::Complete {
+            if self.hosts.is_none() && !survey.has_records {
+                warn(
+                    "only running hosts were counted; to wait for all, add --hosts, or give the hosts --service",
+                );
+            }
             return Ok(());
         }
         if !survey.has_failure() {
@@ -194,7 +222,7 @@ struct Observer<'a> {
     report_mirror: Mirror,
     change: RolloutChange,
     reports: KeySet,
-    hosts_min: usize,
+    command: &'a AwaitRollout,
     warnings: Warnings,
 }
 
@@ -209,8 +237,8 @@ impl Observer<'_> {
             None => return Ok(None),
         }
 
-        let survey = Survey::new(self.rollout, &self.change, &self.reports.values);
-        if !has_other_keys && survey.verdict(self.hosts_min) == RolloutVerdict::Open {
+        let survey = self.command.survey(self.rollout, &self.change, &self.reports);
+        if !has_other_keys && survey.verdict(self.command.hosts_min()) == RolloutVerdict::Open {
             return Ok(Some(survey));
         }
 
@@ -228,17 +256,27 @@ impl Observer<'_> {
         }
         self.key_mirror.skip(&change.set);
         self.change = change;
-        Ok(Some(Survey::new(self.rollout, &self.change, &self.reports.values)))
+        Ok(Some(self.command.survey(self.rollout, &self.change, &self.reports)))
     }
 }
 
 fn table(survey: &Survey) -> String {
-    let hosts = &survey.hosts[..survey.hosts.len().min(HOSTS_SHOWN_MAX)];
-    let rows = Vec::from_iter(hosts.iter().map(|host| row(host, hosts)));
+    let reporting = survey.hosts.iter().map(|host| (&host.member, describe_state(host)));
+    let absent = survey.absent.iter().map(|host| (&host.member, ("gone", "does not report")));
+    let shown = Vec::from_iter(reporting.chain(absent).take(HOSTS_SHOWN_MAX));
+
+    let mut rows = Vec::new();
+    for (member, (state, detail)) in &shown {
+        let mut name = one_line(&member.host);
+        if shown.iter().any(|(other, _)| other.host == member.host && other.path != member.path) {
+            name += &format!(":{}", one_line(&member.path));
+        }
+        rows.push([name, (*state).to_owned(), one_line(detail)]);
+    }
 
     let mut text = String::new();
-    for (line, host) in aligned(&rows).lines().zip(hosts) {
-        match &host.state {
+    for (index, line) in aligned(&rows).lines().enumerate() {
+        match survey.hosts.get(index).and_then(|host| host.state.as_ref()) {
             Some(HostState::Failed(fault)) => text += &with_output(line, &fault.output),
             _ => text += line,
         }
@@ -247,20 +285,14 @@ fn table(survey: &Survey) -> String {
     text
 }
 
-fn row(host: &HostProgress, all: &[HostProgress]) -> [String; 3] {
-    let member = &host.member;
-    let mut name = one_line(&member.host);
-    if all.iter().any(|other| other.member.host == member.host && other.member.path != member.path) {
-        name += &format!(":{}", one_line(&member.path));
-    }
-
-    let (state, detail) = match &host.state {
+/// The word for a host's state, and its explanation.
+fn describe_state(host: &HostProgress) -> (&'static str, &str) {
+    match &host.state {
         Some(HostState::Waiting) => ("waiting", "has not had its turn"),
         Some(HostState::Trying) => ("trying", "has the turn"),
         Some(HostState::Current) => ("current", ""),
         Some(HostState::Failed(fault)) => ("failed", fault.reason.as_str()),
         Some(HostState::Stopped) => ("stopped", "has not tried the change"),
         None => ("silent", "began its trial, and is now down or cut off"),
-    };
-    [name, state.to_owned(), one_line(detail)]
+    }
 }

@@ -16,7 +16,9 @@ use crate::cli::services::install::plan::stop;
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::{print_line, warn};
+use crate::client::Client;
 use crate::client::keys::Versions;
+use crate::client::rollout::HostRecord;
 use crate::client::services::reported_name;
 use crate::client::system::System;
 use crate::services::folder_of;
@@ -24,8 +26,8 @@ use crate::services::folder_of;
 /// The arguments of `keva service uninstall`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-keva stops the service, and removes its units, its access file, and this host from keva services. Other hosts keep \
-running it. The token, your drop-ins and the service's data stay.
+keva stops the service, and removes its units, its access file, and this host from keva services and keva rollout. \
+Other hosts keep running it. The token, your drop-ins and the service's data stay.
 
 The units from --unit stay disabled and blocked on this host. keva prints how to free them.")]
 pub(in crate::cli::services) struct Uninstall {
@@ -51,10 +53,7 @@ impl Uninstall {
         if let Some(service) = &service {
             turn_off(&name.unit(), systemctl)?;
             require_stopped_group(name, systemctl)?;
-            let key = folder_of(name.as_str()) + &reported_name(&System::default());
-            if let Err(failure) = self.delete_record(&key, service) {
-                warn(&format!("keva services still expects this host: {failure}; later, run: keva rm {key}"));
-            }
+            self.retire_host(service);
         }
 
         for path in [unit_path(&name.unit()), unit_path(&name.timer()), name.access_path()] {
@@ -69,15 +68,29 @@ impl Uninstall {
         }
     }
 
-    /// Deletes the key that records the service's past runs on this host. It connects with the service's own token and
-    /// endpoints.
-    fn delete_record(&self, key: &str, service: &GeneratedUnit) -> Result<(), Failure> {
+    /// Deletes the records because of which `keva services` and `keva rollout` expect this host. A failure only causes a
+    /// warning.
+    fn retire_host(&self, service: &GeneratedUnit) {
+        let key = folder_of(self.name.as_str()) + &reported_name(&System::default());
+        let retired = self.connect(service).and_then(|mut client| {
+            client.call().delete(&key, None, Versions::Keep)?;
+            Ok(HostRecord::delete_all(&mut client.call(), self.name.as_str())?)
+        });
+        let Err(failure) = retired else { return };
+        warn(&format!("keva services still expects this host: {failure}; later, run: keva rm {key}"));
+        if service.value("ExecStart=").is_some_and(|line| line.contains(" --rollout")) {
+            warn("keva rollout still expects this host too, and names the key to delete");
+        }
+    }
+
+    /// Creates a client with the service's own token and endpoints.
+    fn connect(&self, service: &GeneratedUnit) -> Result<Client, Failure> {
         let endpoints = service.value(ENDPOINT_SETTING).unwrap_or_default().split_terminator(',');
         let mut options = ClientOptions::of_service(endpoints.map(String::from).collect(), self.timeout);
         if self.name.access_path().exists() {
             options.access_file = Some(self.name.access_path());
         }
-        Ok(options.client()?.call().delete(key, None, Versions::Keep)?)
+        options.client()
     }
 }
 
