@@ -120,7 +120,7 @@ impl RolloutLink {
         let own_member = member.clone();
         let record = service.map(|service| HostRecord::new(&rollout, client.host(), service, &member));
         spawn_with(client, move |client| {
-            reporter.keep_report(client, &own_rollout, &own_member, record.as_ref())
+            reporter.keep_report(client, &own_rollout, &own_member, record.as_ref());
         })?;
 
         let service = LinkedService {
