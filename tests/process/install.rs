@@ -80,6 +80,19 @@ fn each_kind_is_verified_started_and_removed() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_rollout_no_longer_expects_an_uninstalled_host() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva put web/title Hello; keva put rollout/web/expected/host2:web {}");
+    host.run(
+        "keva access add web --for pull --force; keva service install web pull web/ /srv/a --watch --rollout",
+    );
+    wait_until("the record", || host.outcome("keva get rollout/web/expected/host1:web").0 == 0);
+    host.run("keva service uninstall web");
+    assert_eq!(host.run("keva keys rollout/web/expected/"), "rollout/web/expected/host2:web\n");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn the_user_learns_that_pulled_files_will_be_private() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva put web/title Hello");

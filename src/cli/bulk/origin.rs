@@ -44,7 +44,7 @@ impl Origin {
         } else if Rollout::is_rollout_lock_key(key) {
             has_ttl && str::from_utf8(&read_value()?).is_ok_and(is_holder_name)
         } else {
-            has_ttl && Rollout::is_report_key(key)
+            has_ttl && (Rollout::is_report_key(key) || Rollout::is_record_key(key))
         };
         Ok(if is_of_rollout { Origin::Rollout } else { Origin::User })
     }
@@ -75,6 +75,7 @@ mod tests {
             ("_services/web/port", "80", None, Origin::User),
             (&report, "{}", ttl, Origin::Rollout),
             (&report, "{}", None, Origin::User),
+            ("rollout/app/expected/host1:app", "{}", ttl, Origin::Rollout),
             ("rollout/app/turn", &holder, ttl, Origin::Rollout),
             ("rollout/app/turn", "left", ttl, Origin::User),
             ("rollout/app/stop", STOP, None, Origin::Rollout),

@@ -23,13 +23,14 @@ use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::names::empty_prefix;
 use crate::cli::terminal::output::{has_colours, print, print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::cli::terminal::table::{quoted, shell_word};
+use crate::cli::terminal::table::quoted;
 use crate::client::batch::{Batcher, Outcome, Size, Write, fit_one_transaction};
 use crate::client::history::Scope;
 use crate::client::transaction::Operation;
 use crate::client::watch::KeySet;
 use crate::client::{Client, Refusal};
 use crate::config::pattern_hint;
+use crate::util::shell::shell_word;
 
 /// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
 /// otherwise it goes by itself.

@@ -1,7 +1,7 @@
 //! Suggests commands that the user can paste into a shell.
 
-use crate::cli::terminal::table::shell_word;
 use crate::client::history::Scope;
+use crate::util::shell::shell_word;
 
 /// The command that undoes one write. It names the revision, so it does no harm when it runs twice, or late.
 pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {

@@ -17,10 +17,11 @@ use crate::cli::mistakes::force::Force;
 use crate::cli::mistakes::names::empty_prefix;
 use crate::cli::mistakes::slash::PrefixReach;
 use crate::cli::terminal::output::print;
-use crate::cli::terminal::table::{counted, quoted, shell_word};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
 use crate::util::columns::aligned;
+use crate::util::shell::shell_word;
 
 /// The maximum number of its own revisions that an undo lists in the command for taking it back.
 const REVISIONS_NAMED_MAX: usize = 20;

@@ -4,9 +4,10 @@ use crate::cli::bulk::in_use::Skip;
 use crate::cli::history::changes::describe_write;
 use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::{Obstacle, Step, StepState};
-use crate::cli::terminal::table::{counted, quoted, shell_word};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::history::Previous;
 use crate::util::columns::aligned;
+use crate::util::shell::shell_word;
 
 /// The maximum number of undone keys that the report lists. A dry run lists all.
 const UNDONE_NAMES_MAX: usize = 10;

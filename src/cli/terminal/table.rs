@@ -1,7 +1,5 @@
 //! Formats text for people: counts, and names that cannot be misread.
 
-pub(crate) use crate::util::shell::shell_word;
-
 /// The cell for a value that is not known, or does not exist.
 pub(crate) const UNKNOWN: &str = "-";
 /// The maximum number of names in one message.

@@ -217,6 +217,8 @@ pub(crate) enum Class {
     LongLog,
     /// The hosts have addresses of a network, so a new cluster needs all its founders.
     SeparateHosts,
+    /// Load: real clients call a job of `keva once`, whose runs are slow, fail and crash. Only `--with` selects it.
+    Jobs,
 }
 
 /// What operators do.
@@ -231,7 +233,7 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Failover | Class::Rollout | Class::Services | Class::Moves => 0,
+            Class::Failover | Class::Rollout | Class::Services | Class::Moves | Class::Jobs => 0,
             Class::LargeSnapshot | Class::FewOutcomes => 8,
             Class::SyncError
             | Class::MisdirectedWrite
@@ -287,6 +289,12 @@ impl Classes {
     /// Adds what the chosen load of real clients needs, and removes what it excludes.
     pub(crate) fn with_needs_of_real_clients(self) -> Classes {
         let mut classes = self;
+        if classes.has(Class::Jobs) {
+            // These need other jobs.
+            let excluded =
+                [Class::Failover, Class::Rollout, Class::Services, Class::Moves, Class::ForeignServers];
+            classes = excluded.into_iter().fold(classes, Classes::without).with(Class::RealClients);
+        }
         if classes.has(Class::Failover) {
             // The checks of foreign servers assume one client and one lock for each process.
             classes = classes.with(Class::RealClients).without(Class::ForeignServers);

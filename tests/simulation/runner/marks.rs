@@ -294,6 +294,10 @@ marks! {
     GapClosedByLeader: "log dropped for the leader's snapshot",
     GapClosedByNextLeader: "log dropped for the snapshot of a leader that then failed",
     GapFoundAtStart: "power cut after the log was dropped for the leader's snapshot",
+    JobSucceeded: "job succeeded",
+    JobSkippedBesideRun: "job was skipped because an earlier run held the lease",
+    JobRepeatedAfterCrash: "job ran again in a period whose run had crashed",
+    JobRanBesideLostLease: "job ran beside a run that had lost its lease",
     AddressAdded: "floating address added",
     AddressRemoved: "floating address removed",
     AddressRestored: "floating address added again",
@@ -458,6 +462,7 @@ impl Mark {
 
 /// The marks that `--marks` expects from a long range of such runs.
 pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
+    let first_of_jobs = Mark::JobSucceeded as usize;
     let first_of_failover = Mark::AddressAdded as usize;
     let first_of_rollout = Mark::GoodChangeTried as usize;
     let first_of_services = Mark::ReportFailed as usize;
@@ -471,8 +476,10 @@ pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
         &MARKS[first_of_rollout..first_of_services]
     } else if classes.has(Class::Failover) {
         &MARKS[first_of_failover..first_of_rollout]
+    } else if classes.has(Class::Jobs) {
+        &MARKS[first_of_jobs..first_of_failover]
     } else {
-        &MARKS[..first_of_failover]
+        &MARKS[..first_of_jobs]
     }
 }
 

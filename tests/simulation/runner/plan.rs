@@ -398,6 +398,11 @@ impl Plan {
             // The value of a lock must fit.
             self.value_bytes_max = self.value_bytes_max.max(48);
         }
+        if self.classes.has(Class::Jobs) {
+            // So must the lease of a job.
+            self.value_bytes_max = self.value_bytes_max.max(96);
+            self.duration = self.duration.max(FAILOVER_RUN_US);
+        }
         if self.classes.has(Class::Failover) {
             // So must a claim.
             self.value_bytes_max = self.value_bytes_max.max(64);

@@ -17,11 +17,12 @@ use crate::cli::process::job::Job;
 use crate::cli::process::signals::Signals;
 use crate::cli::terminal::output::{print, warn};
 use crate::cli::terminal::progress::ProgressMeter;
-use crate::cli::terminal::table::{counted, quoted, shell_word};
+use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
 use crate::client::rollout::{HostProgress, HostState, Rollout, RolloutChange, RolloutVerdict, Survey};
 use crate::client::watch::KeySet;
 use crate::util::columns::aligned;
+use crate::util::shell::shell_word;
 
 /// The most hosts that the table shows. Any client with write access could create any number of reports.
 const HOSTS_SHOWN_MAX: usize = 1_000;

@@ -32,7 +32,7 @@ use crate::client::listing::Listing;
 use crate::client::lock::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart, RELEASE_TIMEOUT};
 use crate::client::observer::Silent;
 use crate::client::shutdown::Shutdown;
-use crate::services::{Kind, Reason};
+use crate::services::{Kind, Reason, short_checksum};
 
 /// The default of `--ttl`.
 const TTL_DEFAULT: Duration = Duration::from_hours(20);
@@ -151,6 +151,9 @@ impl Once {
 
         let name = period.name(plan.called_at, &local_zone());
         plan.period = Some(name.clone());
+        // With and without its last slash, the key names the same folder.
+        let folder = self.key.strip_suffix('/').unwrap_or(&self.key);
+        report(|status, _| status.checksum = Some(short_checksum([folder.as_bytes()])));
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
         look_before(&mut client.call(), Listing::limited(&plan.period_key(), 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;

@@ -9,10 +9,11 @@ use crate::cli::duration::rough_text;
 use crate::cli::failure::Failure;
 use crate::cli::mistakes::lookup::{find_permanent, look_after};
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::{quoted, shell_word};
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::{JobLease, JobPlan};
+use crate::util::shell::shell_word;
 use crate::util::text::for_terminal;
 
 /// The greatest age of a key that a call without `--every` and `--ttl` accepts. Hosts that share one run call within

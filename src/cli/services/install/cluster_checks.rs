@@ -6,11 +6,12 @@ use crate::cli::mistakes::names::ends_in_word;
 use crate::cli::services::install::request::InstallRequest;
 use crate::cli::services::install::wrapper::Wrapper;
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::{quoted, shell_word};
+use crate::cli::terminal::table::quoted;
 use crate::client::Client;
 use crate::client::rollout::Rollout;
 use crate::client::services::reported_name;
 use crate::services::{Fact, Report, address_checksum, folder_of, host_of};
+use crate::util::shell::shell_word;
 
 pub(super) fn check_cluster(request: &InstallRequest, client: &mut Client) -> Result<(), Failure> {
     check_write_rights(request, client)?;

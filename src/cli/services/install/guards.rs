@@ -9,7 +9,7 @@ use crate::cli::lock::group::inspection::guard_path;
 use crate::cli::services::install::names::ServiceName;
 use crate::cli::systemd::UNIT_DIRECTORY;
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::shell_word;
+use crate::util::shell::shell_word;
 
 /// The systemd units that have a guard drop-in of the service, which lets them start only on the lock's holder.
 pub(super) fn guarded_units(service: &ServiceName) -> Vec<String> {

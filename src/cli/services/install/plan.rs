@@ -14,7 +14,7 @@ use crate::cli::services::install::unit_text::{service_text, timer_text};
 use crate::cli::systemd::systemctl::Systemctl;
 use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
-use crate::cli::terminal::table::shell_word;
+use crate::util::shell::shell_word;
 
 /// How long to wait for a service to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10 * 60);

@@ -7,6 +7,7 @@
 //! | `host` | the thread's side: the client's clock, randomness and sockets |
 //! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
+//! | `once` | calls of a job that is slow, fails and crashes, and their checks |
 //! | `failover` | jobs with floating addresses or a stop command, their hosts, and their checks |
 //! | `rollout` | an author of good and bad changes, the hosts that try them, and their checks |
 //! | `services` | hosts that report a worker and a job, and the checks of their verdicts |
@@ -25,6 +26,7 @@ mod locks;
 mod long_sleep;
 mod lost_replies;
 mod machine;
+mod once;
 mod process;
 mod report;
 mod rollout;
@@ -41,6 +43,7 @@ use std::net::IpAddr;
 use self::failover::{FailoverChecks, Site};
 use self::lock_checks::{LockChecks, check_held_key};
 use self::machine::Machine;
+use self::once::OnceChecks;
 use self::rollout::RolloutChecks;
 pub(crate) use self::rollout::rollout;
 use self::services::Services;
@@ -70,6 +73,7 @@ pub(crate) fn timeout_ms_max(plan: &Plan, writer: &str) -> u64 {
 struct ClientChecks {
     writes: WriteChecks,
     locks: LockChecks,
+    once: OnceChecks,
     failover: FailoverChecks,
     rollout: RolloutChecks,
 }
@@ -194,6 +198,7 @@ impl RealClients {
     pub(crate) fn check_history(&mut self, env: &Env) {
         self.checks.writes.check_history(&env.checks.record);
         self.checks.locks.check_history(&env.checks.record);
+        self.checks.once.check_history(&env.checks.record);
         check_held_key(&env.checks.record, &self.checks.writes);
         for site in self.sites() {
             site.check_releases(&env.checks.record, &self.checks.locks);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::failover::FailoverReport;
+use super::once::RunEvent;
 use super::rollout::RolloutEvent;
 use crate::checks::stream::Subject;
 use crate::runner::marks::Mark;
@@ -31,6 +32,7 @@ pub(super) enum Report {
         since: Option<u64>,
     },
     Watch(WatchReport),
+    Once(RunEvent),
     Failover(FailoverReport),
     Rollout(RolloutEvent),
 }
