@@ -45,7 +45,8 @@ Runs "tests", or else the tier or the stages that you name. Goes on after a fail
 If Rust tests have run, the last line says how many have passed and failed.
 The stages of the commit tier run side by side, and the others one after another. Their logs are in target/check.
 If this machine cannot run a check, a tier or the default run skips it with a warning. A stage that you name fails
-instead, except "tests", "short" and "install". A second run in the same target directory waits for the first.
+instead, except "tests" and "short", and with the exceptions of --strict.
+A second run in the same target directory waits for the first.
 
 Tiers. Each checks all that the ones above it check:
   --quick       while editing
@@ -58,7 +59,8 @@ Options:
   --changed     leave out the stages that have passed with the same files and programs. This also resumes a failed
                 run. Without a tier or a stage, it takes --commit
   --since COMMIT  where your change begins, for "gate-mutants" [default: origin/main, or else the last release]
-  --strict      fail if a check cannot run, unless it lacks only micromamba, or the rights and control groups for "install"
+  --strict      fail if a check cannot run, unless it lacks only micromamba, or the rights and kernel settings for "install"
+                or "manifests". A run whose only stage is skipped fails even then
   --no-install  if programs are missing, print the command that installs them instead of running it
   -h, --help    print this
 
@@ -132,13 +134,13 @@ if [[ $names == short ]]; then choose_fastest_first_build; fi
 
 wait_for_other_runs
 STAGES=()
-unchanged=()
+UNCHANGED=()
 for name in ${names:-$default}; do
     for stage in ${PARTS[$name]:-$name}; do
-        if [[ " ${STAGES[*]} ${unchanged[*]} " == *" $stage "* ]]; then
+        if [[ " ${STAGES[*]} ${UNCHANGED[*]} " == *" $stage "* ]]; then
             continue
         elif [[ -n $only_changed ]] && has_passed "$stage"; then
-            unchanged+=("$stage")
+            UNCHANGED+=("$stage")
         else
             STAGES+=("$stage")
         fi
@@ -153,4 +155,4 @@ fi
 need "${needed[@]}" 9<&-
 
 run_stages
-report "${unchanged[@]}"
+report "${UNCHANGED[@]}"

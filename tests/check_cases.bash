@@ -32,6 +32,25 @@ case_the_build_machine_may_lack_what_is_listed() {
     said 'a check could not run: terraform is missing'
 }
 
+# Such a job would be green, although it has checked nothing.
+case_a_job_fails_if_its_only_stage_is_skipped() {
+    commit_tier_is manifests
+    echo 'has() { [[ " ${MISSING:-} " != *" $1 "* ]]; }' >>scripts/tools.bash
+    mkdir tests/engines
+    stub ../tests/engines/can_run.sh 'echo no bridges; exit 1'
+    ends_with 1 .ci/run manifests
+    said 'a check could not run: the files for Kubernetes and Compose were NOT tried: no bridges'
+    ends_with 0 scripts/check.sh --commit
+
+    echo 'check_fuzz() { :; }' >>scripts/check/systems.bash
+    ends_with 0 .ci/run manifests fuzz
+    said 'but some checks were skipped'
+
+    stub ../tests/engines/can_run.sh ''
+    MISSING='kubelet micromamba' ends_with 1 .ci/run manifests
+    said 'a check could not run: kubelet is missing'
+}
+
 case_a_stage_whose_filter_matches_no_test_fails() {
     stub promtool ''
     stub_cargo 'echo running 0 tests'

@@ -17,7 +17,8 @@ concurrency:
   group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.run_id }}
   cancel-in-progress: true
 
-# With --strict, no check may be skipped, except "install" on a runner that cannot boot a systemd.
+# With --strict, no check may be skipped, except "install" on a runner that cannot boot a systemd. A job whose only stage is
+# skipped always fails.
 # The checks need root, mounts, network namespaces and Debian 12's packages
 # (Ubuntu has Chromium only as a snap). So the jobs for Linux run in a privileged container, and get no secrets.
 jobs:
@@ -114,7 +115,8 @@ jobs:
           - job: container engines
             stages: manifests
             # The engines need control groups with controllers, which the container's own group cannot pass on.
-            options: --cgroupns host
+            # modprobe needs the modules of the runner's kernel.
+            options: --cgroupns host --volume /lib/modules:/lib/modules:ro
     name: night, ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm
@@ -129,6 +131,9 @@ jobs:
       - name: Install Patroni and PostgreSQL
         if: contains(matrix.stages, 'patroni')
         run: apt-get -qq -y --no-install-recommends install patroni python3-etcd python3-idna postgresql-15
+      - name: Load the kernel module that kube-proxy needs
+        if: matrix.stages == 'manifests'
+        run: apt-get -qq -y --no-install-recommends install kmod && modprobe br_netfilter
       - name: Keep the seeds that found the planted bugs
         if: matrix.stages == 'mutants'
         uses: actions/cache@v5

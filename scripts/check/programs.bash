@@ -27,7 +27,7 @@ can_check() {
 }
 
 # Like can_check, but ends the stage.
-require() { can_check "$@" || exit 0; }
+require() { can_check "$@" || end_skipped_stage; }
 
 fetch() {
     if [[ -n ${CONDA_PACKAGES[$1]:-} ]]; then

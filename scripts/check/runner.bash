@@ -13,7 +13,7 @@ readonly WAITING_JOBS=3 COMPUTING_JOBS=2
 readonly LAST_LINES=30
 # The logs of a failed run stay this long.
 readonly LOG_DAYS=7
-# What a machine may lack even with --strict, and why.
+# What a machine may lack even with --strict, and why. See end_skipped_stage for the exception.
 declare -rA MAY_LACK=(
     [micromamba]='Debian has neither Terraform nor OpenTofu nor Traefik nor actionlint nor a kubelet nor Rust for macOS, nor the micromamba that installs them'
     [container-host]='the tests change no setting of the machine'
@@ -34,6 +34,12 @@ skip() {
 # Like skip, and ends the stage.
 skip_stage() {
     skip "$@"
+    end_skipped_stage
+}
+
+# Nothing is excused if the run has no other stage: it would pass without having checked anything.
+end_skipped_stage() {
+    if ((${#STAGES[@]} + ${#UNCHANGED[@]} == 1)); then cp -- "$STAGE_RESULTS"/{skipped,unexcused}; fi
     exit 0
 }
 
