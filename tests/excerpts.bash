@@ -88,6 +88,7 @@ address-probe        src/help/floating-address.md sh    arping -D
 address-install      src/help/floating-address.md sh    service install address --address
 worker-install       src/help/services.md      sh       service install worker
 container-install    src/help/services.md      sh       service install container
+compose-plugin       src/help/services.md      sh       .ClientInfo.Plugins
 compose-token        src/help/services.md      inline   keva access add stack
 compose-install      src/help/services.md      sh       service install stack --unit
 compose-unit         src/help/services.md      ini      com.docker.compose.project

@@ -129,7 +129,10 @@ stage drill tier=all \
 check_drill() {
     skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
     DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \
-        scripts/drill.sh --faults compose,compose-group,compose-crash,compose-moves --minutes 0
+        scripts/drill.sh --faults compose,compose-group,compose-crash,compose-early,compose-moves --minutes 0
+    # Debian 12's client passes no signal on to a plugin.
+    require 'the newest Compose under faults' docker-compose
+    COMPOSE_PLUGIN=$(type -P docker-compose) scripts/drill.sh --faults compose,compose-crash,compose-early,compose-moves --minutes 0
 }
 
 stage shared-disk tier=all \

@@ -90,6 +90,7 @@ LONG: Faults = {
     "compose": compose.run_alone,
     "compose-group": compose.run_in_group,
     "compose-crash": compose.crash_container,
+    "compose-early": compose.move_early,
     "compose-moves": compose.move_often,
     "standbys-dead": monitored.stop_standbys,
     "standbys-sick": monitored.sicken_standbys,

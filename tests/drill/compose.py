@@ -8,13 +8,15 @@ from functools import partial
 from pathlib import Path
 
 from faults import Fault
-from harness.commands import wait_for
+from harness.commands import Failure, wait_for
 from hosts import Host
 from services import SLOW_POLL_SECONDS, Services
-from subjects import STACK, STACK_ADDRESS, STACK_MOUNT
+from subjects import STACK, STACK_ADDRESS, STACK_DB, STACK_MOUNT, STACK_WEB
 from verdict import judge_holders
 
-MOVES = 20
+MOVES = 10
+# In the order in which they must stop.
+CONTAINERS = (STACK_WEB, STACK_DB)
 
 
 def has_mount(host: Host) -> bool:
@@ -22,14 +24,15 @@ def has_mount(host: Host) -> bool:
 
 
 def await_calm(services: Services) -> Host:
-    """Returns the active host when its container runs, and both standbys are ready."""
+    """Returns the active host when its containers run, and both standbys are ready."""
     services.keva("services", STACK, "--strict", "--wait", "100s")
-    services.await_holder(STACK)
-    return services.active(STACK)
+    for container in CONTAINERS:
+        services.await_holder(container)
+    return services.active(STACK_DB)
 
 
 @contextmanager
-def installed(fault: Fault, step: str, parts: tuple[str, ...]) -> Iterator[None]:
+def installed(fault: Fault, step: str, *other_parts: str) -> Iterator[None]:
     """Installs the service. Afterwards, checks that each of its parts was on one host at a time."""
     services = fault.services
     for host in services.hosts:
@@ -38,7 +41,7 @@ def installed(fault: Fault, step: str, parts: tuple[str, ...]) -> Iterator[None]
 
     active = await_calm(services)
     print()
-    for part in parts:
+    for part in (*CONTAINERS, *other_parts):
         fault.problems.extend(judge_holders(list(services.observer.events), part))
         if services.holders(part) != [active.name]:
             fault.problems.append(f"{active.name} is active, but {part} is on {services.holders(part)}")
@@ -52,18 +55,26 @@ def leaving(fault: Fault, cause: str) -> Iterator[Host]:
     host = await_calm(fault.services)
     since = time.time()
     yield host
-    fault.times[f"after {cause}"] = fault.services.await_takeover(STACK, host, since)
+    fault.times[f"after {cause}"] = fault.services.await_takeover(STACK_DB, host, since)
+
+
+@contextmanager
+def stopping(fault: Fault, host: Host, *containers: str) -> Iterator[None]:
+    """Checks that these containers get the time that they need to stop, and that they stop in this order."""
+    stops = fault.services.directory / "shared/stack-stops"
+    stops.write_text("")
+    yield
+    expected = [f"{host.name} {container}" for container in containers]
+    finished = [line for line in stops.read_text().splitlines() if line in expected]
+    if finished != expected:
+        raise Failure(f"the containers that finished their stops are {finished}, instead of {expected}")
 
 
 def move(fault: Fault) -> None:
-    """The container must get the time that it needs to stop."""
     services = fault.services
-    stops = services.directory / "shared/stack-stops"
-    with leaving(fault, "a move") as host:
-        stops.write_text("")
+    host = await_calm(services)
+    with stopping(fault, host, *CONTAINERS), leaving(fault, "a move"):
         services.keva("service", "move", STACK, fault.dice.choice(services.others(host)).name)
-    if stops.read_text().split() != [host.name]:
-        fault.problems.append(f"a move has killed the container on {host.name}")
 
 
 def crash_docker(fault: Fault) -> None:
@@ -72,7 +83,7 @@ def crash_docker(fault: Fault) -> None:
     host = await_calm(services)
     since = time.time()
     host.run("systemctl kill --kill-who=main --signal=KILL docker")
-    fault.times["after a crash of dockerd"] = services.await_event("takes", STACK, since).at - since
+    fault.times["after a crash of dockerd"] = services.await_event("takes", STACK_DB, since).at - since
 
 
 def pass_through_faults(fault: Fault) -> None:
@@ -99,20 +110,21 @@ def await_state(services: Services, host: Host, *states: str) -> None:
 
 
 def spoil_file(fault: Fault) -> None:
-    """The help's --ready notices a restart policy, and a missing file."""
+    """The help's --ready notices a restart policy, `attach: false`, and a missing file."""
     services = fault.services
     standby = services.others(await_calm(services))[0]
-    standby.set_up("compose_policy unless-stopped")
-    await_state(services, standby, "sick")
-    standby.set_up("compose_policy no")
-    await_state(services, standby, "ready")
+    for setting in ("restart unless-stopped", "attach false"):
+        standby.set_up(f"compose_file {setting}")
+        await_state(services, standby, "sick")
+        standby.set_up("compose_file")
+        await_state(services, standby, "ready")
     standby.run("rm /opt/stack/compose.yml")
     await_state(services, standby, "sick")
-    standby.set_up("compose_policy no")
+    standby.set_up("compose_file")
 
 
 def run_alone(fault: Fault) -> None:
-    with installed(fault, "compose", (STACK,)):
+    with installed(fault, "compose"):
         spoil_file(fault)
         pass_through_faults(fault)
 
@@ -120,20 +132,36 @@ def run_alone(fault: Fault) -> None:
 def run_in_group(fault: Fault) -> None:
     for host in fault.services.hosts:
         fault.services.observer.sensors[host.name, STACK_MOUNT] = partial(has_mount, host)
-    with installed(fault, "compose_group", (STACK, STACK_ADDRESS, STACK_MOUNT)):
+    with installed(fault, "compose_group", STACK_ADDRESS, STACK_MOUNT):
         pass_through_faults(fault)
 
 
 def crash_container(fault: Fault) -> None:
-    with installed(fault, "compose", (STACK,)):
-        with leaving(fault, "a crash of the container") as host:
-            host.run(f"docker kill $(docker ps -qf label=com.docker.compose.project={STACK})")
+    with installed(fault, "compose"):
+        host = await_calm(fault.services)
+        with stopping(fault, host, STACK_DB), leaving(fault, "a crash of a container"):
+            host.run("docker kill $(docker ps -qf label=com.docker.compose.service=web)")
         # After a crash soon after the start, the host stays sick until its unit is restarted.
         await_state(fault.services, host, "sick", "ready")
         host.run(f"systemctl restart keva-{STACK}")
 
 
 def move_often(fault: Fault) -> None:
-    with installed(fault, "compose", (STACK,)):
+    with installed(fault, "compose"):
         for _ in range(MOVES):
             move(fault)
+
+
+def move_early(fault: Fault) -> None:
+    """Restarts Keva's unit as soon as the containers run. `keva service move` would come seconds later."""
+    services = fault.services
+    with installed(fault, "compose"):
+        await_calm(services)
+        # Only the first move does not follow a start.
+        for _ in range(1 + MOVES):
+            host = services.active(STACK_DB)
+            since = time.time()
+            with stopping(fault, host, *CONTAINERS):
+                host.run(f"systemctl restart --no-block keva-{STACK}")
+                for container in CONTAINERS:
+                    services.await_takeover(container, host, since)

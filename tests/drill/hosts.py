@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import subprocess
 from pathlib import Path
 
@@ -19,6 +20,11 @@ INTERFACE_INDEXES = itertools.count(100_000)
 USERS = "users"
 NODES = "nodes"
 INTERFACES = {USERS: "eth0", NODES: "eth1"}
+# Each of these variables can name a program of this machine, which the hosts then get at this path.
+DOCKER_PROGRAMS = {
+    "DOCKER_CLIENT": "usr/bin/docker",
+    "COMPOSE_PLUGIN": "usr/local/lib/docker/cli-plugins/docker-compose",
+}
 
 
 def make_switches() -> None:
@@ -71,6 +77,9 @@ class Host:
         mount_copy(directory / "debian", self.root)
         run("mount", "--bind", directory / "run/shared", self.root / "srv")
         run("chroot", self.root, "env", "HOME=/root", SETUP, "image", self.name)
+        for variable, path in DOCKER_PROGRAMS.items():
+            if program := os.environ.get(variable):
+                run("install", "-D", program, self.root / path)
         self.disk_in_kernel = add_disk(self.root)
 
     def add_interfaces(self) -> None:

@@ -64,14 +64,20 @@ def idle(subject: str) -> None:
         time.sleep(SLOW_CLEANUP_SECONDS)
 
 
-def stack() -> None:
-    """A database that needs long to stop. It notes each stop that it has finished."""
-    announce("stack")
-    signal.signal(signal.SIGTERM, lambda *_: None)
-    signal.pause()
-    time.sleep(STACK_CLEANUP_SECONDS)
+def stop_slowly(seconds: float) -> None:
+    """A container of Compose. It notes each stop that it has finished."""
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+    announce(NAME)
+    signal.sigwait([signal.SIGTERM])
+    time.sleep(seconds)
     with open("/srv/stack-stops", "a") as stops:
-        print(HOST, file=stops)
+        print(HOST, NAME, file=stops)
+
+
+def stack_web() -> None:
+    """Exits with 143 after SIGTERM, as Java does."""
+    stop_slowly(SLOW_CLEANUP_SECONDS)
+    sys.exit(128 + signal.SIGTERM)
 
 
 def blog() -> None:
@@ -108,7 +114,8 @@ PROGRAMS = {
     "worker": worker,
     "container": lambda: idle("keva-container"),
     "packaged": lambda: idle("packaged"),
-    "stack": stack,
+    "stack-db": lambda: stop_slowly(STACK_CLEANUP_SECONDS),
+    "stack-web": stack_web,
     "blog": blog,
     "report": report,
     "responder": responder,

@@ -88,7 +88,7 @@ step_image() {
     # No updates and no disk maintenance.
     rm -f "$UNITS"/timers.target.wants/* "$UNITS"/*.wants/e2scrub* /etc/cron.{d,daily}/*
 
-    for program in blog container packaged report responder stack worker; do
+    for program in blog container packaged report responder stack-db stack-web worker; do
         install /srv/tests/drill/programs.py "/usr/local/bin/$program"
     done
     install /srv/tests/drill/starter.sh /usr/local/bin/starter
@@ -248,35 +248,63 @@ step_stop_by_hand() { run_excerpt group-stop-by-hand; }
 step_turn_on() { run_excerpt group-on; }
 step_dns() { run_excerpt packaged-install 's/packaged/dns/; s/\bapp\b/dnsmasq/'; }
 
-# Prints the sed script that adapts the help to this host's version of Compose.
-compose_edits() {
-    if ! docker compose version &>/dev/null; then echo 's/docker compose/docker-compose/g'; fi
+# It looks for the file, so that a broken plugin fails the drill.
+has_compose_plugin() {
+    local plugin=docker/cli-plugins/docker-compose
+    [[ -e /usr/libexec/$plugin || -e /usr/local/lib/$plugin ]]
 }
 
-# write_compose_file RESTART_POLICY
-write_compose_file() {
+# Prints the sed script that adapts the help to this host's version of Compose.
+compose_edits() {
+    if ! has_compose_plugin; then echo 's/docker compose/docker-compose/g'; fi
+}
+
+# Prints the file that the unit must run.
+compose_program() {
+    if has_compose_plugin; then run_excerpt compose-plugin; else echo /usr/bin/docker-compose; fi
+}
+
+# step_compose_file [KEY VALUE]: the database also gets that setting.
+step_compose_file() {
     mkdir -p /opt/stack /data
+    # Without an init, a container would ignore a SIGTERM that comes before its program has a handler.
     cat >/opt/stack/compose.yml <<TEXT
+x-common: &common
+  image: drill
+  init: true
+  hostname: $HOSTNAME
+  network_mode: none
 services:
   web:
-    image: drill
-    command: /usr/local/bin/stack
-    hostname: $HOSTNAME
-    network_mode: none
-    restart: "$1"
+    <<: *common
+    command: /usr/local/bin/stack-web
+    depends_on: [db]
+    volumes: [/usr:/usr:ro, /srv:/srv]
+  db:
+    <<: *common
+    command: /usr/local/bin/stack-db
     stop_grace_period: 30s
-    volumes: [/usr:/usr:ro, /srv:/srv, /data:/data]
+    volumes: [/usr:/usr:ro, /srv:/srv, data:/data]
+    ${1:+$1: $2}
+volumes:
+  data:
+    driver_opts: {type: none, o: bind, device: /data}
 TEXT
 }
 
 # step_compose [OPTIONS]: the host has a container from the time when its file had a restart policy.
 step_compose() {
-    write_compose_file always
-    run_excerpt compose-install "$(compose_edits)
-        / -p stack create/!d"
-    write_compose_file no
-    excerpt compose-unit | sed "$(compose_edits)" >"$UNITS/stack.service"
-    run_excerpt compose-install "$(compose_edits)
+    local program
+    program=$(compose_program)
+    step_compose_file restart always
+    run_excerpt compose-install "$(edits stack)
+        $(compose_edits)
+        1!d; s/ &&$//"
+    step_compose_file
+    excerpt compose-unit | sed -E "s|^ExecStart=\S+|ExecStart=$program|
+        $(edits stack)" >"$UNITS/stack.service"
+    run_excerpt compose-install "$(edits stack)
+        $(compose_edits)
         s|--unit stack|${1:-} &|"
 }
 
@@ -284,8 +312,6 @@ step_compose_group() {
     grep -q ' /data ' /etc/fstab || echo 'tmpfs /data tmpfs noauto 0 0' >>/etc/fstab
     step_compose '--address 192.0.2.104 --unit /data'
 }
-
-step_compose_policy() { write_compose_file "$1"; }
 
 step_database() {
     # As after the installation of its package.
@@ -414,6 +440,9 @@ step_plant() {
     group-needs-node) add_settings keva-mqtt.service '[Unit]' PartOf=keva.service ;;
     busy-check) edit_command 's/$/ --check true --check-interval 100ms/' mqtt ;;
     ordered-stop) add_settings keva-dns.service '[Service]' 'ExecStop=systemctl stop dnsmasq' ;;
+    compose-client) edit_command 's|^ExecStart=\S+|ExecStart=/usr/bin/docker compose|' stack ;;
+    compose-create) edit_command 's/up --no-start/create/' stack ;;
+    compose-unattached) edit_command 's/\|attach: false//' stack ;;
     unreported) sed -i 's/ --service script//' floating-address-script.service ;;
     group-unit) edit_command 's/postgresql@.*/postgresql/' database ;;
     no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;

@@ -13,8 +13,10 @@ GROUP = "keva-mqtt"
 DISK = "disk"
 BROKER = "mosquitto"
 GROUP_PARTS = (GROUP, DISK, BROKER)
-# The container of Compose, and the other parts of its group. They exist only during their scenarios.
+# The service for Compose, its containers, and the other parts of its group. Only their scenarios have them.
 STACK = "stack"
+STACK_DB = "stack-db"
+STACK_WEB = "stack-web"
 STACK_ADDRESS = "stack-address"
 STACK_MOUNT = "stack-mount"
 
