@@ -20,6 +20,7 @@ and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the 
 Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
 DEBIAN_RELEASE names the Debian of the hosts, such as trixie [default: that of this machine].
+COMPOSE_PLUGIN and DOCKER_CLIENT name programs for the hosts [default: those of their Debian].
 
 Options:
   --minutes N     how long the random faults go on [default: 5]
