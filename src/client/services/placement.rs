@@ -63,6 +63,8 @@ pub struct Placement {
     origin: Option<String>,
     /// The hosts that had a record when the operation began.
     known_hosts: BTreeSet<String>,
+    /// Whether another host could take the service over at that time. If not, the operator may add one during a drain.
+    had_successor: bool,
     /// How the last run on `host` had ended when the operation began. It distinguishes new failures from old ones.
     known_end: Option<End>,
     /// The operator's settings for `host` (drained, or the target of a move), as this operation last wrote them.
@@ -121,6 +123,7 @@ impl Placement {
             host: host.to_owned(),
             origin: None,
             known_hosts: reading.roster.hosts.keys().cloned().collect(),
+            had_successor: reading.why_no_successor(host).is_none(),
             known_end: reading.roster.hosts.get(host).and_then(|host| host.record.last_end.clone()),
             marks: None,
             unconfirmed_marks: None,
@@ -283,13 +286,14 @@ impl Placement {
     ///
     /// A wrapper keeps its name until it restarts, as it does after each move. So only a report of the drained host
     /// shows that it still has its name. Without one, a name counts if it differs only in its domain or case, or if it
-    /// has appeared during the drain.
+    /// has appeared during a drain that needed no new host.
     fn find_other_name<'a>(&self, reading: &'a Reading) -> Option<&'a str> {
         if self.goal != Goal::Drain || reading.roster.processes().any(|(name, ..)| name == self.host) {
             return None;
         }
         let (name, ..) = reading.roster.processes().find(|(name, record, _)| {
-            let may_be_same = is_same_host(name, &self.host) || !self.known_hosts.contains(*name);
+            let is_unexpected = self.had_successor && !self.known_hosts.contains(*name);
+            let may_be_same = is_same_host(name, &self.host) || is_unexpected;
             may_be_same && record.marks.drained_at.is_none()
         })?;
         Some(name)
@@ -573,9 +577,11 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_suspects_each_name_that_appears_while_its_host_does_not_report() {
-        let placement = place(Goal::Drain, "web1", &lock_service());
-        assert_eq!(placement.find_other_name(&after_a_restart_as("mail")), Some("mail"));
+    fn a_drain_suspects_a_new_name_unless_it_waits_for_a_new_host() {
+        for (before, suspect) in [(after_a_restart_as("web2"), Some("mail")), (lock_service(), None)] {
+            let placement = place(Goal::Drain, "web1", &before);
+            assert_eq!(placement.find_other_name(&after_a_restart_as("mail")), suspect);
+        }
     }
 
     #[test]
