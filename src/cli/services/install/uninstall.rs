@@ -68,8 +68,8 @@ impl Uninstall {
         }
     }
 
-    /// Deletes the records because of which `keva services` and `keva rollout` expect this host. A failure only causes a
-    /// warning.
+    /// Deletes the records because of which `keva services` and `keva rollout` expect this host. A failure only causes
+    /// a warning.
     fn retire_host(&self, service: &GeneratedUnit) {
         let key = folder_of(self.name.as_str()) + &reported_name(&System::default());
         let retired = self.connect(service).and_then(|mut client| {
