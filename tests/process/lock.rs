@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -328,30 +328,30 @@ fn answers_may_be_lost() {
     let endpoint = relay.local_addr().expect("it has one").to_string();
     let node = caller.node;
     // Each method has its own turn, so that a lookup in between cannot spare the release its loss.
-    let counts: Arc<Mutex<BTreeMap<Vec<u8>, usize>>> = Arc::default();
+    let counts: Arc<Mutex<BTreeMap<String, usize>>> = Arc::default();
     let relay_counts = Arc::clone(&counts);
     thread::spawn(move || {
-        lose_answers(&relay, node, |_, method| {
+        lose_answers(&relay, node, |_, request| {
             let mut counts = relay_counts.lock().expect("no thread has failed");
-            let count = counts.entry(method.to_vec()).or_default();
+            let count = counts.entry(request[..3].to_owned()).or_default();
             *count += 1;
             *count % 2 == 1
         });
     });
-    let asked =
-        |method: &[u8]| counts.lock().expect("no thread has failed").get(method).copied().unwrap_or(0);
+    let asked = |method: &str| counts.lock().expect("no thread has failed").get(method).copied().unwrap_or(0);
     let with = |words: &[&'static str]| [words, &["--endpoint", &endpoint]].concat();
     let once = [&with(&["once", "relayed-job"])[..], &["--", "echo", "won"]].concat();
     caller.check(&once, 0, "won\n", "");
     caller.check(&once, 0, "", "");
-    assert_eq!(asked(b"PUT"), 4);
+    // Both calls write, and the first one releases its lease.
+    assert_eq!(asked("POS"), 6);
     let command = ["--", "sh", "-c", "until test -e renewed; do sleep 0.01; done"];
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
     let lock = caller.start(&lock);
-    wait_until("a renewal and its retry", || asked(b"POS") >= 2);
+    wait_until("a renewal and its retry", || asked("POS") >= 8);
     write(caller.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
-    assert!(asked(b"POS") >= 4, "given back");
+    assert!(asked("POS") >= 10, "given back");
     assert_eq!(caller.ask("GET", "/v1/storage/key/relayed", "").0, 204);
     let hold = [&with(&["hold", "relayed", "x", "--ttl", TTL])[..], &["--", "sleep", "1"]].concat();
     caller.check(&hold, 0, "", "");
@@ -365,7 +365,7 @@ fn a_job_that_never_started_leaves_no_key() {
     let relay = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoint = relay.local_addr().expect("it has one").to_string();
     let node = caller.node;
-    thread::spawn(move || lose_answers(&relay, node, |_, method| method == b"PUT"));
+    thread::spawn(move || lose_answers(&relay, node, |_, request| request.contains("absent")));
     for command in ["once", "lock"] {
         let path = format!("/v1/storage/key/unrun-{command}");
         let words =
@@ -411,17 +411,23 @@ fn processes_that_cannot_be_killed_are_reported() {
 }
 
 /// Forwards one request of each connection to the node. Drops the response if `is_lost` says so, given the number of the
-/// connection and the first three letters of the request.
-fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &[u8]) -> bool) {
+/// connection and the text of the request.
+fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &str) -> bool) {
     for (number, client) in relay.incoming().enumerate() {
         let (mut client, mut node) =
             (client.expect("a connection"), TcpStream::connect(node).expect("the node runs"));
-        let mut method = [0; 3];
-        client.read_exact(&mut method).expect("a request");
-        node.write_all(&method).expect("the node reads");
         let copy = |stream: &TcpStream| stream.try_clone().expect("another handle of the socket");
         let (mut from, mut to) = (copy(&client), copy(&node));
-        thread::spawn(move || std::io::copy(&mut from, &mut to));
+        let (sender, request_parts) = mpsc::channel();
+        thread::spawn(move || {
+            let mut part = [0; 4096];
+            while let Ok(count @ 1..) = from.read(&mut part) {
+                let _ = sender.send(String::from_utf8_lossy(&part[..count]).into_owned());
+                let _ = to.write_all(&part[..count]);
+            }
+            // A client may connect without sending a request.
+            let _ = to.shutdown(Shutdown::Write);
+        });
         let (mut answer, mut part) = (Vec::new(), [0; 4096]);
         while take_answer(&mut answer.clone(), false).expect("HTTP").is_none() {
             let count = node.read(&mut part).expect("the node answers");
@@ -430,7 +436,8 @@ fn lose_answers(relay: &TcpListener, node: SocketAddr, is_lost: impl Fn(usize, &
             }
             answer.extend_from_slice(&part[..count]);
         }
-        if !is_lost(number, &method) {
+        let request: String = request_parts.try_iter().collect();
+        if !answer.is_empty() && !is_lost(number, &request) {
             client.write_all(&answer).expect("the client waits");
         }
         // The other side may have closed already.

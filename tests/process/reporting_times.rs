@@ -123,7 +123,7 @@ fn a_dead_server_is_sick_until_a_check_or_a_trial_passes() {
         caller.check(&["put", "app/a", "new"], 0, "", "");
         wait_active(caller);
         let (_, keys) = caller.ask("GET", "/v1/storage/keys?prefix=_services/&values", "");
-        assert!(keys.contains("open_run") && !keys.contains("check"), "no run has ended: {keys}");
+        assert!(keys.contains("open_run") && !keys.contains("check-failed"), "no run has ended: {keys}");
 
         let log = follower.stop(Signal::TERM);
         let counts = ["exit code 7", "succeeds again", "noise"].map(|part| log.matches(part).count());

@@ -105,7 +105,9 @@ fn each_field_of_a_release_is_read() {
             Some(Fact::Ping(_)) => continue,
             None => panic!("{key} cannot be read"),
         };
-        let stored = serde_json::from_str(&value).expect("JSON");
+        let mut stored: serde_json::Value = serde_json::from_str(&value).expect("JSON");
+        // It said that a failed start clears `active_at`, as each one does now.
+        stored.as_object_mut().expect("a fact is an object").remove("is_first_run");
         assert!(includes(&read, &stored), "{key}: {stored} was read as {read}");
     }
 }

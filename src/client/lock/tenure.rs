@@ -295,7 +295,7 @@ impl Tenure {
                 return TenureStep::Wait(start_at.min(facts.deadlines.give_up_at));
             }
             if facts.admission != Admission::Given {
-                return TenureStep::Wait(facts.deadlines.give_up_at.min(self.look_at));
+                return TenureStep::Wait(self.look_at.min(facts.deadlines.give_up_at));
             }
             self.stage = TenureStage::Adding;
             return TenureStep::AddAddresses;
