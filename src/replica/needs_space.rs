@@ -9,6 +9,7 @@ use crate::kv::command::{
 use crate::kv::item::memory_bytes;
 use crate::kv::lines::waiter_memory_bytes;
 use crate::kv::store::Store;
+use crate::util::holder_name::mount_folder;
 
 /// Bytes assumed for a new counter: the length of the longest number.
 const NUMBER_BYTES: usize = 20;
@@ -19,8 +20,8 @@ const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
 /// finished, and only the marker's much longer TTL tells the two apart.
 const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
 
-/// Whether the command takes a lock or a slot that is small and expires, or marks such a lock. Such a write may use reserved space when the
-/// disk or the memory is full.
+/// Whether the command takes a lock or a slot that is small and expires, or writes the mount key of such a lock. Such a
+/// write may use reserved space when the disk or the memory is full.
 pub(super) fn is_small_lock(command: &Command) -> bool {
     let bytes = match command {
         Command::Acquire(acquisition) if acquisition.ttl_ms.is_some() => {
@@ -31,18 +32,17 @@ pub(super) fn is_small_lock(command: &Command) -> bool {
         {
             put_bytes(key, value, content_type.as_deref())
         }
-        Command::Transaction(transaction) if let Some(bytes) = lock_mark_bytes(transaction) => bytes,
+        Command::Transaction(transaction) if let Some(bytes) = mount_key_bytes(transaction) => bytes,
         _ => return false,
     };
     bytes <= SMALL_LOCK_BYTES_MAX
 }
 
-/// The size of the mark, if the transaction only copies a lock's value to a longer key while that lock is held. A holder
-/// does that before it mounts an unfenced disk.
-fn lock_mark_bytes(transaction: &Transaction) -> Option<usize> {
-    let [(lock, Requirement::Value(holder))] = &transaction.conditions[..] else { return None };
+/// The size of the key and the value, if the transaction only writes a mount key on condition of its lock.
+fn mount_key_bytes(transaction: &Transaction) -> Option<usize> {
+    let [(lock, Requirement::Value(_))] = &transaction.conditions[..] else { return None };
     let [Operation::Put { key, value, content_type, .. }] = &transaction.then[..] else { return None };
-    if transaction.otherwise.is_some() || value != holder || key == lock || !key.starts_with(lock) {
+    if transaction.otherwise.is_some() || !key.starts_with(&mount_folder(lock)) {
         return None;
     }
     Some(put_bytes(key, value, content_type.as_deref()))

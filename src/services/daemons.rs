@@ -112,6 +112,8 @@ fn judge_host(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, has_failed
         // After a failure, the host is probably between two starts.
         let advice = if record.recent_failures(now) > 0 {
             String::from("see its log")
+        } else if folder.awaits_mount_of(name) {
+            String::from("it may still have the disk")
         } else {
             retirement_advice(&verdict.name, name)
         };
@@ -164,9 +166,10 @@ fn judge_process(
         }
         (ReportedState::Waiting, LockPosition::Waits) => return (HostState::Ready, None),
         (ReportedState::Waiting, LockPosition::Holds)
-            if let (Some(lock), Some(name)) = (&process.report.lock, &process.report.setup.awaited_mount) =>
+            if let (Some(lock), Some(other)) =
+                (&process.report.lock, &process.report.setup.awaited_mount) =>
         {
-            (HostState::Starting, printable(&describe_awaited_mount(&lock.name, name)))
+            (HostState::Starting, printable(&describe_awaited_mount(&lock.name, other)))
         }
         (ReportedState::Waiting, LockPosition::Holds) | (ReportedState::Starting, _) => {
             (HostState::Starting, String::from("is still starting"))

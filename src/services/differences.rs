@@ -2,7 +2,8 @@
 
 use crate::services::facts::{Report, ReportedState};
 use crate::services::folder::{Folder, LockPosition, Process};
-use crate::services::overview::{ServiceState, Verdict};
+use crate::services::keys::host_of;
+use crate::services::overview::{HostState, ServiceState, Verdict};
 
 impl Folder<'_> {
     /// The process that holds the lock, with the name of its host.
@@ -13,6 +14,21 @@ impl Folder<'_> {
             }
         }
         None
+    }
+
+    /// Whether the holder waits until this host has let go of a mount.
+    pub(super) fn awaits_mount_of(&self, name: &str) -> bool {
+        let awaited = self.holder().and_then(|(_, holder)| holder.report.setup.awaited_mount.as_ref());
+        awaited.is_some_and(|other| host_of(&other.name) == name)
+    }
+
+    /// Whether only one of this host and the holder would wait for a mount. Then neither is protected.
+    fn has_other_fencing(&self, name: &str) -> bool {
+        // Only a wrapper that has looked at its mounts reports on a reservation.
+        self.differs_from_holder(name, |report| {
+            report.setup.has_reservation?;
+            Some(report.setup.has_unfenced_mount)
+        })
     }
 
     /// Whether a takeover by this host would change the service's floating addresses.
@@ -40,8 +56,8 @@ impl Folder<'_> {
     }
 }
 
-/// Adds a problem for each host with other addresses than the holder, and a remark for each with other units. Units may
-/// differ for good reasons, as between two distributions.
+/// Adds a problem for each host with other addresses or fencing than the holder, and a remark for each with other
+/// units. Units may differ for good reasons, as between two distributions.
 pub(super) fn compare_with_holder(verdict: &mut Verdict, folder: &Folder<'_>) {
     let Some((holder, _)) = folder.holder() else { return };
     for shown in &mut verdict.hosts {
@@ -49,27 +65,37 @@ pub(super) fn compare_with_holder(verdict: &mut Verdict, folder: &Folder<'_>) {
             shown.add_remark(&format!("other units than {holder}"));
         }
     }
-    for name in folder.hosts.keys().filter(|name| folder.has_other_addresses(name)) {
-        let text = format!("{name} has other addresses than {holder}; use the same --address on all hosts");
-        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+    for name in folder.hosts.keys() {
+        if folder.has_other_addresses(name) {
+            let text =
+                format!("{name} has other addresses than {holder}; use the same --address on all hosts");
+            verdict.add_problem(ServiceState::Degraded, Some(name), text);
+        }
+        if folder.has_other_fencing(name) {
+            let text = format!(
+                "{name} protects its disk differently from {holder}; use the same --unfenced or keva-scsi on all hosts"
+            );
+            verdict.add_problem(ServiceState::Degraded, Some(name), text);
+        }
     }
 }
 
-/// Adds a problem if the hosts have called a job with different keys, so that each has run it. Only the calls of the
-/// newest period count, because a host reports a corrected key only at its next call.
+/// Adds a problem if the hosts call a job with different keys or periods, so that each runs it.
 pub(super) fn compare_job_keys(verdict: &mut Verdict, folder: &Folder<'_>) {
-    let mut calls = Vec::new();
-    for (name, host) in &folder.hosts {
-        if let Some(job) = &host.record.job
-            && let Some(key) = job.key_checksum
+    let mut callers = Vec::new();
+    for shown in verdict.hosts.iter().filter(|shown| shown.state != HostState::Gone) {
+        if let Some(job) = &folder.hosts[shown.name.as_str()].record.job
+            && let Some(checksum) = job.key_checksum
         {
-            calls.push((&job.call.period, key, name));
+            callers.push((shown.name.clone(), checksum));
         }
     }
-    let Some(&(period, key, name)) = calls.iter().max() else { return };
-    for (_, _, other) in calls.iter().filter(|call| call.0 == period && call.1 != key) {
-        let text =
-            format!("{other} and {name} have different keys, so both run the job; use the same on all hosts");
+    let Some((first, expected)) = callers.first() else { return };
+    for (other, _) in callers.iter().filter(|(_, checksum)| checksum != expected) {
+        let text = format!(
+            "{first} and {other} have different keys or periods, so both run the job; use the same on all hosts, and \
+             wait for their next calls"
+        );
         verdict.add_problem(ServiceState::Degraded, Some(other), text);
     }
 }

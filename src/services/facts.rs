@@ -100,9 +100,9 @@ pub struct Setup {
     /// Whether this host would wait until the last holder has let go of a mount.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_unfenced_mount: bool,
-    /// While this holder waits for that: the last part of the other host's mount key.
+    /// The key for which this holder waits now.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub awaited_mount: Option<String>,
+    pub awaited_mount: Option<AwaitedMount>,
     /// For a holder, whether its group reserves a disk. For a standby, whether it sees such a reservation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub has_reservation: Option<bool>,
@@ -111,12 +111,21 @@ pub struct Setup {
     pub has_active_member: bool,
 }
 
+/// The mount key of another host.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct AwaitedMount {
+    /// The last part of the key: `HOST:MACHINE`.
+    pub name: String,
+    /// It is new for each mount, so the command that confirms one loss cannot confirm a later one.
+    pub revision: u64,
+}
+
 /// The node of a wrapper that knows no other.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OnlyNode {
     /// The checksum of the node's identity.
     pub checksum: u32,
-    /// Whether the node's address or name is that of the wrapper's own host.
+    /// Whether the wrapper reaches the node on loopback, or by its own host's name.
     pub is_local: bool,
 }
 
@@ -230,7 +239,7 @@ pub struct JobRecord {
     /// Whether the job's program was missing or not executable at the last invocation of `keva once`.
     #[serde(default)]
     pub lacks_program: bool,
-    /// The checksum of the job's key at that invocation.
+    /// The checksum of the job's key and `--every` at that invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_checksum: Option<u16>,
 }

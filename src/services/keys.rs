@@ -32,12 +32,6 @@ pub fn folder_of(service: &str) -> String {
     format!("{FOLDER}{service}/")
 }
 
-/// The prefix of the keys that say which hosts may have an unfenced mount under this lock. It begins with the lock's
-/// key, so that the right for the lock covers it.
-pub(crate) fn mount_folder(lock: &str) -> String {
-    format!("{lock}.mounted/")
-}
-
 /// Splits `_services/SERVICE/NAME` into the service and the name. Neither is validated.
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &str)> {

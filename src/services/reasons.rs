@@ -1,7 +1,8 @@
 //! Says in words why a run has ended, or why a host cannot serve.
 
-use crate::services::facts::{Reason, Report};
-use crate::services::keys::{host_of, mount_folder};
+use crate::services::facts::{AwaitedMount, Reason, Report};
+use crate::services::keys::host_of;
+use crate::util::holder_name::mount_folder;
 use crate::util::shell::shell_word;
 
 pub(crate) fn describe(reason: Reason) -> String {
@@ -22,14 +23,14 @@ pub(crate) fn describe(reason: Reason) -> String {
     text.to_owned()
 }
 
-/// Says what a holder of `lock` waits for, and how the operator ends the wait. `name` is the last part of another
-/// host's mount key. The text follows the holder's name.
-pub(crate) fn describe_awaited_mount(lock: &str, name: &str) -> String {
-    let host = shell_word(host_of(name));
-    let key = shell_word(&(mount_folder(lock) + name));
+/// Says what a holder of `lock` waits for, and how the operator ends the wait. The text follows the holder's name.
+pub(crate) fn describe_awaited_mount(lock: &str, other: &AwaitedMount) -> String {
+    let host = shell_word(host_of(&other.name));
+    let key = shell_word(&(mount_folder(lock) + &other.name));
     format!(
-        "waits until {host} has unmounted the disk. Bring {host} back, or switch it off and only then confirm that \
-         with: keva rm {key}"
+        "waits until {host} has unmounted the disk. Bring {host} back, or switch it off. Only if it is off, confirm \
+         that with: keva rm {key} --if-rev {}",
+        other.revision
     )
 }
 
@@ -37,7 +38,9 @@ pub(crate) fn describe_awaited_mount(lock: &str, name: &str) -> String {
 /// standby of a program runs only `--ready`.
 pub(super) fn describe_sickness(report: &Report, reason: Reason) -> String {
     if report.setup.has_active_member {
-        return String::from("a unit or a disk of the group is active there without the lock; see its log");
+        return String::from(
+            "a unit or a disk of the group is active there without the lock; stop or unmount it (see its log)",
+        );
     }
     if reason == Reason::CheckFailed && report.candidacy.has_program {
         return String::from("--ready failed");

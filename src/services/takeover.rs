@@ -19,7 +19,7 @@ pub(super) fn count_able_hosts(verdict: &mut Verdict, folder: &Folder<'_>, clust
         let mut doubts = Vec::new();
         // Without a node to spare, as in a cluster of one, knowing more nodes would not help.
         if cluster.tolerates_failure() && depends_on_other_host(&shown.name, folder) {
-            doubts.push(String::from("knows only one node: check --endpoint"));
+            doubts.push(String::from("knows only one node"));
         }
         if shown.state == HostState::Ready
             && let Some(process) = host.processes.first()
@@ -41,11 +41,11 @@ pub(super) fn count_able_hosts(verdict: &mut Verdict, folder: &Folder<'_>, clust
 fn doubts_of_standby(service: &str, name: &str, record: &Record, report: &Report) -> Vec<String> {
     let mut doubts = Vec::new();
     if report.setup.has_unfenced_mount {
-        doubts.push(String::from("unfenced mount: waits for a lost host, see keva help groups"));
+        doubts.push(String::from("no reservation, so a takeover would need you: see keva help groups"));
     }
     if report.kind == Kind::Lock && record.active_at.is_none() {
         if report.candidacy.has_program {
-            doubts.push(format!("unproved until: keva service move {service} {name}"));
+            doubts.push(format!("unproved; to prove it, run keva service move {service} {name}"));
         } else if report.lock.as_ref().is_some_and(|lock| lock.has_slots) {
             doubts.push(String::from("unproved until its first run"));
         }

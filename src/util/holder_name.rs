@@ -22,3 +22,9 @@ pub(crate) fn is_same_host(first: &str, second: &str) -> bool {
     let second = format!("{}.", second.to_lowercase());
     first.starts_with(&second) || second.starts_with(&first)
 }
+
+/// The prefix of the keys that say which hosts may have an unfenced mount under this lock. It begins with the lock's
+/// key, so that the right for the lock covers it.
+pub(crate) fn mount_folder(lock: &str) -> String {
+    format!("{lock}.mounted/")
+}

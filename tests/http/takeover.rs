@@ -101,7 +101,7 @@ fn the_reports_of_the_last_release_prove_a_standby_that_was_active() {
 #[test]
 fn a_standby_with_a_program_counts_only_after_a_run() {
     let untried = Pair::new().with("b", "active_at", Value::Null);
-    untried.expect(ServiceState::Ok, false, "unproved until: keva service move s b");
+    untried.expect(ServiceState::Ok, false, "unproved; to prove it, run keva service move s b");
     untried.with_report("b", "has_program", json!(false)).expect(ServiceState::Ok, true, "ready");
 }
 
@@ -144,27 +144,37 @@ fn a_standby_must_see_the_reservation_of_the_active_host() {
 #[test]
 fn a_standby_with_an_unfenced_mount_does_not_count() {
     let pair = Pair::new().with_report("b", "has_unfenced_mount", json!(true));
-    pair.expect(ServiceState::Ok, false, "unfenced mount");
+    pair.expect(ServiceState::Ok, false, "no reservation");
+}
+
+#[test]
+fn hosts_of_which_only_one_waits_for_a_mount_are_a_problem() {
+    let pair = Pair::new().with_report("a", "has_reservation", json!(false));
+    let pair = pair.with_report("a", "has_unfenced_mount", json!(true));
+    pair.expect(ServiceState::Ok, true, "ready");
+    let pair = pair.with_report("b", "has_reservation", json!(false));
+    pair.expect(ServiceState::Degraded, true, "b protects its disk differently from a");
 }
 
 #[test]
 fn a_holder_that_waits_for_a_mount_names_a_command_that_is_safe_to_paste() {
     let waiting = || Pair::new().with_report("a", "state", json!("waiting"));
-    let pair = waiting().with_report("a", "awaited_mount", json!("c:1f"));
-    pair.expect(ServiceState::Down, false, "keva rm s/lock.mounted/c:1f");
-    let pair = waiting().with_report("a", "awaited_mount", json!("$(reboot)\u{202e}"));
+    let pair = waiting().with_report("a", "awaited_mount", json!({"name": "c:1f", "revision": 7}));
+    pair.expect(ServiceState::Down, false, "keva rm s/lock.mounted/c:1f --if-rev 7");
+    let pair =
+        waiting().with_report("a", "awaited_mount", json!({"name": "$(reboot)\u{202e}", "revision": 7}));
     pair.expect(ServiceState::Down, false, "keva rm 's/lock.mounted/$(reboot)?'");
 }
 
 #[test]
-fn hosts_that_called_a_job_with_different_keys_in_one_period_are_a_problem() {
-    let job = |period: &str, key: u16| {
-        let call = json!({"at": NOW, "period": period});
+fn hosts_that_call_a_job_with_different_keys_are_a_problem() {
+    let job = |age_s: u64, key: u16| {
+        let call = json!({"at": NOW - age_s, "period": "1"});
         let job = json!({"limit_s": 3_600, "first_call_at": NOW, "call": call, "key_checksum": key});
         json!({"kind": "once", "has_failed_start": false, "failures": [], "job": job})
     };
     let hosts = |a, b| Pair { keys: vec![("_services/s/a".into(), a), ("_services/s/b".into(), b)] };
-    hosts(job("2", 1), job("2", 7)).expect(ServiceState::Degraded, true, "a and b have different keys");
-    hosts(job("2", 1), job("2", 1)).expect(ServiceState::Ok, true, "idle");
-    hosts(job("2", 1), job("1", 7)).expect(ServiceState::Ok, true, "idle");
+    hosts(job(0, 1), job(0, 7)).expect(ServiceState::Degraded, true, "a and b have different keys");
+    hosts(job(0, 1), job(0, 1)).expect(ServiceState::Ok, true, "idle");
+    hosts(job(0, 1), job(3_601, 7)).expect(ServiceState::Ok, false, "has missed a call");
 }

@@ -349,3 +349,19 @@ fn a_key_that_looks_like_a_ping_is_restored_where_it_is_absent() {
 }
 
 test_on_both_ages!(a_job_fails_succeeds_and_becomes_late,);
+
+#[test]
+fn the_record_says_whether_the_wrapper_knows_only_one_node() {
+    let cluster = Cluster::start(3);
+    let caller = Caller::new(&cluster, "caller");
+    let one = cluster.client_address(0).to_string();
+    let two = format!("{one},{}", cluster.client_address(1));
+    for (endpoints, has_remark) in [(one, true), (two, false)] {
+        let _holder =
+            caller.start(&["hold", "k", "v", "--service=s", "--endpoint", &endpoints, "--", "sleep", "600"]);
+        wait_until("the record", || {
+            let (_, keys) = caller.ask("GET", "/v1/storage/keys?prefix=_services/&values", "");
+            keys.contains("open_run") && keys.contains("only_node") == has_remark
+        });
+    }
+}

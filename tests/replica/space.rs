@@ -113,7 +113,7 @@ fn the_holder_of_a_lock_can_write_its_mount_key_on_a_full_disk() {
     cluster.write(leader, "lock", "holder");
     set_full(&cluster, &[leader], true);
     for (key, value, is_admitted) in
-        [("lock.mounted/a", "holder", true), ("lock.mounted/b", "other", false), ("other", "holder", false)]
+        [("lock.mounted/a", "holder", true), ("lock.other", "holder", false), ("other", "holder", false)]
     {
         let put = Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None };
         let conditions = vec![(String::from("lock"), Requirement::Value("holder".into()))];

@@ -11,7 +11,7 @@ from harness.commands import Failure
 from outages import OUTAGE_SECONDS, move, reboot
 from pair import WRITES_MIN, Pair, await_condition, keva
 
-CONFIRMATION = re.compile(r"keva (rm \S+\.mounted/\S+)")
+CONFIRMATION = re.compile(r"keva (rm \S+\.mounted/\S+ --if-rev \d+)")
 
 
 def await_confirmation_request(pair: Pair) -> list[str]:

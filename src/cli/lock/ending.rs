@@ -132,10 +132,6 @@ impl Ending<'_> {
             return Failure::failed(format!("{obstacle}; the command was not started"));
         }
         let problem = match self.admission {
-            Admission::OtherFormHeld => {
-                "is held both with and without --slots, so the command was not started; give all its holders the same \
-                 --slots"
-            }
             Admission::Hindered(_) | Admission::Awaits(_) => "was given up before the group could start",
             Admission::Pending | Admission::Given => {
                 "came too late, so the command was not started; try again, or raise --ttl"

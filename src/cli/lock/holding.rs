@@ -19,7 +19,7 @@ use crate::cli::reporting::{exit_by, report};
 use crate::cli::terminal::output::{is_attended, warn};
 use crate::client::Client;
 use crate::client::lock::{
-    Admission, LockKey, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
+    LockKey, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureOutcome, TenureStep,
 };
 use crate::client::services::Ranking;
 use crate::client::shutdown::{SURVIVAL_TIME, Shutdown};
@@ -160,7 +160,6 @@ impl<'a> Holding<'a> {
         let is_ready = has_passed_check && !is_starting;
         let command_end = match self.job.start_failure() {
             Some(_) => Some(Reason::NotStarted),
-            None if facts.admission == Admission::OtherFormHeld => Some(Reason::Error),
             None => self.job.exit().map(|exit| exit.reason()),
         };
         report(|status, now| status.follow(now, &self.tenure, facts, is_ready, command_end));

@@ -66,7 +66,7 @@ impl Renewer {
         client.report_to(Silent);
         let state = RenewerState {
             deadlines: lock.deadlines(),
-            admission: lock.admission.clone(),
+            admission: lock.admission().clone(),
             is_gone: false,
             subscriber: Box::new(|_| {}),
             release_within: None,
@@ -180,9 +180,9 @@ impl Holder for MainThread<'_> {
                 warn(&format!("cannot write the key that guards the mount, still trying: {reason}"))
             }
             Admission::Awaits(other) => {
-                warn(&format!("this host {}", describe_awaited_mount(&self.key, other.name())))
+                warn(&format!("this host {}", describe_awaited_mount(&self.key, other)))
             }
-            Admission::Pending | Admission::OtherFormHeld | Admission::Given => {}
+            Admission::Pending | Admission::Given => {}
         }
         self.shared.tell_main(|state| state.admission = admission.clone());
     }

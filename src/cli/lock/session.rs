@@ -24,7 +24,7 @@ use crate::cli::process::worker::{IdleWorker, start_log_writer};
 use crate::cli::reporting;
 use crate::cli::terminal::output::{is_attended, is_logging};
 use crate::client::Client;
-use crate::client::lock::{Admission, LockKey, Standby, WaitPhase};
+use crate::client::lock::{LockKey, Standby, WaitPhase};
 use crate::client::services::Ranking;
 
 /// The default of `--release-timeout` with `--address` or `--stop`. It can be long, because `keva` then cleans up
@@ -124,9 +124,10 @@ impl<'a> Session<'a> {
                 self.wait(&mut client)?
             };
 
-            lock.admission = Admission::Pending;
             if let Some(members) = members {
-                lock.mount_key = members.needed_mount_key();
+                if let Some(mount_key) = members.needed_mount_key() {
+                    lock.require_mount_key(mount_key);
+                }
                 reporting::report(|status, _| status.setup.has_reservation = Some(members.has_reservation()));
             }
 
@@ -199,7 +200,13 @@ impl<'a> Session<'a> {
         let ready = self.start_ready_check()?;
 
         let preference = self.ranking.and_then(|ranking| ranking.preference.as_ref());
-        let standby = Standby { key: &arguments.key, ttl: self.ttl, wait: arguments.wait, preference };
+        let standby = Standby {
+            key: &arguments.key,
+            ttl: self.ttl,
+            wait: arguments.wait,
+            preference,
+            refuses_other_form: self.workload.has_program(),
+        };
         let checks = check.into_iter().chain(&ready).collect();
         let result =
             StandbyHost { standby, addresses, checks, members: watch.as_ref(), signals }.take(client);
@@ -217,6 +224,7 @@ impl<'a> Session<'a> {
     fn wait(&self, client: &mut Client) -> Result<(Deferral<'a>, LockKey), Failure> {
         let Session { arguments, signals, .. } = *self;
         let mut lock = LockKey::new(client.host(), &arguments.key, self.ttl);
+        lock.refuses_other_form = true;
         if let Some(slots) = arguments.slots {
             lock.use_slots(slots)?;
         }

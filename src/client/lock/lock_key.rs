@@ -20,9 +20,8 @@ use crate::client::call::{Call, Client};
 use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::{BootTime, Host};
 use crate::client::keys::Written;
-use crate::client::lock::admission::Admission;
 use crate::client::lock::margin::ElectionMargin;
-use crate::client::lock::mount_key::MountKey;
+use crate::client::lock::mount_key::{Admission, MountKey};
 use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
@@ -51,10 +50,11 @@ pub struct LockKey {
     /// Whether the holder can stop instantly, as when it has only a floating IP address and runs no command. It then
     /// needs no time for a graceful stop, and tries to renew the lock until the last deadline, `kill_at`.
     pub stops_at_once: bool,
-    /// Whether the holder may start its command. [`LockKey::keep_while_needed`] asks the cluster while that is open.
-    pub admission: Admission,
+    /// Whether taking the lock fails if another client holds it in its other form, with or without slots.
+    pub(crate) refuses_other_form: bool,
     /// The key that the holder writes before it mounts an unfenced disk, and deletes with the lock.
-    pub mount_key: Option<MountKey>,
+    mount_key: Option<MountKey>,
+    admission: Admission,
     pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
@@ -110,6 +110,7 @@ impl LockKey {
             slots: None,
             ttl,
             stops_at_once: false,
+            refuses_other_form: false,
             admission: Admission::Given,
             mount_key: None,
             renewal_interval: ttl / 6,
@@ -129,6 +130,17 @@ impl LockKey {
         self.key = format!("{name}/{}", self.value);
         self.slots = Some(slots);
         Ok(())
+    }
+
+    /// Makes the holder's start depend on its mount key, which [`LockKey::keep_while_needed`] then tries to write.
+    pub fn require_mount_key(&mut self, mount_key: MountKey) {
+        self.mount_key = Some(mount_key);
+        self.admission = Admission::Pending;
+    }
+
+    #[must_use]
+    pub fn admission(&self) -> &Admission {
+        &self.admission
     }
 
     #[must_use]
@@ -152,9 +164,7 @@ impl LockKey {
             if margin.ttl_needed(std::mem::take(&mut self.slowest_renewal)).is_some() {
                 holder.on_slow_renewal(margin);
             }
-            if self.admission.is_open() {
-                self.advance_admission(client, holder);
-            }
+            self.advance_admission(client, holder);
             if let Some(timeout) = holder.pause(client.host().time_left(due_at.min(look_at))) {
                 return Ok(Some(timeout));
             }
@@ -184,11 +194,16 @@ impl LockKey {
         }
     }
 
-    /// Asks for the admission. That may delay a renewal: nothing runs yet, and a slow link needs the time.
+    /// Tries to write the mount key, unless that is done. It may delay a renewal, for which a group's TTL has room.
     fn advance_admission(&mut self, client: &mut Client, holder: &mut dyn Holder) {
+        let Some(mount_key) = &self.mount_key else { return };
+        if self.admission == Admission::Given {
+            return;
+        }
         let deadline = self.deadlines().give_up_at.min(client.host().now() + self.ttl / 3);
-        let admission = self.ask_for_admission(&mut client.call().in_same_cluster().before(deadline));
-        if admission != self.admission {
+        if let Some(admission) = mount_key.take(&mut client.call().in_same_cluster().before(deadline), self)
+            && admission != self.admission
+        {
             holder.on_admission(&admission);
             self.admission = admission;
         }

@@ -4,7 +4,8 @@
 //! | file | what it decides |
 //! |---|---|
 //! | `lock_key`, `waiting`, `renewal` | how a lock is taken, kept and released |
-//! | `admission`, `mount_key` | whether a new holder may start, and when an unfenced mount is free |
+//! | `other_form` | whether it is held both with and without slots |
+//! | `mount_key` | when an unfenced mount is free for the next holder |
 //! | `tenure` | in which order a command stops, its addresses go, and the lock is released |
 //! | `health` | when a check is due, and when the service is sick |
 //! | `margin` | whether its time to live outlasts an election on slow disks |
@@ -15,7 +16,6 @@
 //! | `stop` | when the stop command runs, and which run allows the release |
 
 mod addresses;
-mod admission;
 mod health;
 mod held_key;
 mod job_keys;
@@ -23,6 +23,7 @@ mod job_run;
 mod lock_key;
 mod margin;
 mod mount_key;
+mod other_form;
 mod preference;
 mod renewal;
 mod standby;
@@ -34,7 +35,6 @@ mod tenure_tests;
 mod waiting;
 
 pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
-pub use self::admission::Admission;
 pub use self::health::{CheckOutcome, Health};
 pub use self::held_key::HeldKey;
 pub use self::job_keys::{JOB_LEASE_TTL, JobLease, JobPlan};
@@ -42,7 +42,7 @@ pub use self::job_run::{JobEnd, JobRun, JobStart};
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
 pub use self::margin::ElectionMargin;
-pub use self::mount_key::MountKey;
+pub use self::mount_key::{Admission, MountKey};
 pub use self::preference::Preference;
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
 pub use self::stop::{StopSchedule, StopStep};

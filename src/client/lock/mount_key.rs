@@ -5,7 +5,7 @@
 //!
 //! | when | what happens to the key |
 //! |---|---|
-//! | before the mount | The holder writes it, on condition of its lock. It has no time to live |
+//! | before the mount | The holder writes it, on condition of its lock |
 //! | after a verified unmount | It is deleted in one transaction with the lock |
 //! | after a lost lock, a kill or a reboot | The standby deletes it, when it has verified the unmount |
 //! | when its host is off | The operator deletes it |
@@ -13,17 +13,36 @@
 //! Each host has its own key, so a late deletion never frees the mount of the next holder. Only a holder writes one,
 //! so none can appear after the next holder has listed them.
 
+use std::time::Duration;
+
 use crate::client::call::Call;
 use crate::client::error::{Error, if_condition_met};
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
-use crate::client::lock::admission::Admission;
 use crate::client::lock::lock_key::LockKey;
 use crate::client::transaction::{Operation, transaction};
-use crate::services::mount_folder;
+use crate::limits::TTL_MS_MAX;
+use crate::services::AwaitedMount;
+use crate::util::holder_name::mount_folder;
 
 /// How many mount keys a holder lists. One may be its own, and one other is enough to wait.
 const LISTED_KEYS_MAX: usize = 2;
+
+/// The longest time to live. The key is not meant to expire. With a TTL, it counts as a lock, so that commands such as
+/// `push --delete` and `undo` leave it alone.
+const MOUNT_KEY_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
+
+/// Whether the holder of a lock may start its group.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Admission {
+    /// The cluster has not answered yet.
+    Pending,
+    /// The cluster has refused a request for this reason. The holder keeps trying.
+    Hindered(String),
+    /// Another host has not let go of the group's mounts.
+    Awaits(AwaitedMount),
+    Given,
+}
 
 /// The mount key of one host.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,28 +64,34 @@ impl MountKey {
         format!("{}{}", self.folder, self.name)
     }
 
-    pub(crate) fn name(&self) -> &str {
-        &self.name
+    /// Writes the key for the holder of `lock`, unless another host has one. `None` if the cluster has not answered, or
+    /// the lock is lost.
+    pub(super) fn take(&self, call: &mut Call<'_>, lock: &LockKey) -> Option<Admission> {
+        match self.write_if_free(call, lock) {
+            Ok(admission) => admission,
+            Err(error) if error.is_unanswered() => None,
+            Err(error) => Some(Admission::Hindered(error.reason)),
+        }
     }
 
-    /// Writes the key for the holder of `lock`, unless another host has one.
-    pub(super) fn take(&self, call: &mut Call<'_>, lock: &LockKey) -> Result<Admission, Error> {
+    fn write_if_free(&self, call: &mut Call<'_>, lock: &LockKey) -> Result<Option<Admission>, Error> {
         for listed in call.first_page(Listing::limited(&self.folder, LISTED_KEYS_MAX))? {
             let name = listed.key.strip_prefix(&self.folder).unwrap_or_default();
             if name != self.name {
-                return Ok(Admission::Awaits(MountKey {
-                    folder: self.folder.clone(),
-                    name: name.to_owned(),
-                }));
+                let other = AwaitedMount { name: name.to_owned(), revision: listed.revision };
+                return Ok(Some(Admission::Awaits(other)));
             }
         }
 
         // A key from an earlier tenure is written again, so that a delayed `let_go` finds another revision.
-        let put = Operation::put(&self.key(), lock.value.as_bytes(), None, None);
-        match if_condition_met(call.apply(transaction(vec![lock.held_condition()], &[&put])))? {
-            Some(_) => Ok(Admission::Given),
-            None => Ok(Admission::Pending),
+        let put = Operation::put(&self.key(), lock.value.as_bytes(), None, Some(MOUNT_KEY_TTL));
+        if if_condition_met(call.apply(transaction(vec![lock.held_condition()], &[&put])))?.is_none() {
+            return Ok(None);
         }
+        // Until a key with a time to live is renewed, the leader logs the time each minute. That does little harm, so a
+        // failure is ignored.
+        let _ = call.renew(&self.key(), MOUNT_KEY_TTL, None);
+        Ok(Some(Admission::Given))
     }
 
     /// Deletes the key, and returns whether it existed. The caller has verified the unmount, and does not hold the lock.

@@ -60,6 +60,8 @@ pub struct Standby<'a> {
     /// The time limit of the wait, if there is one.
     pub wait: Option<Duration>,
     pub preference: Option<&'a Preference>,
+    /// Whether the wait fails if another client holds the lock with slots.
+    pub refuses_other_form: bool,
 }
 
 /// How one stay in the lock's queue has ended.
@@ -106,6 +108,7 @@ impl Standby<'_> {
         candidate.on_event(StandbyEvent::Joins { has_claim });
         let host = Arc::clone(&client.host);
         let mut lock = LockKey::new(&*host, self.key, self.ttl);
+        lock.refuses_other_form = self.refuses_other_form;
         let mut claim_delay = self.preference.and_then(Preference::claim_delay);
         if has_claim && let Some(preference) = self.preference {
             lock.value = preference.new_claim(&*host);

@@ -29,8 +29,8 @@ use std::time::Duration;
 
 use crate::client::host::BootTime;
 use crate::client::lock::addresses::Obstacle;
-use crate::client::lock::admission::Admission;
 use crate::client::lock::lock_key::{Deadlines, RELEASE_TIMEOUT};
+use crate::client::lock::mount_key::Admission;
 use crate::client::lock::stop::{StopSchedule, StopStep};
 use crate::client::shutdown::{CommandStage, Shutdown};
 
@@ -111,7 +111,7 @@ impl TenureFacts {
 pub enum TenureEnd {
     /// The command has ended, by itself or after a signal.
     Exited,
-    /// The command cannot be started, was not admitted, or the lock was too close to expiring to start it safely.
+    /// The command cannot be started, or the lock was too close to expiring to start it safely.
     NotStarted,
     /// `keva` received a signal while it ran no command.
     Signal,
@@ -268,7 +268,6 @@ impl Tenure {
         let was_start_due = self.options.has_command && self.stage == TenureStage::Serving;
         match facts.command {
             None if was_start_due => Some(TenureEnd::NotStarted),
-            None if facts.admission == Admission::OtherFormHeld => Some(TenureEnd::NotStarted),
             Some(command) if command.is_over() => Some(TenureEnd::Exited),
             None if self.options.has_command && !facts.is_safe(now) => Some(TenureEnd::NotStarted),
             _ if !facts.is_safe(now) => Some(TenureEnd::Lost),

@@ -80,6 +80,11 @@ impl LockKey {
             let was_granted = self.wait_for_grant(call, deadline, report)?;
             let mut is_held = was_granted;
             let switches = call.client.cluster_switches();
+            if was_granted && self.refuses_other_form {
+                // This comes before the confirmations, which make up for the time that it takes.
+                let looked = self.refuse_other_form(call).map(|()| true);
+                self.release_if_failed(call, looked)?;
+            }
             for _ in 0..CONFIRMATIONS_MAX {
                 if is_held && call.is_grant_late(self.since, self.renewal_interval) {
                     let renewed = self.renew(call);

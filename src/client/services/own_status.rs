@@ -119,10 +119,10 @@ impl OwnStatus {
         self.setup.awaited_mount = None;
         if let Some(end) = tenure.end() {
             self.end(now, end.reason(command_end));
-        } else if let Admission::Awaits(mount_key) = &facts.admission {
+        } else if let Admission::Awaits(other) = &facts.admission {
             // The wait is no part of a run, or a start that fails after it would look like a long run.
             self.run = None;
-            self.setup.awaited_mount = Some(mount_key.name().to_owned());
+            self.setup.awaited_mount = Some(other.clone());
             self.set(now, ReportedState::Waiting);
         } else if facts.command.is_some_and(|command| command.is_ending()) {
             self.set(now, ReportedState::Stopping);

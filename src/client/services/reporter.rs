@@ -34,8 +34,6 @@ pub struct Reporter {
     /// confirmed.
     written: Option<OwnStatus>,
     has_written: bool,
-    /// Whether the last write has said that this process knows only one node. The client can learn of more.
-    has_written_only_node: bool,
     recorded_ends: u64,
     /// The revision that the record had when this process last renewed its time to live.
     renewed_revision: Option<u64>,
@@ -76,9 +74,7 @@ pub(crate) fn reported_name(host: &dyn Host) -> String {
 /// Describes `node`, which has just answered, if the client knows no other.
 fn only_node(call: &Call<'_>, node: &str) -> Option<OnlyNode> {
     let endpoint = call.client.nodes.only_endpoint()?;
-    let own_name = call.host().name();
-    let is_local =
-        endpoint.is_local() || is_same_host(endpoint.host(), &own_name) || is_same_host(node, &own_name);
+    let is_local = endpoint.is_local() || is_same_host(endpoint.host(), &call.host().name());
     Some(OnlyNode { checksum: crc32c::crc32c(node.as_bytes()), is_local })
 }
 
@@ -92,7 +88,6 @@ impl Reporter {
             host: name,
             written: None,
             has_written: false,
-            has_written_only_node: false,
             recorded_ends: 0,
             renewed_revision: None,
         }
@@ -108,9 +103,11 @@ impl Reporter {
             return Ok(idle);
         }
 
-        let is_intact = keys.record.is_some() && keys.has_report == status.reported_state().is_some();
-        let is_unchanged =
-            self.written.as_ref() == Some(&status) && self.has_written_only_node == keys.only_node.is_some();
+        // The client can learn of more nodes. Behind a proxy, the name of its only node changes all the time.
+        let has_record =
+            keys.record.as_ref().is_some_and(|record| record.only_node.is_some() == keys.only_node.is_some());
+        let is_intact = has_record && keys.has_report == status.reported_state().is_some();
+        let is_unchanged = self.written.as_ref() == Some(&status);
         if is_intact && is_unchanged {
             self.renew(call, &keys)?;
             return Ok(idle);
@@ -122,7 +119,6 @@ impl Reporter {
         self.written = None;
         if if_condition_met(call.apply(transaction(conditions, &Vec::from_iter(&operations))))?.is_some() {
             self.has_written = true;
-            self.has_written_only_node = keys.only_node.is_some();
             self.recorded_ends = status.end_count();
             self.written = Some(status);
         }

@@ -70,7 +70,7 @@ fn a_service_is_followed_through_a_move_and_an_outage() {
     console.sees("worker lock ok no alpha active");
     let _standby = start_worker(&cluster, "beta");
     console.sees("beta ready");
-    console.sees("knows only one node: check --endpoint; unproved until: keva service move worker beta");
+    console.sees("knows only one node; unproved; to prove it, run keva service move worker beta");
     console.has_header("good", "1 service ok");
     for (command, standby) in [("drain", "beta ready drained"), ("undrain", "beta ready")] {
         let arguments = [command, "beta", "--endpoint", &url(&cluster, 0)];

@@ -17,12 +17,12 @@ impl Host {
 }
 
 #[test]
-fn the_mount_key_is_permanent_and_goes_with_the_lock() {
+fn the_mount_key_outlasts_commands_that_clear_its_folder_and_goes_with_the_lock() {
     let Some(host) = Host::new() else { return };
     let lock = host.start_active("");
-    host.run("keva keys seat.mounted/ --json >listing");
-    let listing: serde_json::Value = serde_json::from_str(&host.text("listing")).expect("JSON");
-    assert!(listing["keys"][0]["key"].is_string() && listing["keys"][0]["ttl"].is_null(), "{listing}");
+    host.run("mkdir files; echo a >files/a; keva push files seat.mounted/ --delete; keva rm seat.mounted/a");
+    host.run("! keva rm --prefix seat.mounted/");
+    assert_eq!(host.mount_keys().lines().count(), 1);
 
     lock.send(Signal::TERM);
     host.assert_released(lock, 0);
@@ -41,6 +41,7 @@ fn a_holder_waits_for_another_hosts_mount_until_the_command_in_the_message_has_r
     assert!(problems.contains("no host is active"), "{problems}");
     let command = problems.lines().find_map(|line| line.split_once("with: ")).expect("a command").1;
     assert!(host.text("log").contains(command), "{}", host.text("log"));
+    host.run(&format!("! {command}0"));
     host.run(command);
     host.await_state("active");
     host.assert_events(&WHOLE_RUN[..2]);
@@ -91,6 +92,27 @@ fn a_standby_is_sick_while_a_member_is_active() {
     wait_until("the problem", || host.problems().contains("is active there without the lock"));
     host.run("keva rm seat; echo inactive >app.service.state");
     host.await_state("active");
+}
+
+#[test]
+fn a_standby_keeps_a_mount_key_that_returns_while_a_member_is_active() {
+    let Some(host) = Host::new() else { return };
+    let lock = host.start_active("");
+    let key = host.mount_keys();
+    lock.send(Signal::TERM);
+    host.assert_released(lock, 0);
+
+    // Even a host that needs no key deletes the one from an earlier installation.
+    host.run("keva put seat other");
+    let _standby = host.start(&format!("{LOCK} --unfenced $PWD/data"));
+    host.await_state("ready");
+    host.run("echo active >app.service.state");
+    host.await_state("sick");
+    host.run(&format!("keva put {} restored; : >looks", key.trim()));
+    host.await_text("looks", "look\nlook\n");
+    assert_eq!(host.mount_keys(), key);
+    host.run("echo inactive >app.service.state");
+    wait_until("the key is gone", || host.mount_keys().is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@
 #   busy         while it exists, the first answer after each stop still shows its job
 #   source       the arguments of mount, with the source last
 #   silent       while it exists, no request gets an answer, and each adds a line to the file "unanswered"
+#   looks        a line for each time that a standby asks whether a unit is active
 #   events       a line for each start, stop and kill that has had an effect
 set -euo pipefail
 
@@ -45,7 +46,10 @@ stop() {
 
 case $* in
 show*) show ;;
-'is-active --quiet'*) grep -qx active ./*.state ;;
+'is-active --quiet'*)
+    echo look >>looks
+    grep -qx active ./*.state
+    ;;
 is-active*) cat ./*.state ;;
 start*) start ;;
 # As in a shutdown, a stop without this option waits for ever.

@@ -135,10 +135,12 @@ impl Members {
     }
 
     /// Deletes this host's mount key, and returns whether that is done. Each round does so, because a restore can bring
-    /// the key back.
+    /// the key back. A host that needs no key may have one from an earlier installation.
     fn let_go(&self, client: &mut Client, shared: &Shared<IsIdle>) -> bool {
-        let Some(mount_key) = self.needed_mount_key() else { return true };
-        let result = mount_key.let_go(&mut client.call().unless(&|| shared.is_dismissed()));
+        if self.mounts.is_empty() {
+            return true;
+        }
+        let result = self.mount_key.let_go(&mut client.call().unless(&|| shared.is_dismissed()));
         if result == Ok(true) {
             warn("this host has unmounted the group's disks, so another host may mount them now");
         }

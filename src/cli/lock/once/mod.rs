@@ -153,7 +153,8 @@ impl Once {
         plan.period = Some(name.clone());
         // With and without its last slash, the key names the same folder.
         let folder = self.key.strip_suffix('/').unwrap_or(&self.key);
-        report(|status, _| status.checksum = Some(short_checksum([folder.as_bytes()])));
+        let seconds = period.length().as_secs().to_be_bytes();
+        report(|status, _| status.checksum = Some(short_checksum([folder.as_bytes(), &seconds])));
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
         look_before(&mut client.call(), Listing::limited(&plan.period_key(), 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;

@@ -42,9 +42,6 @@ const EVENTS: &[Event] = &[
     ("the renewals fail", World::is_renewing, |world| world.facts.renewer = RenewerStage::Failed),
     ("the key is gone", World::is_renewing, |world| world.facts.renewer = RenewerStage::Ended),
     ("the start is admitted", World::awaits_admission, |world| world.facts.admission = Admission::Given),
-    ("the other form is held", World::awaits_admission, |world| {
-        world.facts.admission = Admission::OtherFormHeld
-    }),
     ("SIGTERM", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Terminate)),
     ("SIGINT", |world| world.signal.is_none(), |world| world.signal = Some(ExitSignal::Interrupt)),
     ("the check fails", |world| !world.facts.is_sick, |world| world.facts.is_sick = true),

@@ -107,8 +107,7 @@ impl World {
     pub(super) fn check_wait(&self) -> Checked {
         let wakes_while_safe = self.is_safe() && self.wake_at <= self.facts.deadlines.give_up_at;
         if self.facts.command.is_none() && matches!(self.past.progress, Progress::Granted | Progress::Added) {
-            let is_refused = self.facts.admission == Admission::OtherFormHeld;
-            let must_end = self.must_give_way() || self.signal.is_some() || is_refused;
+            let must_end = self.must_give_way() || self.signal.is_some();
             return require(wakes_while_safe && !must_end, "a holder without a command gives up at once");
         }
         if !self.has_processes() {

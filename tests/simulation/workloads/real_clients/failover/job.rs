@@ -74,8 +74,13 @@ impl Job {
             return if self.wait_for_lock(host, client, &mut lock) { Some(lock) } else { None };
         }
 
-        let standby =
-            Standby { key: KEY, ttl: self.ttl, wait: None, preference: process.preference.as_ref() };
+        let standby = Standby {
+            key: KEY,
+            ttl: self.ttl,
+            wait: None,
+            preference: process.preference.as_ref(),
+            refuses_other_form: false,
+        };
         match standby.take(client, process) {
             Ok(WaitEnd::Granted(lock)) => Some(*lock),
             Ok(WaitEnd::Exiting) => None,

@@ -120,7 +120,8 @@ struct Waiter<'a> {
 impl Waiter<'_> {
     fn take(&self, client: &mut Client, preference: Option<&Preference>) -> Result<LockKey, Error> {
         if preference.is_some() {
-            let end = Standby { key: KEY, ttl: TTL, wait: None, preference }.take(client, self)?;
+            let end = Standby { key: KEY, ttl: TTL, wait: None, preference, refuses_other_form: true }
+                .take(client, self)?;
             let WaitEnd::Granted(lock) = end else { panic!("a wait without a limit has ended: {end:?}") };
             return Ok(*lock);
         }
@@ -163,8 +164,7 @@ fn hold(
     wrapper.lock().defers_signal = true;
     wrapper.lock().lock_value = Some(lock.value.clone());
     if setup.has_mount {
-        lock.admission = Admission::Pending;
-        lock.mount_key = Some(mount_key(&host.name()));
+        lock.require_mount_key(mount_key(&host.name()));
     }
     let mut holding = Holding::new(host, wrapper, &lock, setup, ranking, client);
     holding.on_renewed(lock.deadlines());
@@ -222,7 +222,7 @@ impl<'a> Holding<'a> {
         let facts = TenureFacts {
             deadlines: lock.deadlines(),
             renewer: RenewerStage::Renewing,
-            admission: lock.admission.clone(),
+            admission: lock.admission().clone(),
             are_addresses_settled: true,
             obstacle: None,
             is_sick: false,
