@@ -201,7 +201,8 @@ impl LockKey {
             return;
         }
         let deadline = self.deadlines().give_up_at.min(client.host().now() + self.ttl / 3);
-        if let Some(admission) = mount_key.take(&mut client.call().in_same_cluster().before(deadline), self)
+        if let Some(admission) =
+            mount_key.take(&mut client.call().in_same_cluster().before(deadline), &self.value)
             && admission != self.admission
         {
             holder.on_admission(&admission);

@@ -15,11 +15,12 @@
 
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::client::call::Call;
 use crate::client::error::{Error, if_condition_met};
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
-use crate::client::lock::lock_key::LockKey;
 use crate::client::transaction::{Operation, transaction};
 use crate::limits::TTL_MS_MAX;
 use crate::services::AwaitedMount;
@@ -47,7 +48,8 @@ pub enum Admission {
 /// The mount key of one host.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MountKey {
-    folder: String,
+    /// The key of the lock.
+    lock: String,
     /// The last part of the key: `HOST:MACHINE`.
     name: String,
 }
@@ -56,27 +58,28 @@ impl MountKey {
     /// `machine_id` tells apart two hosts with one name. It must outlast a reboot.
     #[must_use]
     pub fn new(lock: &str, host: &str, machine_id: &[u8]) -> MountKey {
-        MountKey { folder: mount_folder(lock), name: format!("{host}:{:08x}", crc32c::crc32c(machine_id)) }
+        MountKey { lock: lock.to_owned(), name: format!("{host}:{:08x}", crc32c::crc32c(machine_id)) }
     }
 
     #[must_use]
     pub fn key(&self) -> String {
-        format!("{}{}", self.folder, self.name)
+        mount_folder(&self.lock) + &self.name
     }
 
-    /// Writes the key for the holder of `lock`, unless another host has one. `None` if the cluster has not answered, or
+    /// Writes the key for the holder with this lock value, unless another host has one. `None` if the cluster has not answered, or
     /// the lock is lost.
-    pub(super) fn take(&self, call: &mut Call<'_>, lock: &LockKey) -> Option<Admission> {
-        match self.write_if_free(call, lock) {
+    pub(super) fn take(&self, call: &mut Call<'_>, lock_value: &str) -> Option<Admission> {
+        match self.write_if_free(call, lock_value) {
             Ok(admission) => admission,
             Err(error) if error.is_unanswered() => None,
             Err(error) => Some(Admission::Hindered(error.reason)),
         }
     }
 
-    fn write_if_free(&self, call: &mut Call<'_>, lock: &LockKey) -> Result<Option<Admission>, Error> {
-        for listed in call.first_page(Listing::limited(&self.folder, LISTED_KEYS_MAX))? {
-            let name = listed.key.strip_prefix(&self.folder).unwrap_or_default();
+    fn write_if_free(&self, call: &mut Call<'_>, lock_value: &str) -> Result<Option<Admission>, Error> {
+        let folder = mount_folder(&self.lock);
+        for listed in call.first_page(Listing::limited(&folder, LISTED_KEYS_MAX))? {
+            let name = listed.key.strip_prefix(&folder).unwrap_or_default();
             if name != self.name {
                 let other = AwaitedMount { name: name.to_owned(), revision: listed.revision };
                 return Ok(Some(Admission::Awaits(other)));
@@ -84,8 +87,9 @@ impl MountKey {
         }
 
         // A key from an earlier tenure is written again, so that a delayed `let_go` finds another revision.
-        let put = Operation::put(&self.key(), lock.value.as_bytes(), None, Some(MOUNT_KEY_TTL));
-        if if_condition_met(call.apply(transaction(vec![lock.held_condition()], &[&put])))?.is_none() {
+        let is_held = json!({"key": self.lock, "value": lock_value});
+        let put = Operation::put(&self.key(), lock_value.as_bytes(), None, Some(MOUNT_KEY_TTL));
+        if if_condition_met(call.apply(transaction(vec![is_held], &[&put])))?.is_none() {
             return Ok(None);
         }
         // Until a key with a time to live is renewed, the leader logs the time each minute. That does little harm, so a

@@ -107,6 +107,18 @@ pub(crate) fn is_disk_busy(disk: &Path) -> bool {
     matches!(open(disk, flags, Mode::empty()), Err(Errno::BUSY))
 }
 
+/// The kernel's entry for the whole disk of a block device or a partition. `None` if the kernel has no such device.
+pub(crate) fn disk_of_device(device: &Path) -> Option<PathBuf> {
+    let entry = Path::new("/sys/class/block").join(device.file_name()?);
+    let disk = if entry.join("partition").exists() { entry.join("..") } else { entry };
+    disk.canonicalize().ok()
+}
+
+/// The version of the kernel's DRBD. It is empty unless that is loaded.
+pub(crate) fn drbd_version() -> String {
+    fs::read_to_string("/sys/module/drbd/version").unwrap_or_default()
+}
+
 /// The processes that have a directory, an open file or a mapped file in a mount. It is empty if nothing is mounted there.
 pub(crate) fn users_of(mount_point: &Path) -> Vec<NamedProcess> {
     let own_mounts = read_mounts("self").unwrap_or_default();

@@ -17,6 +17,14 @@ pub(crate) fn is_disk_busy(_disk: &Path) -> bool {
     false
 }
 
+pub(crate) fn disk_of_device(_device: &Path) -> Option<PathBuf> {
+    None
+}
+
+pub(crate) fn drbd_version() -> String {
+    String::new()
+}
+
 pub(crate) fn users_of(_mount_point: &Path) -> Vec<NamedProcess> {
     Vec::new()
 }

@@ -5,7 +5,8 @@
 //! without a daemon is never `running`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+
+use rustix::process::{Pid, test_kill_process};
 
 use crate::cli::systemd::unit::Unit;
 use crate::os::control_groups::is_populated;
@@ -17,8 +18,8 @@ pub(super) struct Daemons(BTreeMap<String, Daemon>);
 /// Where the kernel shows a daemon.
 struct Daemon {
     control_group: String,
-    /// The ID of the main process. It is `0` if systemd does not know that process.
-    main_process: String,
+    /// `None` if systemd does not know the main process.
+    main_process: Option<Pid>,
 }
 
 impl Daemons {
@@ -30,7 +31,7 @@ impl Daemons {
         {
             let daemon = Daemon {
                 control_group: unit.text("ControlGroup").to_owned(),
-                main_process: unit.text("MainPID").to_owned(),
+                main_process: unit.text("MainPID").parse().ok().and_then(Pid::from_raw),
             };
             self.0.insert(unit.name().to_owned(), daemon);
         }
@@ -49,9 +50,9 @@ impl Daemons {
 
 impl Daemon {
     fn seems_to_run(&self) -> bool {
-        if self.main_process == "0" {
-            return is_populated(&self.control_group);
+        match self.main_process {
+            Some(pid) => test_kill_process(pid).is_ok(),
+            None => is_populated(&self.control_group),
         }
-        Path::new("/proc").join(&self.main_process).exists()
     }
 }

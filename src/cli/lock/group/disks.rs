@@ -4,11 +4,11 @@
 //! Only the storage can refuse them. The unit `keva-scsi@.service` arranges that, and this program knows only its name.
 //! For all other mounts, see `client/lock/mount_key.rs`.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::cli::lock::group::rules::{GroupFacts, Member};
 use crate::cli::systemd::unit_file::last_value;
+use crate::os::mounts::{disk_of_device, drbd_version};
 
 /// The name of the unit that reserves the disk of a mount, without its instance.
 const RESERVER_PREFIX: &str = "keva-scsi@";
@@ -98,16 +98,13 @@ fn device_of(source: &Path) -> Option<PathBuf> {
 /// A path that is equal for all names and partitions of one disk, as far as the kernel knows that disk.
 fn whole_disk(source: &Path) -> PathBuf {
     let Some(device) = device_of(source) else { return source.to_owned() };
-    let entry = Path::new("/sys/class/block").join(device.file_name().unwrap_or_default());
-    let disk = if entry.join("partition").exists() { entry.join("..") } else { entry };
-    disk.canonicalize().unwrap_or(device)
+    disk_of_device(&device).unwrap_or(device)
 }
 
 /// Whether a source is a device of DRBD 8. That version lets a stale copy become the primary.
 pub(super) fn is_drbd_8(source: &Path) -> bool {
     let device = device_of(source).unwrap_or(source.to_owned());
-    let version = fs::read_to_string("/sys/module/drbd/version").unwrap_or_default();
-    device.to_string_lossy().starts_with("/dev/drbd") && version.starts_with("8.")
+    device.to_string_lossy().starts_with("/dev/drbd") && drbd_version().starts_with("8.")
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use crate::cli::failure::Failure;
-use crate::cli::lock::group::Group;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
 use crate::cli::lock::group::disks::{awaited_mount_points, is_drbd_8};
 use crate::cli::lock::group::hazards::find_hazards;
@@ -16,6 +15,15 @@ use crate::cli::systemd::unit::kind_of;
 use crate::cli::systemd::unit_path;
 use crate::cli::terminal::output::warn;
 use crate::util::shell::shell_word;
+
+/// What the command line says about a group.
+pub(super) struct GroupSpec {
+    pub(super) service: String,
+    /// The units, in the order in which they start.
+    pub(super) units: Vec<String>,
+    /// The mount points of `--unfenced`.
+    pub(super) unfenced: Vec<PathBuf>,
+}
 
 /// What the installation of a group must do, and tell the user.
 #[derive(Default, Debug)]
@@ -60,7 +68,7 @@ fn guard_text(service: &str, member: &Member) -> String {
 
 /// The check before an installation. It fails with the first refusal.
 pub(super) fn inspect(
-    group: &Group,
+    group: &GroupSpec,
     has_check: bool,
     systemctl: Systemctl<'_>,
 ) -> Result<Inspection, Failure> {
@@ -109,7 +117,7 @@ fn describe_unfenced(mount_point: &Path) -> String {
 
 /// The check at each start of `keva lock`. Most refusals are only warnings here: an upgrade of a package can cause
 /// one on all hosts, and must not keep the service down.
-pub(super) fn check_installed(group: &Group, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
+pub(super) fn check_installed(group: &GroupSpec, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
     let facts = read_facts(group, systemctl)?;
     facts.check_runnable().map_err(Failure::usage)?;
     if let Err(refusal) = facts.check_installable() {
@@ -118,7 +126,7 @@ pub(super) fn check_installed(group: &Group, systemctl: Systemctl<'_>) -> Result
     Ok(facts)
 }
 
-fn read_facts(group: &Group, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
+fn read_facts(group: &GroupSpec, systemctl: Systemctl<'_>) -> Result<GroupFacts, Failure> {
     let mut members = Vec::new();
     for name in &group.units {
         let unit = systemctl.show(name)?;

@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group::command::COMMAND_NAME;
 use crate::cli::lock::group::directory::{GroupDirectory, Marker};
-use crate::cli::lock::group::inspection::Inspection;
+use crate::cli::lock::group::inspection::{GroupSpec, Inspection};
 use crate::cli::lock::group::standby::Members;
 use crate::cli::process::signals::Signals;
 use crate::cli::systemd::systemctl::Systemctl;
@@ -46,20 +46,15 @@ use crate::client::Client;
 use crate::os::processes::running_image;
 
 /// The units of a service, in the order in which they start.
-pub(in crate::cli) struct Group {
-    service: String,
-    units: Vec<String>,
-    /// The mount points of `--unfenced`.
-    unfenced: Vec<PathBuf>,
-}
+pub(in crate::cli) struct Group(GroupSpec);
 
 impl Group {
     pub(in crate::cli) fn new(service: &str, units: &[String]) -> Group {
-        Group { service: service.to_owned(), units: units.to_vec(), unfenced: Vec::new() }
+        Group(GroupSpec { service: service.to_owned(), units: units.to_vec(), unfenced: Vec::new() })
     }
 
     pub(super) fn with_unfenced(self, mount_points: &[PathBuf]) -> Group {
-        Group { unfenced: mount_points.to_vec(), ..self }
+        Group(GroupSpec { unfenced: mount_points.to_vec(), ..self.0 })
     }
 
     /// Checks that the units can form a group, and tells what their installation needs. It changes nothing.
@@ -68,7 +63,7 @@ impl Group {
         has_check: bool,
         systemctl: Systemctl<'_>,
     ) -> Result<Inspection, Failure> {
-        inspection::inspect(self, has_check, systemctl)
+        inspection::inspect(&self.0, has_check, systemctl)
     }
 
     /// The arguments with which the program `keva` is the stop command.
@@ -77,8 +72,8 @@ impl Group {
     }
 
     fn arguments(&self, action: &str) -> Vec<String> {
-        let mut arguments = [COMMAND_NAME, action, &self.service].map(String::from).to_vec();
-        arguments.extend_from_slice(&self.units);
+        let mut arguments = [COMMAND_NAME, action, &self.0.service].map(String::from).to_vec();
+        arguments.extend_from_slice(&self.0.units);
         arguments
     }
 
@@ -106,8 +101,8 @@ impl Group {
         client: &Client,
         signals: &Signals,
     ) -> Result<(File, Members), Failure> {
-        let facts = inspection::check_installed(self, Systemctl::new(signals))?;
-        let directory = GroupDirectory::of(&self.service);
+        let facts = inspection::check_installed(&self.0, Systemctl::new(signals))?;
+        let directory = GroupDirectory::of(&self.0.service);
         let reservation = directory.reserve()?;
         // The stop command verifies nothing while a runner lives.
         if directory.exclude_runner()?.is_none() {
@@ -115,14 +110,14 @@ impl Group {
             drop(directory.lock_as_runner()?);
         }
         // Unlike a run of the stop command, this call gives a service that still runs all the time that it needs.
-        stop::clean_up(&directory, &self.units, signals)?;
-        returned_containers::stop_containers(&self.units, Systemctl::new(signals))?;
-        Ok((reservation, Members::new(&self.units, facts.mounts(), lock, client)))
+        stop::clean_up(&directory, &self.0.units, signals)?;
+        returned_containers::stop_containers(&self.0.units, Systemctl::new(signals))?;
+        Ok((reservation, Members::new(&self.0.units, facts.mounts(), lock, client)))
     }
 
     /// Whether the runner has yet to finish the start of the last unit.
     pub(super) fn is_starting(&self) -> bool {
-        !GroupDirectory::of(&self.service).has(Marker::Started)
+        !GroupDirectory::of(&self.0.service).has(Marker::Started)
     }
 }
 
