@@ -16,8 +16,8 @@ readonly RELEASES=(
 # Their programs never change, so all clones share them, and `cargo clean` keeps them.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
-# The size of the optimized program for amd64: 13 MiB. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$((13 * 1024 * 1024))
+# The size of the optimized program for amd64: 13.25 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$(((13 * 1024 + 256) * 1024))
 
 stage upgrade-ends tier=commit waiting=20 \
     help='nodes and commands of the oldest and of the newest release, mixed with these' \

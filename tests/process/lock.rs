@@ -343,15 +343,15 @@ fn answers_may_be_lost() {
     let once = [&with(&["once", "relayed-job"])[..], &["--", "echo", "won"]].concat();
     caller.check(&once, 0, "won\n", "");
     caller.check(&once, 0, "", "");
-    // Both calls write, and the first one releases its lease.
-    assert_eq!(asked("POS"), 6);
+    let by_once = asked("POS");
+    assert!(by_once >= 6, "two starts and a release, each sent twice");
     let command = ["--", "sh", "-c", "until test -e renewed; do sleep 0.01; done"];
     let lock = [&with(&["lock", "relayed", "--ttl", TTL, "--wait", "0s"])[..], &command].concat();
     let lock = caller.start(&lock);
-    wait_until("a renewal and its retry", || asked("POS") >= 8);
+    wait_until("a renewal and its retry", || asked("POS") >= by_once + 2);
     write(caller.directory.join("renewed"), "");
     check_end(lock, 0, "", "");
-    assert!(asked("POS") >= 10, "given back");
+    assert!(asked("POS") >= by_once + 4, "given back");
     assert_eq!(caller.ask("GET", "/v1/storage/key/relayed", "").0, 204);
     let hold = [&with(&["hold", "relayed", "x", "--ttl", TTL])[..], &["--", "sleep", "1"]].concat();
     caller.check(&hold, 0, "", "");

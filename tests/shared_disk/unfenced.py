@@ -64,7 +64,8 @@ def lose_majority(pair: Pair) -> None:
     pair.start_node()
     started = time.monotonic()
     await_condition(
-        f"a host acknowledges {WRITES_MIN} writes", lambda: any(pair.has_served(host, started) for host in pair.hosts)
+        f"a host acknowledges {WRITES_MIN} writes",
+        lambda: any(pair.has_served(host, started) for host in pair.hosts),
     )
     await_condition("the other host is ready", lambda: "ready" in map(pair.state, pair.hosts))
 

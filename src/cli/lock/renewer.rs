@@ -177,10 +177,10 @@ impl Holder for MainThread<'_> {
     fn on_admission(&mut self, admission: &Admission) {
         match admission {
             Admission::Hindered(reason) => {
-                warn(&format!("cannot write the key that guards the mount, still trying: {reason}"))
+                warn(&format!("cannot write the key that guards the mount, still trying: {reason}"));
             }
             Admission::Awaits(other) => {
-                warn(&format!("this host {}", describe_awaited_mount(&self.key, other)))
+                warn(&format!("this host {}", describe_awaited_mount(&self.key, other)));
             }
             Admission::Pending | Admission::Given => {}
         }
