@@ -1,4 +1,4 @@
-"""A floating address on a bridge, as on Proxmox. It needs real ports, which network namespaces do not have."""
+"""A floating address on a bridge, as on Proxmox. It needs real ports, which namespaces do not have."""
 
 from collections.abc import Callable
 
@@ -18,7 +18,7 @@ ADD_BOND = """ip link add bond0 type bond mode active-backup miimon 100
 ADD_VLAN = "ip link add link {0} name {0}.7 up type vlan id 7"
 REMOVE_ALL = """for link in eth2.7 bond0 vmbr0 container machine; do ip link delete $link || true; done
     ip link set eth2 down; ip link set eth3 down"""
-# For each layout: how it is connected to the bridge, the interface of the address, and the ports that it uses.
+# For each layout: how it is connected to the bridge, the interface of the address, and its ports.
 LAYOUTS = {
     "a port": ("ip link set eth2 up master vmbr0", "vmbr0", PORTS[:1]),
     "a VLAN on a port": (

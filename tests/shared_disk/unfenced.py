@@ -1,4 +1,4 @@
-"""Faults of a group whose disk has no reservation. No other host may mount it until the last holder has let go."""
+"""Faults of a group whose disk has no reservation. The next host must wait until the last one has let go."""
 
 import json
 import re
