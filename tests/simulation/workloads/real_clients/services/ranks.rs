@@ -60,6 +60,9 @@ impl World {
         }
 
         self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Dead));
+        if has_mount {
+            self.confirm_lost_hosts(core);
+        }
         self.check_that_mounts_never_overlap();
         self.check_that_runs_never_overlap();
         self.services().is_running = false;
