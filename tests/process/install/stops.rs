@@ -38,9 +38,10 @@ fn begin_failing_stop(host: &BootedHost) {
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_leftover_worker_gets_time_to_save_before_the_lock_is_released() {
     let Some(host) = BootedHost::start() else { return };
+    // The trap starts no process, because systemd's signal also reaches those that appear while it sends it.
     host.add_unit(
         "/worker",
-        "trap 'touch /saving; read done </saved; exit' TERM; touch /working; sleep infinity & wait",
+        "trap ': >/saving; read done </saved; exit' TERM; touch /working; sleep infinity & wait",
     );
     host.run("mkfifo /saved");
     install(&host, SERVER);

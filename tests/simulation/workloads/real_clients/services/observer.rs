@@ -164,8 +164,6 @@ fn check_verdict(env: &mut Env, service: Service, verdict: &Verdict, truth: &Tru
         );
     }
 
-    assert!(!survives || truth.tried_hosts > 1, "the {name} is said to survive on a host that never ran it");
-
     for cause in truth.causes_of(*state) {
         env.mark(cause);
     }

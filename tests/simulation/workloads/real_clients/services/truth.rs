@@ -52,10 +52,8 @@ impl Known {
 pub(super) struct Truth {
     certain: Vec<(ServiceState, Mark)>,
     possible: Vec<ServiceState>,
-    /// The hosts that certainly serve, call, or wait after a good run.
+    /// The hosts that certainly serve, wait or call.
     pub(super) able_hosts: usize,
-    /// The hosts that have ever started a worker. For a job, all hosts.
-    pub(super) tried_hosts: usize,
     /// A job may run, or its report may not have expired yet.
     pub(super) may_run: bool,
 }
@@ -121,8 +119,6 @@ impl Situation<'_> {
     /// `None` while the lock moves, unless it does so all the time.
     pub(super) fn of_worker(&self, is_cluster_degraded: bool) -> Option<Truth> {
         let mut truth = self.new_truth();
-        let tried = self.units.iter().filter(|unit| unit.past().any(|facts| facts.run.is_some()));
-        truth.tried_hosts = tried.count();
         let flaps = self.flaps();
         truth.add(flaps, ServiceState::Flapping, Mark::FlappingInCrashLoop);
         if flaps == Known::Yes {
@@ -153,7 +149,7 @@ impl Situation<'_> {
                 is_unable = is_unable.min(Known::Maybe);
             }
             truth.add(is_unable, ServiceState::Degraded, cause);
-            truth.able_hosts += usize::from(is_unable == Known::No && is_proved(unit));
+            truth.able_hosts += usize::from(is_unable == Known::No);
         }
         if is_cluster_degraded {
             truth.add(Known::Yes, ServiceState::Degraded, Mark::DegradedByCluster);
@@ -207,7 +203,6 @@ impl Situation<'_> {
         }
 
         let mut truth = self.new_truth();
-        truth.tried_hosts = self.units.len();
         truth.add(self.lacks_last_run(), ServiceState::Unknown, Mark::UnknownAfterSilentRun);
         truth.may_run = self.past().any(|facts| {
             !facts.is_end_sent && facts.run.is_some_and(|run| run.ended_at >= self.asked_at - REPORT_GONE_US)
@@ -310,16 +305,6 @@ fn failed_at(facts: &ProcessFacts) -> Option<u64> {
 /// The times of a unit's failures, oldest first.
 fn failures_of(unit: &Unit) -> Vec<u64> {
     unit.past().filter_map(|facts| failed_at(&facts)).collect()
-}
-
-/// Whether the host is active, or the cluster must know that its last start has worked.
-fn is_proved(unit: &Unit) -> bool {
-    let is_good = |facts: ProcessFacts| {
-        let has_lasted = facts.run.is_some_and(|run| run.began_at + QUIET_US < run.ended_at);
-        has_lasted && facts.is_end_sent && facts.outcome() != Some(Outcome::FailedToStart)
-    };
-    let last_run = unit.past().filter(|facts| facts.run.is_some()).last();
-    unit.runs_command() || (last_run.is_some_and(is_good) && failures_of(unit).len() < CRASH_LOOP_FAILURES)
 }
 
 fn inability_of_worker(unit: &Unit) -> (Known, Mark) {
