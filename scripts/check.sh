@@ -67,7 +67,6 @@ Options:
 Names for several stages:
   short         units and examples
   tests         short, processes, components and seeds: all that "cargo test" runs, and more runs of the simulator
-  upgrade       upgrade-ends and upgrade-between
 
 Stages, by tier. Where a script is named, it has --help and options for longer runs.
 EOF
@@ -89,7 +88,6 @@ readonly ALL="$NIGHT ${TIERS[all]}"
 declare -rA PARTS=(
     [short]='units examples'
     [tests]='units examples processes components seeds'
-    [upgrade]='upgrade-ends upgrade-between'
 )
 
 tier=

@@ -4,7 +4,7 @@
 case_a_stage_that_cannot_run_fails_on_the_build_machine() {
     commit_tier_is upgrade
     ends_with 1 .ci/run
-    said 'a check could not run: this copy lacks the release c0db91e'
+    said 'a check could not run: this copy lacks the release bd80092'
     ends_with 1 scripts/check.sh upgrade
     ends_with 0 scripts/check.sh --commit
     said 'but some checks were skipped'
@@ -58,32 +58,23 @@ case_a_stage_whose_filter_matches_no_test_fails() {
     said 'no test matches'
 }
 
-case_upgrade_tries_each_release_and_builds_it_once() {
+case_upgrade_builds_the_last_release_once() {
     stub git 'if [[ $1 == archive ]]; then mkdir -p archive; echo "# $2" >archive/Cargo.toml; tar -c -C archive .; fi'
     stub_cargo '
         if [[ $* == *--manifest-path* ]]; then
             [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
             install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
         elif [[ $1 == test ]]; then
-            [[ $KEVA_BIN == */sim/keva ]] && grep -q "^# $KEVA_OLDER_RELEASE" "$KEVA_OLDER_BIN"
+            [[ $KEVA_BIN == */sim/keva ]] && grep -q "^# bd80092" "$KEVA_OLDER_BIN"
         fi'
     ends_with 0 scripts/check.sh upgrade
-    diff - <(sed -n 's/ test .* upgrade -- --ignored//p' calls) >output <<'TEXT'
-c0db91e: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
-bd80092: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
-ecee644: --skip at_level_3 --skip from_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
-0d3dfb8: --skip below_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
-ebea0d0: --skip below_level_3 --skip at_level_3 --skip shares_a_rollout --skip between_older_wrappers --skip cannot_be_drained
-ae888d8: --skip below_level_3 --skip at_level_3 --skip between_older_wrappers --skip cannot_be_drained
-1115469: --skip below_level_3 --skip at_level_3 --skip between_older_wrappers
-995fbc9: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
-c7b09d3: --skip below_level_3 --skip at_level_3 --skip cannot_be_drained
-TEXT
+    grep -q -- --manifest-path calls
     [[ ! -e target/debug/keva ]]
 
     rm -r target calls
-    ends_with 0 scripts/check.sh upgrade-ends
-    [[ $(grep -v profile=sim calls | cut -d : -f 1 | xargs) == 'c0db91e bd80092' ]]
+    ends_with 0 scripts/check.sh upgrade
+    grep -q 'upgrade -- --ignored' calls
+    [[ $(<calls) != *--manifest-path* ]]
 }
 
 # The tests end only after their first line has arrived.

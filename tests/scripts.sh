@@ -24,7 +24,7 @@ stub() {
 stub_cargo() {
     stub cargo "
         if [[ \$1 == --version ]]; then echo cargo 9.0.0; exit; fi
-        echo \"\${KEVA_OLDER_RELEASE:+\$KEVA_OLDER_RELEASE: }\$*\" >>'$PWD/calls'
+        echo \"\$*\" >>'$PWD/calls'
         ${1:-}"
 }
 
@@ -95,7 +95,7 @@ chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
 check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
 check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
 check arm --strict references python javascript night-lints packages posix package-faults manifests compare old-tests
-check macos memory drill web-servers --changed examples processes components seeds upgrade-ends upgrade-between
+check macos memory drill web-servers --changed examples processes components seeds upgrade
 cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
 fuzz --executions 1 --seed 1
 model --short --mutants --seconds 1

@@ -36,7 +36,7 @@ jobs:
           - job: tests
             stages: tests
           - job: integrations
-            stages: packages api browser alerts doors install upgrade-ends
+            stages: packages api browser alerts doors install upgrade
     name: ${{ matrix.job }}
     container:
       image: rust:1.95-bookworm
@@ -45,13 +45,13 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          # The stage "upgrade-ends" builds earlier releases from the history.
+          # The stage "upgrade" builds the last release from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - id: rust
         run: echo "version=$(rustc --version | cut -d ' ' -f 2)" >>"$GITHUB_OUTPUT"
-      - name: Keep the compiled dependencies and the earlier releases
+      - name: Keep the compiled dependencies and the last release
         uses: actions/cache@v5
         with:
           key: ${{ matrix.job }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.*', 'scripts/check/releases.bash') }}
@@ -108,8 +108,8 @@ jobs:
             stages: states
           - job: storage and decoders
             stages: oracle powercut fuzz
-          - job: compatibility
-            stages: upgrade-between posix
+          - job: other systems
+            stages: posix
           - job: clusters
             stages: chaos package-faults web-servers libraries hosts patroni
           - job: container engines

@@ -104,7 +104,7 @@ check_manifests() {
     require "$subject" container-engines iptables musl-gcc openssl objdump docker-compose kubelet etcd coredns
     PATH=$FETCHED/engines/usr/bin:$FETCHED/engines/usr/sbin:$PATH
     default_to_test_program
-    with_releases try_engines "${RELEASES[-1]}"
+    with_release try_engines
 }
 
 # try_engines COMMIT PROGRAM: the first rolling update starts from that release.
@@ -113,8 +113,8 @@ try_engines() {
     rm -rf -- "$images"
     # The caller tests the result, so bash would go on after a failure.
     scripts/package.sh --program "$KEVA_BIN" --out "$images" &&
-        scripts/package.sh --program "$2" --out "$images/older" &&
-        git show "$1:scripts/package/kubernetes.yml" >"$images/older/kubernetes.yml" &&
+        scripts/package.sh --program "$1" --out "$images/older" &&
+        git show "$RELEASE:scripts/package/kubernetes.yml" >"$images/older/kubernetes.yml" &&
         IMAGES=$images tests/engines/run.sh
 }
 

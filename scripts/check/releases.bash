@@ -1,57 +1,23 @@
 # shellcheck shell=bash
-# The stages that build this release, and compare it with earlier ones.
+# The stages that build this release, and compare it with the last one.
 
-# The commits of the releases, the oldest first. Today's nodes must work with the last one, and are tried with all.
-readonly RELEASES=(
-    c0db91e0cc6d429ddb086ea3bedb8297f6b6785b
-    ecee644d9e34357c98efcdadf56e1d131d3b28e7
-    0d3dfb853a9b4734fcfdf4650ddfbcb64998464e
-    ebea0d0ef3e06616dbea4da68e17d9f4b2aa362f
-    ae888d835d0ebc8ebbeb43684692ddc72300de1d
-    111546996e82a48e38162cefab1044d328a8e2b0
-    995fbc93b711d614178444901b481b3158efa498
-    c7b09d3f571866bddd4d92eee3866e08c517fa25
-    bd8009204eed9aba9c5f4960bb8119e74af0619e
-)
-# Their programs never change, so all clones share them, and `cargo clean` keeps them.
+# The commit of the last release. Today's nodes must work beside its nodes. The data of all releases is in tests/process/stored.
+readonly RELEASE=bd8009204eed9aba9c5f4960bb8119e74af0619e
+# Its program never changes, so all clones share it, and `cargo clean` keeps it.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
 # The size of the optimized program for amd64: 13.25 MiB. Small hosts have little flash memory.
 readonly PROGRAM_BYTES_MAX=$(((13 * 1024 + 256) * 1024))
 
-stage upgrade-ends tier=commit waiting=20 \
-    help='nodes and commands of the oldest and of the newest release, mixed with these' \
+stage upgrade tier=commit waiting=40 \
+    help='nodes and commands of the last release, mixed with these' \
     inputs="$FOR_SYSTEMS tests/process except *.md"
-check_upgrade-ends() { try_upgrades "${RELEASES[0]}" "${RELEASES[-1]}"; }
-
-stage upgrade-between tier=night \
-    help='like "upgrade-ends", with all other releases' \
-    inputs="${INPUTS[upgrade-ends]}"
-check_upgrade-between() { try_upgrades "${RELEASES[@]:1:${#RELEASES[@]}-2}"; }
-
-try_upgrades() {
+check_upgrade() {
     default_to_test_program
-    with_releases try_upgrade "$@"
+    with_release try_upgrade
 }
 
-try_upgrade() {
-    # Some tests depend on the format level at which the release creates a cluster.
-    local others
-    case $1 in
-    c0db91e | ecee644) others=(--skip at_level_3 --skip from_level_3) ;;
-    0d3dfb8) others=(--skip below_level_3) ;;
-    *) others=(--skip below_level_3 --skip at_level_3) ;;
-    esac
-    case $1 in
-    c0db91e | ecee644 | 0d3dfb8 | ebea0d0) others+=(--skip shares_a_rollout) ;;
-    esac
-    case $1 in
-    c0db91e | ecee644 | 0d3dfb8 | ebea0d0 | ae888d8 | 1115469) others+=(--skip between_older_wrappers) ;;
-    esac
-    # Only that release reports services, and knows no ranks.
-    if [[ $1 != 1115469 ]]; then others+=(--skip cannot_be_drained); fi
-    KEVA_OLDER_BIN=$2 KEVA_OLDER_RELEASE=$1 cargo_test --test process upgrade -- --ignored "${others[@]}"
-}
+try_upgrade() { KEVA_OLDER_BIN=$1 cargo_test --test process upgrade -- --ignored; }
 
 build_optimized() { cargo build --locked --release --bin keva; }
 
@@ -77,17 +43,17 @@ stage compare tier=all \
 check_compare() {
     require 'the answers of the last release' python3
     build_optimized
-    with_releases compare_answers "${RELEASES[-1]}"
+    with_release compare_answers
 }
 
-compare_answers() { scripts/compare.sh "$2" "$TARGET/release/keva"; }
+compare_answers() { scripts/compare.sh "$1" "$TARGET/release/keva"; }
 
 # Runs the tests of the last release with today's program and packages. They cover more than the cases of "compare".
 stage old-tests tier=all \
     help="the last release's own tests of its commands and packages pass today, except for intended changes" \
     inputs="$FOR_SYSTEMS tests/compare/known tests/packages tests/javascript tests/requirements.txt except *README.md"
 check_old-tests() {
-    local commit=${RELEASES[-1]}
+    local commit=$RELEASE
     local source=$TARGET/old-tests/$commit
     local known=tests/compare/known/${commit:0:7}.tests
     local code=0
@@ -134,19 +100,15 @@ run_old_process_tests() {
     cargo_test_waiting "${options[@]}" -- --exact "${skips[@]}"
 }
 
-# with_releases FUNCTION COMMIT...: calls it with each short commit and its program, which is built from the history once.
-with_releases() {
-    local commit program code=0
-    for commit in "${@:2}"; do
-        program=$RELEASE_PROGRAMS/keva-$commit
-        if [[ ! -x $program ]]; then
-            has_release "$commit" || continue
-            build_release "$commit" "$program"
-        fi
-        "$1" "${commit:0:7}" "$program" || code=$?
-    done
-    rm -rf -- "$TARGET/upgrade"
-    return "$code"
+# with_release FUNCTION: calls it with the program of the last release, which is built from the history once.
+with_release() {
+    local program=$RELEASE_PROGRAMS/keva-$RELEASE
+    if [[ ! -x $program ]]; then
+        has_release "$RELEASE" || return 0
+        build_release "$RELEASE" "$program"
+        rm -rf -- "$TARGET/upgrade"
+    fi
+    "$1" "$program"
 }
 
 # Whether this copy has a commit. A shallow clone fetches it. Otherwise, this reports the check as skipped.

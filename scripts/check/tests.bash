@@ -178,7 +178,7 @@ check_mutants() { scripts/mutants.sh --jobs "$(nproc)"; }
 
 # Prints the commit with which the gate compares the files.
 base_of_change() {
-    git merge-base HEAD "${SINCE:-origin/main}" 2>/dev/null || echo "${SINCE:-${RELEASES[-1]}}"
+    git merge-base HEAD "${SINCE:-origin/main}" 2>/dev/null || echo "${SINCE:-$RELEASE}"
 }
 
 stage gate-mutants tier=gate programs=python3 settings=base_of_change \

@@ -6,7 +6,6 @@ use serde_json::json;
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::keys::Put;
-use crate::client::older::success_at_level_3;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
@@ -84,7 +83,7 @@ impl Call<'_> {
     pub(crate) fn set_rights(&mut self, name: &str, read: &[String], write: &[String]) -> Result<(), Error> {
         let body = json!({"read": read, "write": write}).to_string().into_bytes();
         let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
-        self.apply_at_level_3(request.flag("rights"))?;
+        self.apply(request.flag("rights"))?;
         Ok(())
     }
 
@@ -127,7 +126,7 @@ impl Call<'_> {
         connection.offer(endpoint, request, timeout).is_ok_and(|head| head.status == 413)
     }
 
-    /// Like [`Call::execute_at_level_3`], for a request that needs the root token. `subject` names the operation in the
+    /// Like [`Call::execute`], for a request that needs the root token. `subject` names the operation in the
     /// error message.
     pub(super) fn execute_as_root(&mut self, request: Request, subject: &str) -> Result<Reply, Error> {
         let reply = self.fetch(request)?;
@@ -138,6 +137,6 @@ impl Call<'_> {
                 ..reply.into_error()
             });
         }
-        success_at_level_3(reply)
+        reply.success()
     }
 }

@@ -7,7 +7,6 @@ use serde::Deserialize;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::older::{older_release, recognize_problem, without_writers};
 use crate::client::transport::request::Request;
 
 /// The read timeout for a snapshot download. A working node never pauses this long while it sends a snapshot.
@@ -23,8 +22,9 @@ pub(crate) struct ClusterView {
     /// Problems that need the operator's attention.
     #[serde(default)]
     pub(crate) problems: Vec<String>,
-    /// The problems with their codes. Older releases do not send this field, so use [`ClusterView::coded_problems`].
-    pub(crate) problem_details: Option<Vec<Problem>>,
+    /// The same problems with their codes.
+    #[serde(default)]
+    pub(crate) problem_details: Vec<Problem>,
     /// Information that needs no action.
     #[serde(default)]
     pub(crate) notes: Vec<String>,
@@ -38,8 +38,8 @@ pub(crate) struct ClusterView {
     pub(crate) term: u64,
     #[serde(default)]
     pub(crate) keys: u64,
-    #[serde(default)]
-    pub(crate) history: HistorySupport,
+    /// `None` from a node of 0.8.0 below format level 3.
+    pub(crate) history: Option<HistoryStatus>,
     #[serde(default)]
     pub(crate) quorum: usize,
     #[serde(default)]
@@ -77,25 +77,6 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// Whether the cluster can record a history: who changed each key, and its earlier values.
-#[derive(Deserialize, Debug, Default)]
-#[serde(from = "Option<HistoryStatus>")]
-pub(crate) enum HistorySupport {
-    #[default]
-    OlderRelease,
-    BelowLevel3,
-    Supported(HistoryStatus),
-}
-
-impl From<Option<HistoryStatus>> for HistorySupport {
-    fn from(status: Option<HistoryStatus>) -> HistorySupport {
-        match status {
-            Some(status) => HistorySupport::Supported(status),
-            None => HistorySupport::BelowLevel3,
-        }
-    }
-}
-
 /// The size, limits and age of the cluster's history of changes.
 #[derive(Deserialize, Debug)]
 pub(crate) struct HistoryStatus {
@@ -112,26 +93,6 @@ pub(crate) struct HistoryStatus {
 #[derive(Deserialize)]
 struct UpgradedJson {
     level: u16,
-}
-
-impl ClusterView {
-    /// The problems with their codes. If an older release sent no codes, they are derived from the texts.
-    pub(crate) fn coded_problems(&self) -> Vec<Problem> {
-        if let Some(details) = &self.problem_details {
-            return details.clone();
-        }
-
-        let mut problems = Vec::new();
-        for text in &self.problems {
-            let (code, node) = recognize_problem(text);
-            problems.push(Problem {
-                code: code.to_owned(),
-                node: node.map(String::from),
-                text: text.clone(),
-            });
-        }
-        problems
-    }
 }
 
 impl Call<'_> {
@@ -151,24 +112,6 @@ impl Call<'_> {
     pub(crate) fn check_ready(&mut self) -> Result<(), Error> {
         self.execute(Request::get("/readyz").flag("verbose"))?;
         Ok(())
-    }
-
-    /// Fails if the cluster is too old to record who wrote each key. This needs its own check, because such a cluster
-    /// still answers a listing of `prefix`, and silently leaves the writers out.
-    pub(crate) fn check_writers_are_known(&mut self, prefix: &str) -> Result<(), Error> {
-        // This linearizable read ensures that the node has applied any upgrade that completed before the call.
-        self.probe(prefix)?;
-
-        match self.cluster() {
-            Ok(view) => match view.history {
-                HistorySupport::OlderRelease => Err(older_release()),
-                HistorySupport::BelowLevel3 => Err(without_writers()),
-                HistorySupport::Supported(_) => Ok(()),
-            },
-            Err(error) if error.is_unanswered() => Err(error),
-            // A client without a token may be allowed to list keys, and nothing else.
-            Err(_) => Ok(()),
-        }
     }
 
     pub(crate) fn remove_member(&mut self, identity: &str) -> Result<(), Error> {

@@ -190,7 +190,7 @@ impl Call<'_> {
             let is_later_page = after.is_some();
             let limit = if selector.is_some() { PAGE_KEYS_DEFAULT } else { left.min(PAGE_KEYS_DEFAULT) };
             let request = query.request().parameter("limit", limit).maybe_parameter("after", after);
-            let mut page: PageJson<C> = self.execute_at_level_3(request)?.parse()?;
+            let mut page: PageJson<C> = self.execute(request)?.parse()?;
 
             if query.revision.is_some() && is_later_page && page.changes.is_empty() && page.next.is_none() {
                 dropped = dropped.max(self.count_dropped(query)?);
@@ -214,7 +214,7 @@ impl Call<'_> {
     /// evict the remaining changes between two pages, and the empty page that follows does not report that.
     fn count_dropped(&mut self, query: &Query<'_>) -> Result<u64, Error> {
         let first_page = Query { with_values: false, ..*query }.request().parameter("limit", 1);
-        let page: PageJson<HistoryChange> = self.execute_at_level_3(first_page)?.parse()?;
+        let page: PageJson<HistoryChange> = self.execute(first_page)?.parse()?;
         if page.changes.is_empty() && page.next.is_none() {
             // The history has dropped the whole revision with its count. The previous page announced at least one more
             // change.

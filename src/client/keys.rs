@@ -5,9 +5,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
+use crate::client::error::{Error, Refusal, if_condition_met};
 use crate::client::host::BootTime;
-use crate::client::older::success_at_level_3;
 use crate::client::transaction::only_puts_and_deletes;
 use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
@@ -165,7 +164,7 @@ impl Call<'_> {
     /// Reads the value that the key had at `revision`.
     pub fn get_at(&mut self, key: &str, revision: u64, is_stale: bool) -> Result<Item, Error> {
         let request = Request::get(&key_path(key)).consistency(is_stale).parameter("rev", revision);
-        self.execute_at_level_3(request).map(Item::of)
+        self.execute(request).map(Item::of)
     }
 
     /// Like [`Call::get`], but waits for the key to exist.
@@ -184,20 +183,13 @@ impl Call<'_> {
     }
 
     pub fn put(&mut self, put: Put<'_>) -> Result<Written, Error> {
-        let reply = match put.slots {
-            Some(_) => self.execute_at_level_3(put.into_request())?,
-            None => self.execute(put.into_request())?,
-        };
-        Ok(Written::of(reply))
+        self.execute(put.into_request()).map(Written::of)
     }
 
     /// Like [`Call::put`], but returns no result. So it succeeds even if the reply was lost and the cluster remembers
     /// only that the write was applied.
     pub fn store(&mut self, put: Put<'_>) -> Result<(), Error> {
-        match put.slots {
-            Some(_) => self.apply_at_level_3(put.into_request())?,
-            None => self.apply(put.into_request())?,
-        };
+        self.apply(put.into_request())?;
         Ok(())
     }
 
@@ -218,7 +210,7 @@ impl Call<'_> {
     fn put_queued_once(&mut self, put: &Put<'_>, waiter: &Waiter<'_>) -> Result<Written, Error> {
         let mut write = put.clone().into_request().prepare(self.host());
         let reply = self.wait_in_queue(&mut write, waiter, &mut |_| {})?;
-        let written = match success_at_level_3(reply) {
+        let written = match reply.success() {
             Err(error) if write.is_in_doubt() && !error.is_refused(Refusal::ConditionFailed) => {
                 return Err(error.after_possible_write());
             }
@@ -234,8 +226,6 @@ impl Call<'_> {
 
     fn confirm_grant(&mut self, key: &str, ttl: Duration, revision: u64) -> Result<(), Error> {
         match self.renew(key, ttl, Some(revision)) {
-            // A cluster without renewals has no queues either, so this was a plain write.
-            Err(error) if error.kind == ErrorKind::NeedsUpgrade => Ok(()),
             Err(error) if !error.is_refused(Refusal::ConditionFailed) => Err(error.after_possible_write()),
             result => result,
         }
@@ -256,14 +246,14 @@ impl Call<'_> {
 
     /// Restarts a key's time to live. Fails with `ConditionFailed` if the key no longer exists.
     pub fn renew(&mut self, key: &str, ttl: Duration, if_revision: Option<u64>) -> Result<(), Error> {
-        self.execute_at_level_3(Request::renew(&key_path(key), ttl).maybe_parameter("if_rev", if_revision))?;
+        self.execute(Request::renew(&key_path(key), ttl).maybe_parameter("if_rev", if_revision))?;
         Ok(())
     }
 
     /// Restarts the time to live of the keys with a prefix, and returns how many were renewed.
     pub fn renew_prefix(&mut self, prefix: &str, ttl: Duration) -> Result<u64, Error> {
         let request = Request::renew(KEYS_PATH, ttl).parameter("prefix", prefix);
-        let RenewedJson { renewed } = self.execute_at_level_3(request)?.parse()?;
+        let RenewedJson { renewed } = self.execute(request)?.parse()?;
         Ok(renewed)
     }
 
@@ -284,7 +274,7 @@ impl Call<'_> {
     fn apply_delete(&mut self, request: Request, versions: Versions) -> Result<Option<Reply>, Error> {
         match versions {
             Versions::Keep => self.apply(request),
-            Versions::Forget => self.apply_at_level_3(request.flag("forget")),
+            Versions::Forget => self.apply(request.flag("forget")),
         }
     }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind};
+use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request};
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
@@ -141,15 +141,8 @@ impl Call<'_> {
         listing: Listing<'_>,
         mut take: impl FnMut(Preview),
     ) -> Result<(), Error> {
-        let (queues, request) = match self.queue_names(listing.prefix) {
-            Ok(queues) => (queues, listing.request().flag("preview")),
-            // A cluster that is too old for queues may have nodes that do not support `preview`.
-            Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
-                (BTreeSet::new(), listing.request().flag("values"))
-            }
-            Err(error) => return Err(error),
-        };
-
+        let queues = self.queue_names(listing.prefix)?;
+        let request = listing.request().flag("preview");
         self.each_page(&request, listing.after, |page: PageJson<Preview>| {
             for mut preview in page.keys {
                 let key = &preview.listed.key;
@@ -216,7 +209,7 @@ impl Call<'_> {
         let mut after = None;
         loop {
             let request = Listing::of(prefix).request().flag("waiters").maybe_parameter("after", after);
-            let page: QueuesJson = self.execute_at_level_3(request)?.parse()?;
+            let page: QueuesJson = self.execute(request)?.parse()?;
             names.extend(page.lines.into_iter().map(|queue| queue.line));
             after = page.next;
             if after.is_none() {

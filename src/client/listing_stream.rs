@@ -12,7 +12,6 @@ use serde_json::{Map, Value};
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::listing::{ListedKey, Listing, PageJson};
-use crate::client::older::may_lack_streams;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::fetch::Opened;
 use crate::client::value_json::LINE_BYTES_MAX;
@@ -75,8 +74,8 @@ impl Call<'_> {
                     }
                 }
             }
-            // Fall back to pages. If the refusal had another cause, the first page fails in the same way.
-            Opened::Refused(reply) if may_lack_streams(&reply) || reply.is_out_of_listings() => {}
+            // Fall back to pages.
+            Opened::Refused(reply) if reply.is_out_of_listings() => {}
             Opened::Refused(reply) => return Err(reply.into_error().into()),
         }
         self.each_page(&pages, reader.last_key.clone(), |page| reader.read_page(page))

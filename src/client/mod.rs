@@ -13,7 +13,6 @@
 //! | `observer` | reports of long waits, because the client prints nothing |
 //! | `write_count` | whether any request so far may have changed the cluster |
 //! | `transport` | requests, retries and failover |
-//! | `older` | what clusters of earlier releases cannot do |
 //! | `keys` | the calls for single keys and prefixes |
 //! | `listing`, `listing_stream` | the keys of a range, in pages or as a stream |
 //! | `transaction`, `batch` | writes of many keys |
@@ -37,7 +36,6 @@ pub mod listing;
 pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
-pub(crate) mod older;
 #[doc(hidden)]
 pub mod rollout;
 pub mod services;

@@ -27,7 +27,7 @@ use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;
-use crate::util::pack::{pack_in_pieces, unpack_compact};
+use crate::util::pack::unpack_compact;
 use crate::util::time::LogicalTime;
 
 /// The size of the fixed header, in bytes.
@@ -166,18 +166,6 @@ impl Payload {
         ensure(has_valid_id(id, &write), PayloadError::Header)?;
         Ok(Payload { id, time, write })
     }
-}
-
-/// Whether `payload`, which decodes to `write`, has the command as [`Payload::encode`] writes it. MessagePack allows
-/// other forms, which not every release can read.
-pub(crate) fn is_canonical(payload: &[u8], write: &Write) -> bool {
-    let attribution_len = match &write.attribution {
-        Some(attribution) => attribution.encoded_len(),
-        None => usize::from(level_of(payload) >= HISTORY_LEVEL),
-    };
-    let mut rest = payload.get(HEADER_BYTES + idempotency_key_of(payload).len() + attribution_len..);
-    pack_in_pieces(&write.command, |piece| rest = rest.and_then(|rest| rest.strip_prefix(piece)));
-    rest.is_some_and(<[u8]>::is_empty)
 }
 
 fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {

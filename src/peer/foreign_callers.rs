@@ -34,7 +34,6 @@ impl Peers {
     /// The nodes of other clusters that have recently dialled this node, each with the reason why it was refused.
     /// Configured nodes are left out. A caller with the name of this node or of a connected peer is listed by its
     /// address.
-    #[doc(hidden)]
     #[must_use]
     pub fn foreign_callers(&self) -> Vec<(&str, Option<&str>)> {
         let mut callers = Vec::new();

@@ -6,9 +6,10 @@
 //!          crc: CRC-32C over len, header_len and header; len: bytes of header and tail
 //! ```
 //!
-//! All numbers are little-endian `u32`. The header is the envelope, in one of two [forms](HeaderForm). Bulk
-//! data (log entries, forwarded payloads, snapshot chunks) goes into the tail unchanged, so that no encoder
-//! copies it. Entries have their own checksums. Payloads and chunks get one each: `| len | crc | payload |`.
+//! All numbers are little-endian `u32`. The header is the envelope. Frequent messages have a short form
+//! (`short_header.rs`), and the others are MessagePack with field names. Bulk data (log entries, forwarded payloads,
+//! snapshot chunks) goes into the tail unchanged, so that no encoder copies it. Entries have their own checksums.
+//! Payloads and chunks get one each: `| len | crc | payload |`.
 //!
 //! The decoder trusts nothing. It checks lengths before it allocates, rejects extra bytes in the header and
 //! unexpected tails, and verifies each entry.
@@ -18,7 +19,6 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 use serde::Serialize;
 
-use crate::limits::levels::SHORT_HEADERS_LEVEL;
 use crate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, WRITES_IN_FLIGHT_MAX,
 };
@@ -65,42 +65,26 @@ pub enum FrameError {
     Payloads,
 }
 
-/// How the headers on a link are written. Every frame shows its own form, so the receiver need not know.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HeaderForm {
-    /// MessagePack, with field names and node IDs. Every release reads it.
-    Named,
-    /// A letter and varints, for the messages that have such a form: see `short_header.rs`.
-    Short,
-}
-
-impl HeaderForm {
-    /// The shortest form that a node reads, if its program supports the format level `level_max`.
-    pub(super) fn for_level(level_max: u16) -> HeaderForm {
-        if level_max >= SHORT_HEADERS_LEVEL { HeaderForm::Short } else { HeaderForm::Named }
-    }
-}
-
 /// Appends the frame of `envelope` to `out`.
 ///
 /// # Panics
 /// If the message exceeds [`FRAME_BYTES_MAX`]. The code that builds a batch limits its size.
-pub fn encode_frame(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) {
+pub fn encode_frame(envelope: &Envelope, out: &mut Vec<u8>) {
     let start = out.len();
-    let header_len = encode_header(envelope, form, out);
+    let header_len = encode_header(envelope, out);
     encode_tail(&envelope.message, out);
     fill_prefix(&mut out[start..], header_len, 0);
 }
 
 /// Like [`encode_frame`], but a large tail is queued without a copy.
-pub(super) fn queue_frame(mut envelope: Envelope, form: HeaderForm, queue: &mut SendQueue) {
+pub(super) fn queue_frame(mut envelope: Envelope, queue: &mut SendQueue) {
     let out = queue.tail();
     let Some(shared) = take_large_tail(&mut envelope.message) else {
-        return encode_frame(&envelope, form, out);
+        return encode_frame(&envelope, out);
     };
 
     let start = out.len();
-    let header_len = encode_header(&envelope, form, out);
+    let header_len = encode_header(&envelope, out);
     if matches!(envelope.message, Message::Forward { .. }) {
         encode_payload_prefix(&shared, out);
     }
@@ -122,13 +106,10 @@ fn take_large_tail(message: &mut Message) -> Option<Arc<Vec<u8>>> {
 }
 
 /// Appends an empty prefix and the header. Returns the header's length.
-fn encode_header(envelope: &Envelope, form: HeaderForm, out: &mut Vec<u8>) -> usize {
+fn encode_header(envelope: &Envelope, out: &mut Vec<u8>) -> usize {
     out.extend_from_slice(&[0; FRAME_PREFIX_BYTES]);
     let start = out.len();
-    let is_encoded = match form {
-        HeaderForm::Short => encode_short_header(envelope, out),
-        HeaderForm::Named => false,
-    };
+    let is_encoded = encode_short_header(envelope, out);
     if !is_encoded {
         let mut serializer = rmp_serde::Serializer::new(&mut *out).with_struct_map();
         envelope.serialize(&mut serializer).expect("an envelope can always be encoded into a Vec");

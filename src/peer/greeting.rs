@@ -17,6 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::levels::LEVEL_MIN;
 use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Index, NodeId, ProcessId};
@@ -61,6 +62,29 @@ pub struct Hello {
     pub has_lost_data: bool,
     /// The sender's program version, for display only.
     pub version: String,
+    /// The sender promises to stop if the field `living` of the reply shows that it is a clone of a running node: see
+    /// `succession.rs`. Every node does, but 0.8.0 needs the promise.
+    #[serde(default)]
+    pub yields: bool,
+    /// Another process with the receiver's ID that still answers. If it is set, this welcome is a refusal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub living: Option<ProcessId>,
+    /// The sender's files were deleted while it ran.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost_files: bool,
+    /// The path of the sender's working directory now leads to another directory than the one that it writes to.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced_directory: bool,
+    /// The sender would not start with its certificate files as they are now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unusable_certificate: bool,
+    /// The sender's disk has lost the end of its log, up to this committed entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_index: Option<Index>,
+    /// The two processes that use the receiver's ID. Set only in a hello that checks whether the first of them still
+    /// runs. A clone never dials its original, so this is the only way for the original to learn of the clone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duplicate: Option<Duplicate>,
 }
 
 impl Hello {
@@ -76,40 +100,20 @@ impl Hello {
             has_lost_data: self.has_lost_data,
         }
     }
-}
 
-/// The newer fields of a hello or welcome. They are separate because [`Hello`] is a public type of a released version,
-/// so no field can be added to it.
-#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Additions {
-    /// The sender promises to stop if the field `living` of the reply shows that it is a clone of a running node: see
-    /// `succession.rs`.
-    pub(super) yields: bool,
-    /// Another process with the receiver's ID that still answers. If it is set, this welcome is a refusal.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) living: Option<ProcessId>,
-    /// The sender's files were deleted while it ran.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) lost_files: bool,
-    /// The path of the sender's working directory now leads to another directory than the one that it writes to.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) replaced_directory: bool,
-    /// The sender would not start with its certificate files as they are now.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) unusable_certificate: bool,
-    /// The sender's disk has lost the end of its log, up to this committed entry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) lost_index: Option<Index>,
-    /// The two processes that use the receiver's ID. Set only in a hello that checks whether the first of them still
-    /// runs. A clone never dials its original, so this is the only way for the original to learn of the clone.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) duplicate: Option<Duplicate>,
+    pub(super) fn file_faults(&self) -> FileFaults {
+        FileFaults {
+            has_lost_files: self.lost_files,
+            is_directory_replaced: self.replaced_directory,
+            has_unusable_certificate: self.unusable_certificate,
+            lost_index: self.lost_index,
+        }
+    }
 }
 
 /// Two processes that use the ID of one node.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Duplicate {
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Duplicate {
     /// The process that was already connected when the second one appeared.
     pub(super) known: ProcessId,
     pub(super) known_address: SocketAddr,
@@ -124,15 +128,6 @@ pub(crate) struct FileFaults {
     pub(crate) has_unusable_certificate: bool,
     /// The index of the committed entry that its log lacks: see [`lost_entry`](crate::raft::storage::lost_entry).
     pub(crate) lost_index: Option<Index>,
-}
-
-/// The body of a hello or welcome.
-#[derive(Serialize)]
-struct Body<'a> {
-    #[serde(flatten)]
-    hello: &'a Hello,
-    #[serde(flatten)]
-    additions: Option<Additions>,
 }
 
 /// One greeting.
@@ -203,6 +198,13 @@ impl Identity {
             claim: if self.membership.is_none() { self.claim } else { None },
             has_lost_data: self.has_lost_data,
             version: env!("KEVA_VERSION").into(),
+            yields: false,
+            living: None,
+            lost_files: false,
+            replaced_directory: false,
+            unusable_certificate: false,
+            lost_index: None,
+            duplicate: None,
         }
     }
 
@@ -303,13 +305,12 @@ impl Identity {
     }
 }
 
-/// Checks that `node` supports the format level of the cluster, if there is a cluster.
+/// Checks that `node` supports [`LEVEL_MIN`], and the format level of the cluster if there is one.
 fn check_level(membership: Option<Membership>, node: &Member) -> Result<(), String> {
-    if let Some(Membership { level, .. }) = membership
-        && level > node.level_max
-    {
+    let level = membership.map_or(LEVEL_MIN, |membership| membership.level.max(LEVEL_MIN));
+    if level > node.level_max {
         return Err(format!(
-            "the cluster uses format {level}, but Keva on {} supports only format {}: start a newer Keva \
+            "the cluster needs format {level}, but Keva on {} supports only format {}: start a newer Keva \
              there",
             node.name, node.level_max
         ));
@@ -317,22 +318,17 @@ fn check_level(membership: Option<Membership>, node: &Member) -> Result<(), Stri
     Ok(())
 }
 
-/// The start of the refusal for a node that `keva recover` has left out. Other nodes match on this text, so it must
-/// stay the same in every release.
-pub(super) fn went_on_without(node: &str) -> String {
+/// The start of the refusal for a node that `keva recover` has left out.
+fn went_on_without(node: &str) -> String {
     format!("the cluster went on without {node} (keva recover)")
 }
 
 impl Greeting {
     /// Appends the greeting's bytes to `out`. A refusal's reason is cut to [`GREETING_TEXT_BYTES_MAX`].
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.encode_with(None, out);
-    }
-
-    pub(super) fn encode_with(&self, additions: Option<Additions>, out: &mut Vec<u8>) {
         let (kind, body) = match self {
-            Greeting::Hello(hello) => (KIND_HELLO, encode_hello(hello, additions)),
-            Greeting::Welcome(hello) => (KIND_WELCOME, encode_hello(hello, additions)),
+            Greeting::Hello(hello) => (KIND_HELLO, encode_hello(hello)),
+            Greeting::Welcome(hello) => (KIND_WELCOME, encode_hello(hello)),
             Greeting::Refusal(reason) => {
                 let end = reason.floor_char_boundary(GREETING_TEXT_BYTES_MAX);
                 (KIND_REFUSAL, reason.as_bytes()[..end].to_vec())
@@ -392,25 +388,6 @@ impl Greeting {
     }
 }
 
-impl Additions {
-    pub(super) fn file_faults(self) -> FileFaults {
-        FileFaults {
-            has_lost_files: self.lost_files,
-            is_directory_replaced: self.replaced_directory,
-            has_unusable_certificate: self.unusable_certificate,
-            lost_index: self.lost_index,
-        }
-    }
-
-    /// Decodes the additional fields from the bytes of a valid greeting.
-    pub(super) fn of(greeting: &[u8]) -> Additions {
-        if !matches!(u16_at(greeting, 6), KIND_HELLO | KIND_WELCOME) {
-            return Additions::default();
-        }
-        unpack_first(&greeting[PREFIX_BYTES..]).unwrap_or_default()
-    }
-}
-
 /// Converts bytes to text without control characters. The text of a refusal is untrusted, and may be shown on a
 /// terminal.
 fn printable(bytes: &[u8]) -> String {
@@ -430,8 +407,8 @@ fn greeting_crc(prefix: &[u8], body: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(prefix), body)
 }
 
-fn encode_hello(hello: &Hello, additions: Option<Additions>) -> Vec<u8> {
-    rmp_serde::to_vec_named(&Body { hello, additions }).expect("a hello can always be encoded into a Vec")
+fn encode_hello(hello: &Hello) -> Vec<u8> {
+    rmp_serde::to_vec_named(hello).expect("a hello can always be encoded into a Vec")
 }
 
 fn decode_hello(body: &[u8]) -> Result<Hello, GreetingError> {
@@ -464,7 +441,7 @@ mod tests {
             may_vote: true,
             leads: true,
             process_id: ProcessId { incarnation: Incarnation(5), process: 17 },
-            level_max: 1,
+            level_max: LEVEL_MIN,
             level_automatic: 1,
             is_separate: false,
         };
@@ -582,10 +559,14 @@ mod tests {
 
         // One of the nodes cannot read the cluster's format.
         refused(
-            |hello| hello.membership = Some(Membership { level: 2, ..CLUSTER }),
-            "Keva on host2 supports only format 1",
+            |hello| hello.membership = Some(Membership { level: 5, ..CLUSTER }),
+            "Keva on host2 supports only format 4",
         );
-        refused(|hello| hello.member.level_max = 0, "Keva on host1 supports only format 0");
+        // The cluster is at level 1, and its next leader raises that.
+        refused(
+            |hello| hello.member.level_max = 3,
+            "needs format 4, but Keva on host1 supports only format 3",
+        );
 
         refused(|hello| hello.to = Some(NodeId(3)), "belongs to another node");
         refused(|hello| hello.member.id = NodeId(2), "copies of one working directory");

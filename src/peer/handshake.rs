@@ -3,10 +3,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::limits::levels::REPORTS_LEVEL;
 use crate::net::slab::Key;
-use crate::peer::frame::HeaderForm;
-use crate::peer::greeting::{Additions, Greeting, GreetingError, Hello, went_on_without};
+use crate::peer::greeting::{Greeting, GreetingError, Hello};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::{Outgoing, Peer, PeerKind, is_contact_name};
 use crate::peer::peers::{PeerEvent, Peers};
@@ -36,8 +34,9 @@ impl Peers {
 
         match (direction, greeting) {
             (_, Greeting::Refusal(reason)) => {
-                if let Direction::Outgoing(peer) = direction {
-                    self.handle_refusal(peer, is_sealed, &reason);
+                if !is_sealed && let Direction::Outgoing(peer) = direction {
+                    // The peer may accept another secret: the cluster may be in the middle of replacing it.
+                    self.peer_mut(peer).attempts.refused_secrets += 1;
                 }
                 Err(LinkError::Refused(reason))
             }
@@ -88,26 +87,9 @@ impl Peers {
         let direction = self.link_mut(key).direction;
         match direction {
             Direction::Probe => self.handle_probe_welcome(now, key, &hello),
-            _ if let Some(predecessor) = self.predecessor(key, &hello) => {
-                self.hold(now, key, hello, predecessor)
-            }
+            _ if let Some(predecessor) = self.predecessor(&hello) => self.hold(now, key, hello, predecessor),
             Direction::Incoming => self.handle_hello(now, key, &hello),
             Direction::Outgoing(peer) => self.handle_welcome(now, key, peer, hello),
-        }
-    }
-
-    /// Handles a refusal from a peer that this node dialled.
-    fn handle_refusal(&mut self, peer: NodeId, is_sealed: bool, reason: &str) {
-        if !is_sealed {
-            // The peer may accept another secret: the cluster may be in the middle of replacing it.
-            self.peer_mut(peer).attempts.refused_secrets += 1;
-        }
-
-        let is_trusted = is_sealed || self.identity.secrets.is_empty();
-        let is_separation = reason.starts_with(&went_on_without(&self.identity.own.name));
-        if is_trusted && is_separation && self.peer_mut(peer).is_missing() {
-            // Releases up to 0.2.0 report a separation only by this text.
-            self.events.push_back(PeerEvent::Separated { peer });
         }
     }
 
@@ -155,18 +137,17 @@ impl Peers {
             _ => None,
         };
         let remote = self.link_mut(key).remote.ip();
-        let hello = self.identity.hello(to, remote);
         let probe = self.probes.iter().find(|probe| probe.link == Some(key));
-        let additions = Additions {
+        let hello = Hello {
             yields: true,
-            living: None,
             lost_files: self.file_faults.has_lost_files,
             replaced_directory: self.file_faults.is_directory_replaced,
             unusable_certificate: self.file_faults.has_unusable_certificate,
             lost_index: self.file_faults.lost_index,
             duplicate: probe.map(|probe| probe.duplicate),
+            ..self.identity.hello(to, remote)
         };
-        greeting(hello).encode_with(Some(additions), self.link_mut(key).output.tail());
+        greeting(hello).encode(self.link_mut(key).output.tail());
     }
 
     fn is_own_process(&self, member: &Member) -> bool {
@@ -179,7 +160,7 @@ impl Peers {
         let mut source = self.link_mut(key).remote;
         source.set_port(hello.member.keva_port);
 
-        if let Some(duplicate) = self.link_mut(key).additions.duplicate
+        if let Some(duplicate) = hello.duplicate
             && duplicate.known == self.identity.own.process_id
         {
             self.duplicates.record(now, self.identity.own.id, duplicate);
@@ -235,7 +216,7 @@ impl Peers {
 
         self.send_greeting(key, Some(id), Greeting::Welcome);
         self.link_mut(key).handle_greeted(now, id, process_id);
-        self.peer_mut(id).file_faults = self.link_mut(key).additions.file_faults();
+        self.peer_mut(id).file_faults = hello.file_faults();
         let peer = self.peer_mut(id);
         peer.incoming = Some(key);
         peer.version = Some(hello.version.clone());
@@ -326,11 +307,8 @@ impl Peers {
         self.assign_id(now, dialled, id)?;
         self.drop_stale_link(now, id, process_id)?;
 
-        let link = self.link_mut(key);
-        link.handle_greeted(now, id, process_id);
-        link.header_form = HeaderForm::for_level(hello.member.level_max);
-        link.reads_reports = hello.member.level_max >= REPORTS_LEVEL;
-        self.peer_mut(id).file_faults = link.additions.file_faults();
+        self.link_mut(key).handle_greeted(now, id, process_id);
+        self.peer_mut(id).file_faults = hello.file_faults();
         self.reported = None;
         self.record_connected(now, hello, remote);
         Ok(())

@@ -9,8 +9,8 @@ use crate::metrics::Traffic;
 use crate::net::buffer::Buffer;
 use crate::net::socket::Socket;
 use crate::net::source::Source;
-use crate::peer::frame::{FrameError, HeaderForm};
-use crate::peer::greeting::{Additions, Greeting, GreetingError, Hello};
+use crate::peer::frame::FrameError;
+use crate::peer::greeting::{Greeting, GreetingError, Hello};
 use crate::peer::seal::{Seal, SealError};
 use crate::peer::send_queue::SendQueue;
 use crate::raft::message::Report;
@@ -113,8 +113,6 @@ pub(super) struct Link {
     pub(super) stage: LinkStage,
     /// When the handshake times out.
     pub(super) greeting_deadline: Millis,
-    /// The additional fields from the other side's hello or welcome.
-    pub(super) additions: Additions,
     /// The other side's greeting, while a probe checks whether its sender is a clone.
     pub(super) held: Option<Box<Hello>>,
     /// Where the other side listens, as far as its greeting shows that.
@@ -129,10 +127,6 @@ pub(super) struct Link {
     seal: Seal,
     /// Plaintext that waits to be sent.
     pub(super) output: SendQueue,
-    /// The form of the headers that this node sends. The other side's welcome decides it.
-    pub(super) header_form: HeaderForm,
-    /// The peer on this outgoing link understands `Message::Reports`, according to its welcome.
-    pub(super) reads_reports: bool,
     /// The nodes' status reports that were last sent or received on this link.
     pub(super) reports: Vec<Report>,
     /// Encrypted bytes that are ready for the socket. Unused on a plaintext link.
@@ -160,7 +154,6 @@ impl Link {
             direction,
             stage: if is_connected { LinkStage::Greeting } else { LinkStage::Connecting },
             greeting_deadline,
-            additions: Additions::default(),
             held: None,
             listener: remote,
             up_since: None,
@@ -168,8 +161,6 @@ impl Link {
             unreported_since: None,
             seal: Seal::None,
             output: SendQueue::default(),
-            header_form: HeaderForm::Named,
-            reads_reports: false,
             reports: Vec::new(),
             wire: Buffer::new(),
             is_readable: false,

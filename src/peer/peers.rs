@@ -18,7 +18,7 @@ use crate::net::throttle::Throttle;
 use crate::peer::debug_log::summary;
 use crate::peer::duplicates::Duplicates;
 use crate::peer::frame::{decode_frame, queue_frame};
-use crate::peer::greeting::{Additions, Duplicate, FileFaults, Greeting, GreetingError, Identity};
+use crate::peer::greeting::{Duplicate, FileFaults, Greeting, GreetingError, Identity};
 use crate::peer::link::{Direction, Link, LinkError, LinkStage};
 use crate::peer::peer::Peer;
 use crate::raft::members::{Member, Membership};
@@ -357,7 +357,6 @@ impl Peers {
                 }
                 LinkStage::Greeting => {
                     let Some((greeting, len)) = Greeting::decode(link.input.as_slice())? else { break };
-                    link.additions = Additions::of(&link.input.as_slice()[..len]);
                     link.input.consume(len);
                     self.handle_greeting(now, key, greeting)?;
                 }
@@ -444,7 +443,7 @@ impl Peers {
         }
 
         log::debug!("sending {}", summary(&envelope));
-        queue_frame(envelope, link.header_form, &mut link.output);
+        queue_frame(envelope, &mut link.output);
         if link.output.len() > PEER_SEND_BYTES_MAX {
             self.fail(now, key, LinkError::Overflow);
         }

@@ -29,7 +29,7 @@ impl Peers {
             self.members().filter_map(|peer| Some((peer.id, peer.outgoing_link()?))).collect();
         for (to, key) in receivers {
             let link = self.link_mut(key);
-            if link.reads_reports && link.reports != reports {
+            if link.reports != reports {
                 link.reports.clone_from(&reports);
                 let message = Message::Reports { reports: reports.clone() };
                 self.send(now, Envelope { from: self.identity.own.id, to, term: Term(0), message });

@@ -12,14 +12,11 @@
 //! The probe begins after the newcomer has greeted, so its welcome proves that both ran at the same time. A newcomer
 //! whose own disk has that process is the copy, and stops. Without that proof it does not, or a group of clones
 //! could stop an original.
-//!
-//! A newcomer of an older release would not stop, and could form a second majority with a node that cannot reach
-//! the original. So it is not held.
 
 use std::net::SocketAddr;
 
 use crate::net::slab::Key;
-use crate::peer::greeting::{Additions, Duplicate, Greeting, Hello};
+use crate::peer::greeting::{Duplicate, Greeting, Hello};
 use crate::peer::link::{Direction, LinkError, LinkStage};
 use crate::peer::peers::{PEER_GREETINGS_MAX, Peers, Probe};
 use crate::raft::types::ProcessId;
@@ -37,14 +34,14 @@ pub(super) struct Predecessor {
 }
 
 impl Peers {
-    /// The peer's known process, if `hello` on the link `key` comes from a new process that could be a clone. The hello
+    /// The peer's known process, if `hello` comes from a new process that could be a clone. The hello
     /// is accepted only if the known process no longer answers.
-    pub(super) fn predecessor(&self, key: Key, hello: &Hello) -> Option<Predecessor> {
+    pub(super) fn predecessor(&self, hello: &Hello) -> Option<Predecessor> {
         let newcomer = hello.member.process_id;
         let peer = self.peers.iter().find(|peer| peer.id == hello.member.id)?;
         // The probe of a node without a cluster would replace its real link.
         let is_in_cluster = self.identity.membership.is_some() && self.identity.check(hello).is_ok();
-        if !is_in_cluster || !self.links.get(key)?.additions.yields || peer.successor == Some(newcomer) {
+        if !is_in_cluster || peer.successor == Some(newcomer) {
             return None;
         }
         if peer.process_id == Some(newcomer) {
@@ -118,9 +115,8 @@ impl Peers {
         let link = self.links.get_mut(key).expect("the link is open");
         // A newcomer that was dialled learns of it when it dials back.
         if link.direction == Direction::Incoming {
-            let welcome = Greeting::Welcome(self.identity.hello(None, link.remote.ip()));
-            let additions = Additions { living: Some(living), ..Additions::default() };
-            welcome.encode_with(Some(additions), link.output.tail());
+            let welcome = Hello { living: Some(living), ..self.identity.hello(None, link.remote.ip()) };
+            Greeting::Welcome(welcome).encode(link.output.tail());
         }
         self.fail(now, key, LinkError::RefusedHere(runs_twice(name)));
     }
@@ -164,7 +160,7 @@ impl Peers {
     /// Fails if `hello` refuses this node in favour of another process with its ID.
     pub(super) fn check_for_clone(&mut self, key: Key, hello: &Hello) -> Result<(), LinkError> {
         let link = self.link_mut(key);
-        let Some(living) = link.additions.living else { return Ok(()) };
+        let Some(living) = hello.living else { return Ok(()) };
         if link.direction != Direction::Incoming
             && self.identity.check(hello).is_ok()
             && let Some(membership) = hello.membership

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::levels::REMOVALS_LEVEL;
 pub use crate::limits::levels::{LEVEL, LEVEL_FIRST};
+use crate::limits::levels::{LEVEL_MIN, REMOVALS_LEVEL};
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
     MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
@@ -198,7 +198,7 @@ impl Configuration {
     /// The configuration of a new cluster. The members may be in any order.
     #[must_use]
     pub fn new(cluster: ClusterId, cluster_name: Option<String>, members: Vec<Member>) -> Configuration {
-        let new = Configuration { cluster, cluster_name, level: LEVEL_FIRST, ..Configuration::default() };
+        let new = Configuration { cluster, cluster_name, level: LEVEL_MIN, ..Configuration::default() };
         new.with_members(members)
     }
 
@@ -310,11 +310,8 @@ impl Configuration {
         other
     }
 
-    /// Records that the node `id` was removed, if the cluster's format level can store removals.
+    /// Records that the node `id` was removed.
     pub(super) fn remember_removal(&mut self, id: NodeId) {
-        if self.level < REMOVALS_LEVEL {
-            return;
-        }
         if self.removed.len() == REMOVED_MAX {
             self.removed.remove(0);
         }

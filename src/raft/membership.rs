@@ -221,11 +221,6 @@ impl<S: Storage> Raft<S> {
     pub fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
         let mut next = self.members.latest.clone();
         next.level = next.level.max(level);
-        if let Role::Leader(leader) = &self.role {
-            for id in leader.removed.iter().filter(|id| self.members.latest.get(**id).is_none()) {
-                next.remember_removal(*id);
-            }
-        }
 
         let both_entries_bytes = 2 * ENTRY_HEADER_BYTES + next.encode().len() + bytes;
         let fits = self.storage.reserve(both_entries_bytes, Purpose::Essential)?;
@@ -244,8 +239,8 @@ impl<S: Storage> Raft<S> {
 
         let is_committed = self.members.index <= self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return Err(JoinError::NoLeader) };
-        let is_on_record = self.members.latest.has_removed(member.id) || leader.removed.contains(&member.id);
-        let is_removed = is_on_record && self.members.latest.get(member.id).is_none();
+        let is_removed =
+            self.members.latest.has_removed(member.id) && self.members.latest.get(member.id).is_none();
         if !is_removed {
             leader.applicants.insert(member.id, member);
         } else if is_committed {
@@ -426,7 +421,7 @@ impl<S: Storage> Raft<S> {
     /// The configuration without the members called `name`. While a new node replaces an old one, two members have
     /// that name, and at most one of them votes. Both are removed at once, because the one that remained would cause
     /// the other to join again.
-    fn without_named(&mut self, name: &str) -> Configuration {
+    fn without_named(&self, name: &str) -> Configuration {
         let mut next = self.members.latest.clone();
         for member in self.members.latest.members() {
             if member.name != name || member.id == self.config.id {
@@ -434,11 +429,6 @@ impl<S: Storage> Raft<S> {
             }
             next = next.without(member.id);
             next.remember_removal(member.id);
-            if !next.has_removed(member.id)
-                && let Role::Leader(leader) = &mut self.role
-            {
-                leader.removed.insert(member.id);
-            }
         }
         next
     }

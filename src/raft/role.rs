@@ -1,6 +1,6 @@
 //! The four roles. Each holds its own state, so a change of role discards that state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use arrayvec::ArrayVec;
 
@@ -77,9 +77,6 @@ pub(super) struct Leader {
     pub(super) applicants: BTreeMap<NodeId, Member>,
     /// Recent requests to remove a member, by name.
     pub(super) removals: BTreeMap<String, Removal>,
-    /// The members that this leader removed on request below format level 4, where the configuration cannot
-    /// remember them.
-    pub(super) removed: BTreeSet<NodeId>,
     /// The heartbeat round that members must answer before the planned change of votes is made. See
     /// `membership`.
     pub(super) roll_call: Option<ReadRound>,

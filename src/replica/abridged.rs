@@ -8,13 +8,11 @@
 //! - **Progress:** the origin may no longer have the write, after a timeout or a restart. It then gives Raft
 //!   an empty probe after the last entry, which the leader could have sent as well. The leader then
 //!   sends the entries again, at the latest after the next heartbeat. It abridges an entry only the first time.
-//! - **Older nodes** never get the message, because it needs [`ABRIDGED_LEVEL`].
 
 use std::collections::BTreeMap;
 
 use crate::kv::payload::{PAYLOAD_HEAD_BYTES, id_of};
 use crate::limits::FRAME_BYTES_MAX;
-use crate::limits::levels::ABRIDGED_LEVEL;
 use crate::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind};
 use crate::raft::message::{Envelope, Message};
 use crate::raft::storage::NodeStorage;
@@ -37,11 +35,7 @@ pub(super) struct Abridger {
 
 impl Abridger {
     /// Cuts the value out of each large entry that is sent for the first time to the follower that forwarded it.
-    pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
-        if level < ABRIDGED_LEVEL {
-            return;
-        }
-
+    pub(super) fn abridge(&mut self, messages: &mut [Envelope]) {
         for envelope in messages {
             let Message::AppendEntries { prev, ref entries, commit_index } = envelope.message else {
                 continue;

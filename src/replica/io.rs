@@ -334,8 +334,8 @@ pub struct ReplicaStatus {
     pub can_upgrade: bool,
     /// Leases, queues, and how this node's clients have used them.
     pub coordination: CoordinationStatus,
-    /// The versions of keys. `None` below format level 3.
-    pub history: Option<HistoryStatus>,
+    /// The versions of keys.
+    pub history: HistoryStatus,
     /// On the leader: what it knows of each peer. Empty elsewhere.
     pub peers: Vec<PeerStatus>,
 }

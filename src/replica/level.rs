@@ -1,29 +1,31 @@
 //! Keeps a command of a new format level out of the log until all members can apply it.
 //!
-//! The node that receives such a write checks the members, so that it sends nothing to a leader that cannot
-//! read it. The leader checks them again, and raises the cluster's level directly before the command: see
-//! `leader/admission.rs`.
+//! The node that receives a write refuses it if the cluster's level is too low, and the leader checks again: see
+//! `leader/admission.rs`. A level rises in two ways:
 //!
-//! The first stored token raises the level to 2. Only [`Command::Upgrade`] raises it further: to the
-//! highest level that all members support. Its entry is the same for every level, and has level 3. Only the
-//! configuration before it says which level begins.
+//! - **Up to [`LEVEL_MIN`], each leader raises it** as soon as it leads. It asks no member, because those that
+//!   elected it support that level. From below [`HISTORY_LEVEL`], it first turns the history off: the operator has
+//!   not chosen to keep deleted values.
+//! - **Above that, only [`Command::Upgrade`] raises it,** to the highest level that all members support. Its entry is
+//!   the same for every level. Only the configuration before it says which level begins.
+//!
+//! [`HISTORY_LEVEL`]: crate::limits::levels::HISTORY_LEVEL
 
 use std::collections::BTreeMap;
 
 use crate::kv::command::Command;
-use crate::kv::store::Store;
 use crate::limits::MEMBERS_MAX;
-use crate::limits::levels::{LEVEL, LEVEL_FIRST, TOKENS_LEVEL, UPGRADE_LEVEL_MIN};
+use crate::limits::levels::{LEVEL, LEVEL_FIRST, LEVEL_MIN};
 use crate::raft::members::Member;
 use crate::raft::raft::Raft;
-use crate::raft::storage::NodeStorage;
+use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
 use crate::replica::cluster::bootstrap::PeerInfo;
-use crate::replica::io::{Applied, Outcome};
 use crate::replica::replica::Replica;
+use crate::util::time::Millis;
 
-/// The format levels that peers have reported in their handshakes. They are tracked here because the configuration may
-/// lack them: a leader that supports only level 1 does not write them.
+/// The format levels that peers have reported in their handshakes. They are tracked here because the configuration
+/// learns of a member's new program only later.
 #[derive(Debug)]
 pub(super) struct Levels {
     /// The level that this process supports.
@@ -64,7 +66,8 @@ impl Levels {
         members.iter().map(|member| self.supported_level(raft, member)).fold(LEVEL, u16::min)
     }
 
-    /// The level that a member's latest known process supports.
+    /// The level that a member's latest known process supports. A process that supports less than [`LEVEL_MIN`] cannot
+    /// connect, so it does not count.
     fn supported_level(&self, raft: &Raft<impl NodeStorage>, member: &Member) -> u16 {
         if member.id == raft.id() {
             return self.own_max;
@@ -76,42 +79,7 @@ impl Levels {
         {
             return *level;
         }
-        if known.is_met() { known.level_max } else { LEVEL_FIRST }
-    }
-
-    /// Refuses a write that needs a higher format level than the cluster has, if the level must not be raised
-    /// for it. Returns the outcome for the client, or `None` if the write may proceed.
-    pub(super) fn refusal(
-        &self,
-        raft: &Raft<impl NodeStorage>,
-        store: &Store,
-        command: &Command,
-        is_retry: impl FnOnce() -> bool,
-    ) -> Option<Outcome> {
-        let level = command.level();
-        let configuration = raft.configuration();
-        if level <= configuration.level {
-            return None;
-        }
-        if level > TOKENS_LEVEL && *command != Command::Upgrade {
-            return Some(Outcome::UpgradeNeeded);
-        }
-
-        let old = configuration.members().iter().filter(|member| self.supported_level(raft, member) < level);
-        let mut names: Vec<String> = old.map(|member| member.name.clone()).collect();
-        names.sort_unstable();
-        names.dedup();
-        if !names.is_empty() {
-            return Some(Outcome::NodesTooOld(names));
-        }
-
-        if is_retry() {
-            return Some(Outcome::Applied(Applied::KeyReused));
-        }
-
-        let Command::Token(change) = command else { return None };
-        let refusal = store.tokens().check(change).err()?;
-        Some(Outcome::Applied(Applied::Refused(refusal)))
+        if known.is_met() { known.level_max.max(LEVEL_MIN) } else { LEVEL_MIN }
     }
 }
 
@@ -135,9 +103,30 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.configuration().level
     }
 
+    /// Whether the command needs a higher format level than the cluster has, and cannot raise it.
+    pub(super) fn needs_upgrade(&self, command: &Command) -> bool {
+        command.level() > self.level() && *command != Command::Upgrade
+    }
+
     /// Whether [`Command::Upgrade`] would raise the level.
     pub(super) fn can_upgrade(&self) -> bool {
-        let level = self.levels.common(&self.raft);
-        self.has_joined() && level >= UPGRADE_LEVEL_MIN && level > self.cluster_level()
+        self.has_joined() && self.levels.common(&self.raft) > self.cluster_level()
+    }
+
+    /// On the leader: raises a level below [`LEVEL_MIN`]. If the disk is full, a later call tries again.
+    pub(super) fn raise_to_lowest_level(&mut self, now: Millis) -> Result<(), StorageError> {
+        if self.level() >= LEVEL_MIN || !self.may_propose() || self.leader(now).is_paused() {
+            return Ok(());
+        }
+
+        // The raise may need the next sequence number, and would cancel each earlier write that comes after it.
+        while self.writes.next_to_offer(now).is_some() {
+            let is_handled = self.propose_own(now)?;
+            if !is_handled {
+                return Ok(());
+            }
+        }
+        let id = self.writes.take_id();
+        self.leader(now).raise_to_lowest_level(id)
     }
 }

@@ -34,6 +34,7 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
 
+        self.raise_to_lowest_level(now)?;
         // Any other entry might grant a key to a waiter that is gone.
         self.leader(now).propose_dropping_waiters()?;
         self.leader(now).propose_version_limits()?;
@@ -75,7 +76,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Handles the next write of this node's own clients. Returns whether one was appended or refused.
-    fn propose_own(&mut self, now: Millis) -> Result<bool, StorageError> {
+    pub(super) fn propose_own(&mut self, now: Millis) -> Result<bool, StorageError> {
         self.writes.is_next_delayed = false;
         let Some(seq) = self.writes.next_to_offer(now) else { return Ok(false) };
         let mut write = std::mem::take(self.writes.get_mut(seq));

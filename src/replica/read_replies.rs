@@ -1,7 +1,6 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
 //! is long.
 
-use crate::kv::command::{COORDINATION_LEVEL, HISTORY_LEVEL};
 use crate::kv::key_marks::Keys;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::Index;
@@ -116,11 +115,6 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = page.scanned_bytes + page.keys.bytes();
                 (Outcome::Selected(Box::new(page)), bytes)
             }
-            Request::Waiters { .. } | Request::List { listing: Listing::Lines { .. }, .. }
-                if self.level() < COORDINATION_LEVEL =>
-            {
-                (Outcome::UpgradeNeeded, 0)
-            }
             Request::List { range, listing: Listing::Lines { limit }, .. } => {
                 let page = self.store.lines_page(&range, limit);
                 let bytes = page.bytes + self.store.lines().count() * SCANNED_RECORD_BYTES;
@@ -130,9 +124,6 @@ impl<S: NodeStorage> Replica<S> {
                 let waiters = self.store.waiters(&key);
                 let bytes = waiters.iter().map(|waiter| ANSWER_OVERHEAD_BYTES + waiter.value.len()).sum();
                 (Outcome::Waiters(waiters), bytes)
-            }
-            Request::ReadAt { .. } | Request::History { .. } if self.level() < HISTORY_LEVEL => {
-                (Outcome::UpgradeNeeded, 0)
             }
             Request::ReadAt { key, revision, hidden_until, .. } => {
                 value_reply(self.store.item_at(&key, revision, hidden_until))

@@ -401,7 +401,7 @@ impl<S: NodeStorage> Replica<S> {
         let first = out.len();
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
-        self.leadership.abridge(self.level(), &mut out[first..]);
+        self.leadership.abridge(&mut out[first..]);
         Ok(())
     }
 
@@ -430,6 +430,8 @@ impl<S: NodeStorage> Replica<S> {
         self.record_membership()?;
         self.note_caught_up();
         self.maybe_start_leading(now);
+        // Before the reads are answered: a write that has waited for this leader is judged by the level.
+        self.raise_to_lowest_level(now)?;
 
         self.decide_renewals(now);
         self.answer_ready_reads();

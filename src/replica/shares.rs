@@ -1,7 +1,6 @@
 //! Limits the memory that the replica uses besides keys, such as for pending writes and snapshots. Each use gets a
 //! *share* of the node's memory limit: `limits/memory.rs` lists them.
 
-use crate::kv::command::HISTORY_LEVEL;
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
 use crate::kv::store::Store;
 use crate::limits::memory::{Share, Shares, high_water_bytes};
@@ -11,22 +10,9 @@ use crate::raft::storage::NodeStorage;
 use crate::replica::io::MemoryUse;
 use crate::replica::replica::Replica;
 
-/// Extra bytes of memory that are counted for each key below format level 3. At those levels, a voter may run an older
-/// release that stores its keys less compactly.
-const UNPACKED_KEY_EXTRA_BYTES: u64 = 96;
-
 /// The memory that is reserved for one use even when the keys have reached their limit, in bytes.
 fn reserved_for(share: Share, data_bytes_max: u64) -> u64 {
     Shares::new(data_bytes_max, data_bytes_max).bytes(share) as u64
-}
-
-/// The memory that counts towards the limits, in bytes.
-pub(super) fn counted_bytes(store: &Store, level: u16) -> u64 {
-    let mut bytes = store.memory_bytes();
-    if level < HISTORY_LEVEL {
-        bytes += UNPACKED_KEY_EXTRA_BYTES * store.key_count();
-    }
-    bytes
 }
 
 /// The memory that keys, waiters and versions use on this node, in bytes.

@@ -1,6 +1,5 @@
 //! The status that a replica reports to clients and peers.
 
-use crate::kv::command::HISTORY_LEVEL;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;
@@ -9,7 +8,6 @@ use crate::replica::io::{
     CoordinationStatus, HistoryStatus, InFlight, MemberStatus, PeerStatus, ReplicaStatus,
 };
 use crate::replica::replica::Replica;
-use crate::replica::shares::counted_bytes;
 use crate::util::time::{LogicalTime, Millis};
 
 fn peer_status(id: NodeId, progress: &Progress) -> PeerStatus {
@@ -44,7 +42,7 @@ impl<S: NodeStorage> Replica<S> {
             leader_is_full: self.raft.leader_is_full(),
             keys: self.store.key_count(),
             data_bytes: self.store.data_bytes(),
-            data_memory_bytes: counted_bytes(&self.store, self.level()),
+            data_memory_bytes: self.store.memory_bytes(),
             memory: self.memory,
             level: self.level(),
             can_upgrade: self.can_upgrade(),
@@ -60,24 +58,20 @@ impl<S: NodeStorage> Replica<S> {
         }
     }
 
-    fn history_status(&self) -> Option<HistoryStatus> {
-        if self.level() < HISTORY_LEVEL {
-            return None;
-        }
-
+    fn history_status(&self) -> HistoryStatus {
         let versions = self.store.versions();
         let oldest = versions.first();
         let oldest = oldest.as_ref();
-        Some(HistoryStatus {
+        HistoryStatus {
             versions: versions.count(),
             bytes: versions.bytes(),
             keep_bytes: versions.keep_bytes(),
             budget_bytes: self.store.versions_budget(),
             oldest: oldest.map(|version| (version.position.revision, version.attribution.time_s)),
-        })
+        }
     }
 
-    /// The unhealthy members, as the leader sees them. A leader of an older version reports none.
+    /// The unhealthy members, as the leader sees them.
     #[must_use]
     pub fn troubles(&self, now: Millis) -> Vec<Trouble> {
         if !self.raft.is_leader() {

@@ -47,14 +47,14 @@ impl<S: NodeStorage> Replica<S> {
                 _ => self.answer(ticket, Outcome::NotApplied(reason)),
             };
         }
-        if let Request::Write(write) = &request {
-            let is_retry = || self.leadership.is_retry(&self.store, write);
-            if let Some(outcome) = self.levels.refusal(&self.raft, &self.store, &write.command, is_retry) {
-                return self.answer(ticket, outcome);
-            }
+        if let Request::Write(write) = &request
+            && self.needs_upgrade(&write.command)
+        {
+            return self.answer(ticket, Outcome::UpgradeNeeded);
         }
 
-        // A node that is behind knows from its peers that the cluster was upgraded.
+        // Until the level is raised, a leader would reject every write that names its writer. A node that is behind
+        // knows of the raise from its peers.
         if let Request::Write(write) = &mut request
             && self.cluster_level() < HISTORY_LEVEL
         {

@@ -164,6 +164,13 @@ impl Writes {
         WriteId { origin: self.origin, incarnation: self.incarnation, seq }
     }
 
+    /// Takes the next ID for a write that the leader appends without queueing it. Such a write is never forwarded to a
+    /// later leader.
+    pub(crate) fn take_id(&mut self) -> WriteId {
+        self.last_seq += 1;
+        self.id_of(self.last_seq)
+    }
+
     /// Marks all pending writes to be passed to the leader again. Any of them may be lost when the leader or the link
     /// to it changes.
     pub(crate) fn offer_again(&mut self) {

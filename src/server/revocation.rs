@@ -26,7 +26,6 @@
 //! token can be revoked. Unbroken contact with a majority renews the trust: on the leader, and on a follower
 //! that forms a majority with it. On other nodes, one change per second waits for a barrier.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use crate::api::Grant;
@@ -36,7 +35,6 @@ use crate::api::responder::failure;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::limits::TOKENS_TRUSTED_MS;
-use crate::limits::levels::TOKENS_LEVEL;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::replica::submission::Caller;
 use crate::server::client::clients::PendingRequest;
@@ -317,15 +315,9 @@ impl<S: NodeStorage> Node<S> {
         self.replica.store().tokens().iter().next().is_some()
     }
 
-    /// Whether the cluster stores tokens, or may have stored a first one that this node has not applied yet. Format
-    /// level 2 is a sign of that, because only storing a token raises a cluster to exactly 2. A higher level is no such
-    /// sign.
+    /// Whether the cluster stores tokens, or may have stored a first one that this node has not applied yet.
     fn may_store_tokens(&self) -> bool {
-        match self.replica.cluster_level().cmp(&TOKENS_LEVEL) {
-            Ordering::Less => false,
-            Ordering::Equal => true,
-            Ordering::Greater => self.stores_tokens() || self.replica.is_catching_up(),
-        }
+        self.stores_tokens() || self.replica.is_catching_up()
     }
 
     /// Confirms again that this node's copy of the stored tokens is up to date, if that is due. Call it at the start of

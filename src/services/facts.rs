@@ -84,7 +84,7 @@ pub struct Report {
     #[serde(flatten)]
     pub candidacy: Candidacy,
     /// The checksum of the floating addresses, by which an installation notices that its own differ. A list could
-    /// exceed the size of a report. `None` without addresses, and for wrappers of 0.5.0.
+    /// exceed the size of a report. `None` without addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub address_checksum: Option<u32>,
     #[serde(flatten)]
@@ -129,12 +129,12 @@ pub struct OnlyNode {
     pub is_local: bool,
 }
 
-/// The fields in a report of `keva lock` that help to decide which host should hold the lock. Wrappers of 0.5.0 write
-/// none of these fields.
+/// The fields in a report of `keva lock` that help to decide which host should hold the lock.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Candidacy {
-    /// Whether this `keva lock` gives up the lock when a host of higher rank (priority) waits for it.
+    /// Whether this `keva lock` gives up the lock when a host of higher rank (priority) waits for it. Each does,
+    /// but 0.8.0 needs the promise.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub yields: bool,
     /// Whether this `keva lock` was given `--prefer` with the name of its own host.

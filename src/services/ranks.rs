@@ -2,7 +2,7 @@
 //! host is *fit* if its report and its record show that it could take the service over.
 //!
 //! The rule only causes releases, so it cannot create two holders. A host never ranks itself lower than the others rank
-//! it, so the lock cannot go round in circles. Wrappers of 0.5.0 do not know their rank, and therefore are never fit.
+//! it, so the lock cannot go round in circles.
 //!
 //! A host that is drained, or whose last start has failed, is a *last resort*. Before it starts anything, it passes the
 //! lock to any ready host that is none. That cannot go round either.
@@ -33,8 +33,6 @@ pub enum Rank {
 /// Why a host is not fit to take a service over. In a message, the text follows the name of the host.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum Unfitness {
-    #[error("runs an older release of keva")]
-    OlderRelease,
     #[error("is sick: {0}")]
     Sick(String),
     #[error("does not wait for the lock")]
@@ -85,9 +83,6 @@ pub(crate) fn check_fitness(
     count_from: u64,
     now: u64,
 ) -> Result<(), Unfitness> {
-    if !report.candidacy.yields {
-        return Err(Unfitness::OlderRelease);
-    }
     match report.state {
         ReportedState::Waiting => {}
         ReportedState::Sick(reason) => return Err(Unfitness::Sick(describe_sickness(report, reason))),

@@ -4,7 +4,7 @@
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
 //! from c0db91e, `level-2.*` from ecee644, in a cluster that stores tokens, `level-3.*` from 0d3dfb8, and `level-4.*`
-//! from ebea0d0. Nodes of those releases must also be able to read what is stored and sent now at their level.
+//! from ebea0d0.
 //!
 //! After an addition, run `cargo test --test decoders -- --ignored keep` and commit the new samples.
 
@@ -12,17 +12,16 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use keva::config::NodeConfig;
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, HeaderForm, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
 use keva::raft::entry::EntryKind;
-use keva::raft::members::{Configuration, LEVEL, Member};
+use keva::raft::members::{Configuration, LEVEL};
 use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{EntryId, Index, NodeId, ProcessId, Term};
+use keva::raft::types::{EntryId, Index, NodeId, Term};
 use keva::secrets::{Keyring, Secret};
 use keva::util::rng::Rng;
 use serde::{Deserialize, Serialize};
@@ -31,7 +30,6 @@ use serde_json::Value;
 
 use crate::bytes::u32_at;
 use crate::{frame, greeting, payload, snapshot};
-use support::level_1;
 use support::members::voters;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{
@@ -165,7 +163,6 @@ fn check_greeting(old: &[u8]) -> usize {
         Greeting::Hello(_) | Greeting::Welcome(_) => {
             let (prefix, body) = old.split_at(GREETING_PREFIX_BYTES);
             assert_grown(body, &new[GREETING_PREFIX_BYTES..]);
-            level_1::check_hello(&new[GREETING_PREFIX_BYTES..]);
             let mut newer = [prefix, &with_news(body)].concat();
             greeting::reseal(&mut newer);
             assert_eq!(Greeting::decode(&newer), Ok(Some((greeting, newer.len()))));
@@ -182,18 +179,15 @@ fn check_frame(old: &[u8]) -> (Envelope, usize) {
     };
     let (envelope, len) = decode(old);
     let mut new = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut new);
-    match envelope.message {
-        // Its header has a byte string, which the comparison as JSON cannot hold.
-        Message::RenewResponse { .. } => {
-            assert_eq!(new, old[..len]);
-            return (envelope, len);
-        }
-        // Only a cluster of level 3 sends these.
-        Message::Renew { .. } | Message::Renewed { .. } | Message::AppendAbridged { .. } => {}
-        // Only nodes that support level 3 get this.
-        Message::Reports { .. } => {}
-        _ => level_1::check_header(&envelope),
+    encode_frame(&envelope, &mut new);
+    // A short header has no field names, and that of a renewal's response has a byte string, which JSON cannot hold.
+    if is_short(old) || matches!(envelope.message, Message::RenewResponse { .. }) {
+        assert_eq!(new, old[..len]);
+        return (envelope, len);
+    }
+    // Earlier releases sent such a message with field names.
+    if is_short(&new) {
+        return (envelope, len);
     }
 
     let [(old, old_tail), (new, new_tail)] = [&old[..len], &new].map(|frame| {
@@ -209,14 +203,9 @@ fn check_frame(old: &[u8]) -> (Envelope, usize) {
     (envelope, len)
 }
 
-/// A short header has no field names, so its bytes must stay.
-fn check_short_frame(old: &[u8]) -> (Envelope, usize) {
-    let (envelope, len) =
-        decode_frame(old, NodeId(1), NodeId(2)).expect("messages stay").expect("it is whole");
-    let mut new = Vec::new();
-    encode_frame(&envelope, HeaderForm::Short, &mut new);
-    assert_eq!(new, old[..len]);
-    (envelope, len)
+/// Whether the frame's header has the short form, which begins with a letter.
+fn is_short(frame: &[u8]) -> bool {
+    frame[FRAME_PREFIX_BYTES].is_ascii_alphabetic()
 }
 
 fn check_link(samples: &Samples) {
@@ -233,9 +222,6 @@ fn check_contents(samples: &Samples) {
     assert_eq!(Configuration::decode(&newer), Ok(members));
     for old in &samples.payloads {
         let payload = Payload::decode(old).expect("commands stay");
-        if payload.write.level() == 1 {
-            level_1::check_command(old);
-        }
         assert_eq!(payload.encode(), old[..]);
     }
     for old in &samples.states {
@@ -288,17 +274,6 @@ fn the_kept_samples_have_writers_and_versions() {
     assert!(states.iter().any(|state| state.versions().iter().any(|version| version.kept().is_some())));
 }
 
-/// A leader of level 1 raises the level as soon as every member's `level_max` allows it, and then cannot read its own entry.
-#[test]
-fn an_old_leader_sees_no_reason_to_raise_the_level() {
-    let member = NodeConfig::anywhere("host1").member(NodeId(1), ProcessId::default());
-    assert_eq!(member.level_max, LEVEL);
-    let mut sent = serde_json::to_value(member).expect("plain data");
-    assert_eq!(sent["level_max"], 1);
-    sent.as_object_mut().expect("it has fields").remove("level_supported");
-    assert_eq!(serde_json::from_value::<Member>(sent).expect("as level 1 writes it").level_max, 1);
-}
-
 /// Checks the recorded links of a level, and returns their messages.
 fn recorded_messages(level: u16) -> Vec<Envelope> {
     let mut messages = Vec::new();
@@ -308,7 +283,7 @@ fn recorded_messages(level: u16) -> Vec<Envelope> {
             rest = &rest[check_greeting(rest)..];
         }
         while !rest.is_empty() {
-            let (envelope, len) = if level < 3 { check_frame(rest) } else { check_short_frame(rest) };
+            let (envelope, len) = check_frame(rest);
             messages.push(envelope);
             rest = &rest[len..];
         }
@@ -318,7 +293,7 @@ fn recorded_messages(level: u16) -> Vec<Envelope> {
 
 #[test]
 fn recorded_links_are_understood() {
-    recorded_messages(1).iter().for_each(level_1::check_message);
+    assert!(recorded_commands(1).iter().any(|command| matches!(command, Command::Put { .. })));
 }
 
 /// Checks the entries on the recorded links of a level, and returns their commands.

@@ -8,7 +8,7 @@ use keva::limits::{
     NODES_MAX, REPORTED_PEERS_MAX,
 };
 use keva::net::buffer::Buffer;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{
@@ -122,7 +122,7 @@ pub(crate) fn frame(rng: &mut Rng, kind: u64) -> Vec<u8> {
     let (from, to) = (NodeId(rng.range(1, 4)), NodeId(rng.next_u64()));
     let envelope = Envelope { from, to, term: Term(rng.range(0, 300)), message: message(rng, kind) };
     let mut bytes = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    encode_frame(&envelope, &mut bytes);
     bytes
 }
 
@@ -224,7 +224,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         if let Message::AppendEntries { entries, .. } = &envelope.message {
             entries::check(entries);
         }
-        encode_frame(envelope, HeaderForm::Named, &mut again);
+        encode_frame(envelope, &mut again);
         if one_in(rng, 64) {
             step_fresh_nodes(envelope);
         }
@@ -249,12 +249,7 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
 #[test]
 fn frame_stream() {
     let mut rng = Rng::new(7);
-    let mut corpus: Vec<_> = (0..200).map(|number| frame(&mut rng, number % KINDS)).collect();
-    for envelope in decode(&[&corpus[..100].concat()]).0 {
-        let mut short = Vec::new();
-        encode_frame(&envelope, HeaderForm::Short, &mut short);
-        corpus.push(short);
-    }
+    let corpus: Vec<_> = (0..200).map(|number| frame(&mut rng, number % KINDS)).collect();
     drive("frame_stream", 16, |rng| one(rng, &corpus));
 }
 
@@ -264,11 +259,9 @@ fn every_kind_of_message_equals_its_decoded_form() {
     for number in 0..20 * KINDS {
         let message = message(rng, number % KINDS);
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(number), message };
-        for form in [HeaderForm::Named, HeaderForm::Short] {
-            let mut bytes = Vec::new();
-            encode_frame(&envelope, form, &mut bytes);
-            assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope.clone()], Ok(false)));
-        }
+        let mut bytes = Vec::new();
+        encode_frame(&envelope, &mut bytes);
+        assert_eq!(decode(&pieces(rng, &bytes)), (vec![envelope], Ok(false)));
     }
 }
 
@@ -291,7 +284,7 @@ fn the_longest_list_of_moved_members_fits_in_a_frame() {
     let envelope = Envelope { from: NodeId(u64::MAX), to: NodeId(u64::MAX), term, message };
 
     let mut bytes = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    encode_frame(&envelope, &mut bytes);
     assert!(bytes.len() <= FRAME_PREFIX_BYTES + FRAME_HEADER_BYTES_MAX);
 }
 
@@ -304,7 +297,7 @@ fn the_reports_of_the_largest_cluster_fit_in_a_frame() {
     let envelope = Envelope { from: id, to: id, term: Term(0), message };
 
     let mut bytes = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    encode_frame(&envelope, &mut bytes);
     assert_eq!(decode_frame(&bytes, id, id), Ok(Some((envelope, bytes.len()))));
 }
 
@@ -314,7 +307,7 @@ fn a_list_reserves_no_memory_for_the_length_that_it_claims() {
     let reports = vec![Report { id, role: RoleName::Leader, is_full: false, reaches: vec![id; 4] }];
     let envelope = Envelope { from: id, to: id, term: Term(1), message: Message::Reports { reports } };
     let mut bytes = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut bytes);
+    encode_frame(&envelope, &mut bytes);
 
     // The last five bytes become the head of the longest list, so the frame keeps its length.
     let list_start = bytes.len() - 5;

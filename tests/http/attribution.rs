@@ -1,6 +1,5 @@
 //! The writer and the time of a key's last change: where they appear, and which client may see them.
 
-use keva::raft::members::LEVEL_FIRST;
 use serde_json::{Value, json};
 
 use crate::callers::{
@@ -9,7 +8,7 @@ use crate::callers::{
 };
 use crate::lines::answer_of;
 use crate::rights::rights;
-use support::http::{Client, context};
+use support::http::Client;
 
 #[test]
 fn every_kind_of_write_names_its_writer() {
@@ -99,13 +98,10 @@ fn a_grant_names_the_waiter_and_the_end_of_its_wait() {
 }
 
 #[test]
-fn a_key_from_before_the_upgrade_has_no_writer() {
-    let mut client = Client::at_level(LEVEL_FIRST, context());
+fn a_key_from_below_level_3_has_no_writer() {
+    let mut client = Client::new();
     client.context.set_date(EIGHT_S);
-    ANONYMOUS.write(&mut client, "PUT key/old", "1");
-    assert_eq!(attribution(&ANONYMOUS.get(&mut client, "key/old")), (None, None));
-
-    ANONYMOUS.write(&mut client, "POST /v1/cluster/upgrade", "");
+    client.put_without_writer("old", "1");
     let revision = ANONYMOUS.write(&mut client, "PUT key/new", "1");
     assert_eq!(attribution(&ANONYMOUS.get(&mut client, "key/old")), (None, None));
     let expected = json!([

@@ -1,14 +1,13 @@
 //! `?history`, `?rev` and `POST /v1/cluster/history`: what they answer. `history_rights` has who may see it.
 
 use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
-use keva::raft::members::LEVEL_FIRST;
 use keva::util::percent::percent_encoded;
 use serde_json::{Value, json};
 
 use crate::callers::{
     ADMIN, ANONYMOUS, EIGHT, EIGHT_S, NINE, NINE_S, OPS, WEB, attribution, columns, guarded, unguarded,
 };
-use support::http::{Client, context};
+use support::http::Client;
 
 /// | revision | writer | change |
 /// |---|---|---|
@@ -125,10 +124,9 @@ fn keys_may_have_any_characters() {
 
 #[test]
 fn a_put_without_a_version_is_listed_for_its_key() {
-    let mut client = Client::at_level(LEVEL_FIRST, context());
+    let mut client = Client::new();
     client.context.set_date(EIGHT_S);
-    ANONYMOUS.write(&mut client, "PUT key/k", "old");
-    ANONYMOUS.write(&mut client, "POST /v1/cluster/upgrade", "");
+    client.put_without_writer("k", "old");
     let mut old = json!({"key": "k", "revision": 2, "event": "put", "size": 3, "kept": true, "latest": true});
     assert_eq!(ANONYMOUS.json(&mut client, "key/k?history")["changes"], json!([old]));
     assert_eq!(ANONYMOUS.get(&mut client, "keys?history").text(), "");
@@ -356,33 +354,5 @@ fn bad_requests_do_not_reach_the_replica() {
         let mut client = Client::new();
         let answer = ANONYMOUS.ask(&mut client, line, headers, "");
         assert_eq!((answer.problem().0, client.calls.len()), (status, 0), "{line} {headers}");
-    }
-}
-
-#[test]
-fn all_of_it_needs_the_upgrade() {
-    let lines = [
-        "GET key/k?history",
-        "GET key/k?history&consistency=stale",
-        "GET keys?history",
-        "GET key/k?rev=2",
-        "DELETE key/k?forget",
-        "POST key/k?delete&forget",
-        "DELETE keys?prefix=k&forget",
-        "DELETE keys?all&forget",
-        "POST /v1/cluster/history?keep=1MiB",
-    ];
-    let mut client = Client::at_level(LEVEL_FIRST, context());
-    ANONYMOUS.write(&mut client, "PUT key/k", "v");
-    for line in lines {
-        let answer = ANONYMOUS.ask(&mut client, line, "", "");
-        assert_eq!(answer.problem(), (409, "upgrade-needed".into()), "{line}");
-    }
-    assert_eq!(client.revision(), 2, "nothing was logged");
-    assert_eq!(ANONYMOUS.json(&mut client, "/v1/cluster").get("history"), Some(&Value::Null));
-
-    ANONYMOUS.write(&mut client, "POST /v1/cluster/upgrade", "");
-    for line in lines {
-        assert_eq!(ANONYMOUS.ask(&mut client, line, "", "").status, 200, "{line}");
     }
 }

@@ -113,14 +113,6 @@ fn a_level_can_be_awaited() {
 }
 
 #[test]
-fn before_the_upgrade_only_lines_are_refused() {
-    let mut client = Client::at_level(2, http::context());
-    client.ask(put("a/1", ""));
-    assert_eq!(list(&mut client, "folders", "").text(), "a/\n");
-    assert_eq!(list(&mut client, "waiters", "").problem(), (409, "upgrade-needed".into()));
-}
-
-#[test]
 fn parameters_that_would_be_ignored_are_refused() {
     let mut queries = vec![format!("contains={}", "x".repeat(1_025))];
     for own in ["folders", "contains=a", "has_ttl", "preview"] {

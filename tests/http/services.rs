@@ -101,8 +101,6 @@ fn no_evidence_is_not_ok() {
     for query in ["name=", "name=a/b", "name=a,,b", "format=yaml", "strict=0"] {
         assert_eq!(node.0.tell("GET", &format!("/v1/services?{query}"), "", "").status, 400, "{query}");
     }
-    let mut older = Client::at_level(2, support::http::context());
-    assert_eq!(older.tell("GET", "/v1/services", "", "").problem(), (409, "upgrade-needed".into()));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use keva::api::{Access, HostNames};
 use keva::config::{ROOT, Rights};
-use keva::raft::members::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::LEVEL;
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};
@@ -16,12 +16,12 @@ fn hash(token: &str) -> TokenHash {
 }
 
 /// A node with the tokens `derived` (root), `secret`, and `file` from keva.toml, which may write all keys.
-fn client(level: u16) -> Client {
+fn client() -> Client {
     let tokens =
         [("derived", ROOT), ("file", "file")].map(|(token, name)| (hash(token), name.into(), Rights::all()));
     let access = Access::guarded(tokens, None, None).with_secrets([hash("secret")]);
     let context = ClientContext { access, hosts: HostNames::new(&["h"], &[]), ..ClientContext::default() };
-    Client::at_level(level, Rc::new(context))
+    Client::at_level(LEVEL, Rc::new(context))
 }
 
 /// Sends `request`, a method and a target, with a token.
@@ -36,7 +36,7 @@ fn body(token: &str, write: &[&str]) -> String {
 
 #[test]
 fn tokens_are_added_changed_and_removed() {
-    let (mut client, none) = (client(LEVEL_FIRST), String::new);
+    let (mut client, none) = (client(), String::new);
     for (token, request, body, expected) in [
         ("one", "PUT /v1/storage/key/a", none(), "token-unknown"),
         ("derived", "PUT /v1/access/web", body("one", &["a"]), ""),
@@ -73,7 +73,7 @@ fn tokens_are_added_changed_and_removed() {
 
 #[test]
 fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
-    let mut client = client(LEVEL);
+    let mut client = client();
     let sources = |client: &mut Client| {
         let list = ask(client, "secret", "GET /v1/access", "").json();
         let line = |it: &Value| json!([it["name"], it["source"], it["write"]]);
@@ -98,7 +98,7 @@ fn the_tokens_of_the_node_are_listed_and_cannot_be_changed() {
 
 #[test]
 fn idempotency_keys_outlive_a_replacement_but_not_a_removal() {
-    let mut client = client(LEVEL);
+    let mut client = client();
     for (is_removed, token, sum) in [(false, "one", "1"), (false, "two", "1"), (true, "three", "2")] {
         if is_removed {
             ask(&mut client, "secret", "DELETE /v1/access/web", "");
@@ -116,7 +116,7 @@ fn a_waiter_is_withdrawn_when_its_token_or_its_right_ends() {
         ("PUT /v1/access/web?replace", body("two", &["lock"]), 401),
         ("PUT /v1/access/web", body("one", &["other"]), 403),
     ] {
-        let mut client = client(LEVEL);
+        let mut client = client();
         ask(&mut client, "secret", "PUT /v1/access/web", &body("one", &["lock"]));
         ask(&mut client, "secret", "PUT /v1/storage/key/lock", "holder");
         let target = "/v1/storage/key/lock?if_absent&wait=1m";
@@ -133,23 +133,17 @@ fn a_waiter_is_withdrawn_when_its_token_or_its_right_ends() {
 
 #[test]
 fn only_root_upgrades() {
-    let mut client = client(LEVEL_FIRST);
+    let mut client = client();
     ask(&mut client, "secret", "PUT /v1/access/web", &body("one", &[""]));
-    for (token, status, level) in [("one", 403, 2), ("file", 403, 2), ("derived", 200, LEVEL)] {
+    for (token, status) in [("one", 403), ("file", 403), ("derived", 200)] {
         assert_eq!(ask(&mut client, token, "POST /v1/cluster/upgrade", "").status, status, "{token}");
-        assert_eq!(client.node.replica.cluster_level(), level, "{token}");
     }
 }
 
 #[test]
 fn a_change_of_rights_brings_no_removed_token_back() {
     const RIGHTS: &str = r#"{"write":["b"]}"#;
-    let mut older = client(3);
-    assert_eq!(ask(&mut older, "derived", "PUT /v1/access/web", &body("one", &["a"])).status, 200);
-    let refused = ask(&mut older, "derived", "PUT /v1/access/web?rights", RIGHTS);
-    assert_eq!(refused.problem(), (409, "upgrade-needed".into()));
-
-    let mut client = client(4);
+    let mut client = client();
     assert_eq!(ask(&mut client, "derived", "PUT /v1/access/web", &body("one", &["a"])).status, 200);
     assert_eq!(ask(&mut client, "derived", "PUT /v1/access/web?rights", RIGHTS).status, 200);
     assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/b", "v").status, 200);
@@ -166,5 +160,5 @@ fn a_change_of_rights_brings_no_removed_token_back() {
 
 #[test]
 fn the_names_of_unhealthy_nodes_need_a_token() {
-    assert_eq!(client(4).tell("GET", "/readyz?strict&verbose", "", "").status, 401);
+    assert_eq!(client().tell("GET", "/readyz?strict&verbose", "", "").status, 401);
 }

@@ -2,13 +2,12 @@
 
 use keva::api::Action;
 use keva::config::Rights;
-use keva::raft::members::LEVEL_FIRST;
 use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::secrets::Token;
 use serde_json::json;
 
 use crate::rights;
-use support::http::{Answer, Client, VALUE_BYTES_MAX, context, request};
+use support::http::{Answer, Client, VALUE_BYTES_MAX, request};
 use support::http_connection::understood;
 
 /// The method and target, the body, the expected status, and a part of the expected response body.
@@ -204,7 +203,7 @@ fn patroni_elects_a_leader() {
         ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=11", 200, r#""value":"x +&""#),
         ("PUT s/pg2/sync", "value=other", 200, ""),
     ];
-    let mut client = Client::at_level(LEVEL_FIRST, context());
+    let mut client = Client::new();
     play(&mut client, "/v2/keys/", &rows);
     let listed = client.tell("GET", "/v2/keys/s/pg?recursive=true", "", "");
     let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 13}]);

@@ -3,7 +3,7 @@
 use keva::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, HeaderForm, decode_frame, encode_frame};
+use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
 use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
 use keva::raft::members::Member;
 use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
@@ -15,11 +15,7 @@ use support::members::member;
 
 fn frame_of(message: Message) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_frame(
-        &Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message },
-        HeaderForm::Named,
-        &mut bytes,
-    );
+    encode_frame(&Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message }, &mut bytes);
     bytes
 }
 
@@ -79,7 +75,7 @@ fn short_headers_stay_as_they_are() {
     ] {
         let envelope = Envelope { from: NodeId(1), to: NodeId(2), term: Term(3), message };
         let mut frame = Vec::new();
-        encode_frame(&envelope, HeaderForm::Short, &mut frame);
+        encode_frame(&envelope, &mut frame);
         assert_eq!(frame, with_header(header, &[]), "{envelope:?}");
         assert_eq!(decode(&frame), Ok(Some(envelope)));
     }
@@ -268,6 +264,6 @@ fn impossible_numbers_are_refused() {
     let mut bytes = Vec::new();
     let from_afar =
         Envelope { from: NodeId(1), to: NodeId(2), term: Term(u64::MAX), message: Message::TimeoutNow };
-    encode_frame(&from_afar, HeaderForm::Named, &mut bytes);
+    encode_frame(&from_afar, &mut bytes);
     assert!(matches!(decode(&bytes), Err(FrameError::Header(_))));
 }

@@ -1,6 +1,6 @@
 //! Peer links over loopback sockets: several nodes' tables of peers, each with a poll of its own, in one thread.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENC
 use keva::net::listener::Listener;
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
-use keva::peer::frame::{HeaderForm, encode_frame};
+use keva::peer::frame::encode_frame;
 use keva::peer::greeting::Identity;
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::entry::Entries;
@@ -197,17 +197,9 @@ pub(crate) fn run_for(nodes: &mut [Node], time_ms: u64) {
 }
 
 #[test]
-fn reports_are_sent_once_and_only_to_nodes_that_know_them() {
+fn reports_are_sent_once() {
     let mut nodes = cluster(3);
     let sender = nodes[0].id();
-    let mut older = identity(nodes[2].id(), 2);
-    older.own.level_max = 2;
-    let others = others(&ports_of(&nodes), older.own.id);
-    let links_before = nodes[0].links_made();
-    nodes[2].reset_peers(older, &others);
-    run_until(&mut nodes, "the link to the older node", |nodes| {
-        nodes[0].links_made() > links_before && nodes[0].is_connected_to(nodes[2].id())
-    });
 
     for (role, is_full) in [(RoleName::Follower, false), (RoleName::Leader, false), (RoleName::Leader, true)]
     {
@@ -221,13 +213,6 @@ fn reports_are_sent_once_and_only_to_nodes_that_know_them() {
         nodes[0].peers.flush(now);
         assert_eq!(nodes[0].peers.traffic.sent.get(), sent_bytes, "nothing has changed");
     }
-
-    // This message arrives after any report.
-    let last = read_index(sender, nodes[2].id(), 1);
-    nodes[0].send_envelope(&last);
-    let last = PeerEvent::Message(last);
-    run_until(&mut nodes, "a later message", |nodes| nodes[2].seen.contains(&last));
-    assert_eq!(nodes[2].peers.report_of(NodeId(sender)), None);
 }
 
 #[test]
@@ -274,32 +259,6 @@ fn large_and_small_messages_stay_in_order() {
     assert!(received.eq(&events));
 }
 
-/// Earlier releases support the levels 1 and 2, and would close the link at a short header.
-#[test]
-fn only_a_node_that_reads_short_headers_gets_them() {
-    for (level_max, form) in [(1, HeaderForm::Named), (2, HeaderForm::Named), (3, HeaderForm::Short)] {
-        let listener = TcpListener::bind((LOOPBACK, 0)).unwrap();
-        listener.set_nonblocking(true).unwrap();
-        let port = listener.local_addr().unwrap().port();
-        let own_listener = listen(0);
-        let own = u64::from(own_listener.local_address().port());
-        let mut node = Node::start(own_listener, identity(own, 1), &[(port.into(), port)]);
-        let mut other = identity(port.into(), 1);
-        other.own.level_max = level_max;
-        let mut puppet = Puppet::welcome(&mut node, &listener, &other);
-
-        node.send(port.into(), 7);
-        let mut frame = Vec::new();
-        encode_frame(&read_index(own, port.into(), 7), form, &mut frame);
-        let mut received = Vec::new();
-        run_until(std::slice::from_mut(&mut node), "the frame", |_| {
-            let end = puppet.stream.read_to_end(&mut received);
-            assert_eq!(end.unwrap_err().kind(), ErrorKind::WouldBlock);
-            received.ends_with(&frame)
-        });
-    }
-}
-
 /// Heartbeats are queued after a long frame, so its bytes must show that the sender is alive.
 #[test]
 fn a_frame_that_arrives_slowly_is_reported() {
@@ -309,7 +268,7 @@ fn a_frame_that_arrives_slowly_is_reported() {
     let message = Message::Forward { payloads: vec![vec![9; 1 << 20]] };
     let envelope = Envelope { from: NodeId(sender), to: NodeId(nodes[0].id()), term: Term(1), message };
     let mut frame = Vec::new();
-    encode_frame(&envelope, HeaderForm::Named, &mut frame);
+    encode_frame(&envelope, &mut frame);
 
     let sending = PeerEvent::Sending { peer: NodeId(sender) };
     let mut pieces = frame.chunks(1024);
@@ -374,7 +333,7 @@ fn a_later_process_silences_the_earlier_one() {
         let count =
             |node: &Node| node.seen.iter().filter(|event| matches!(event, PeerEvent::Message(_))).count();
         let mut hello = Vec::new();
-        encode_frame(&read_index(peer, target, 0), HeaderForm::Named, &mut hello);
+        encode_frame(&read_index(peer, target, 0), &mut hello);
         run_until(&mut nodes, "the greeting", |nodes| {
             nodes[0].peers.status().any(|peer| peer.version.is_some())
         });
@@ -397,7 +356,7 @@ fn a_later_process_silences_the_earlier_one() {
         );
         let first = u64::MAX - 1;
         let mut bytes = Vec::new();
-        encode_frame(&read_index(new_id, target, first), HeaderForm::Named, &mut bytes);
+        encode_frame(&read_index(new_id, target, first), &mut bytes);
         new.stream.write_all(&bytes).unwrap();
         let expected = PeerEvent::Message(read_index(new_id, target, first));
         run_until(&mut nodes, "the new process's message", |nodes| nodes[0].seen.contains(&expected));

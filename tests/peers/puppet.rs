@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
-use keva::peer::frame::{HeaderForm, encode_frame};
+use keva::peer::frame::encode_frame;
 use keva::peer::greeting::{Greeting, Identity};
 use keva::raft::types::NodeId;
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
@@ -61,7 +61,7 @@ impl Puppet {
         let start = contexts.start;
         for context in contexts {
             let mut bytes = Vec::new();
-            encode_frame(&read_index(from, to, context), HeaderForm::Named, &mut bytes);
+            encode_frame(&read_index(from, to, context), &mut bytes);
             if self.stream.write_all(&bytes).is_err() {
                 return context - start;
             }

@@ -93,28 +93,6 @@ fn paste(cluster: &Cluster, text: &str, purpose: &str) -> String {
     output
 }
 
-/// Asserts that each command which needs format level 3 fails with this advice, and that `key` stays.
-pub(crate) fn assert_history_needs_upgrade(shell: &Shell, key: &str, advice: &str) {
-    for words in [
-        &["history", key][..],
-        &["history", "--prefix", key, "--diff"],
-        &["history", "--json"],
-        &["history", "--since", "1d", "--writer", "web"],
-        &["undo", key],
-        &["undo", key, "--last-change"],
-        &["undo", "--prefix", key, "--to", "10m"],
-        &["undo", "--rev", "3", "--dry-run"],
-        &["get", key, "--at", "3"],
-        &["keys", "--writers"],
-        &["rm", key, "--forget"],
-        &["rm", "--prefix", key, "--forget"],
-    ] {
-        assert_eq!(shell.fail(words, 1, advice), "", "{words:?}");
-    }
-    shell.run(&["get", key]);
-    assert!(!shell.run(&["status"]).contains("history:"));
-}
-
 #[test]
 fn the_history_says_who_changed_what() {
     let (cluster, shell) = start();
@@ -358,32 +336,32 @@ fn restored_keys_have_the_restorer_as_their_writer() {
 }
 
 #[test]
-fn the_first_overwrite_after_an_upgrade_can_be_undone() {
+fn the_first_overwrite_of_a_key_from_level_2_can_be_undone() {
     let settings = "secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n";
     let mut cluster = create(&ClusterOptions::new(1).settings(settings));
-    let old = cluster.directory().join("old");
-    unpack_sample("ecee644", &old);
-    cluster.node(0).set_working_directory(&old);
+    let directory = cluster.directory().join("old");
+    unpack_sample("ecee644", &directory);
+    cluster.node(0).set_working_directory(&directory);
     cluster.start_node(0);
     let shell = Shell::new(&[cluster.client_address(0)]);
-    let written = send(&cluster, "PUT", "key/plan", &[("Content-Type", "text/csv")], b"a,b");
+    let old = read(&cluster, "app/name");
+    let written = old.revision().expect("the key exists");
 
-    assert_history_needs_upgrade(&shell, "plan", "run keva upgrade");
     let root = [("Authorization", "Bearer keva_root")];
-    assert_eq!(cluster.client(0).ask("POST", "/v1/cluster/upgrade", &root, b"").status, 200);
+    assert_eq!(cluster.client(0).ask("POST", "/v1/cluster/history?keep=8MiB", &root, b"").status, 200);
 
     let writers = shell.run(&["keys", "--writers", "-0"]);
     assert!(writers.split_terminator('\0').all(|line| line.starts_with("-\t-\t")), "{writers}");
     assert_lines(
-        &shell.run(&["history", "plan"]),
-        &["REVISION...", &format!("{written} - - put 3 unknown plan")],
+        &shell.run(&["history", "app/name"]),
+        &["REVISION...", &format!("{written} - - put {} unknown app/name", old.text().len())],
     );
-    shell.fail(&["undo", "plan"], 1, &format!("cannot undo revision {written} of plan"));
+    shell.fail(&["undo", "app/name"], 1, &format!("cannot undo revision {written} of app/name"));
 
-    set(&cluster, "plan", "oops");
-    shell.run(&["undo", "plan"]);
-    let answer = read(&cluster, "plan");
-    assert_eq!((&*answer.text(), answer.header("content-type")), ("a,b", Some("text/csv")));
+    set(&cluster, "app/name", "oops");
+    shell.run(&["undo", "app/name"]);
+    let answer = read(&cluster, "app/name");
+    assert_eq!((answer.text(), answer.header("content-type")), (old.text(), old.header("content-type")));
 }
 
 /// Whether `line` is `pattern`, in which every `...` stands for anything.

@@ -78,6 +78,7 @@ mod slow_disks;
 mod status_wait;
 mod stop_command;
 mod stored;
+mod stored_clusters;
 mod stored_services;
 mod strangers;
 #[cfg(target_os = "linux")]

@@ -280,7 +280,7 @@ fn a_full_disk_and_an_outage_change_no_result() {
 
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
-fn during_an_upgrade_older_nodes_store_reports_and_one_new_node_judges_them() {
+fn during_an_upgrade_nodes_of_both_releases_judge_the_reports() {
     let mut cluster = Cluster::create(&ClusterOptions::new(3));
     for node in 0..3 {
         cluster.node(node).set_program(&older_program());
@@ -288,20 +288,16 @@ fn during_an_upgrade_older_nodes_store_reports_and_one_new_node_judges_them() {
     cluster.start_all();
     let caller = Caller::new(&cluster, "caller");
     assert_same_results_as_without_option(&caller, "--timeout 1m");
-    let older_has_services = outcome(launch::command(older_program()).args(["services", "--help"])).0 == 0;
-    if older_has_services {
+    let assert_judged = || {
         let (code, _, errors) = outcome(&mut caller.keva(&["services"]));
         assert!(code == 0 && errors.contains("exit code 7"), "{errors}");
-    } else {
-        caller.check(&["services"], 1, "", "the nodes run an older release");
-    }
+    };
+    assert_judged();
 
-    stop(&mut cluster, 2);
-    cluster.node(2).set_program(&launch::program());
-    cluster.start_node(2);
-    let has_queues = caller.ask("GET", "/v1/storage/key/l?waiters", "").0 == 200;
-    let (_, _, errors) = outcome(&mut caller.keva(&["services"]));
-    assert!(errors.contains(if has_queues { "exit code 7" } else { "keva upgrade" }), "{errors}");
+    stop(&mut cluster, 0);
+    cluster.node(0).set_program(&launch::program());
+    cluster.start_node(0);
+    assert_judged();
 }
 
 #[test]

@@ -26,23 +26,23 @@ const ZEROS: usize = 64;
 const TIME_UNKNOWN_MS: u64 = 61_000;
 
 #[derive(Serialize, Deserialize)]
-struct Sample {
+pub(crate) struct Sample {
     /// Each file with its length, and its parts that are not zeros.
     files: BTreeMap<String, (usize, Vec<(usize, ByteBuf)>)>,
-    saved: String,
+    pub(crate) saved: String,
 }
 
-fn samples() -> PathBuf {
+pub(crate) fn samples() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/process/stored")
 }
 
 impl Sample {
-    fn read(name: &str) -> Sample {
+    pub(crate) fn read(name: &str) -> Sample {
         let bytes = fs::read(samples().join(name)).expect("it is a part of the sources");
         rmp_serde::from_slice(&bytes).expect("it was written by keep_directory")
     }
 
-    fn unpack(&self, directory: &Path) {
+    pub(crate) fn unpack(&self, directory: &Path) {
         fs::create_dir(directory).expect("a name that is free");
         for (name, (len, parts)) in &self.files {
             let mut bytes = vec![0; *len];
@@ -107,6 +107,23 @@ fn assert_same(old: &str, new: &str, more_ms: u64) {
         };
         assert!(is_right, "{}: {old_ttl:?} ms became {new_ttl:?}", old["put"]);
     }
+}
+
+/// Asserts that two backups have the same keys, and that the same keys have a time to live.
+pub(crate) fn assert_same_keys(old: &str, new: &str) {
+    let without_ttl =
+        |backup: &str| keys(backup).into_iter().map(|(key, ttl)| (key, ttl.is_some())).collect::<Vec<_>>();
+    assert_eq!(without_ttl(new), without_ttl(old));
+}
+
+/// The hash of the state that today's code computes from the sample's snapshot and log.
+pub(crate) fn state_hash(sample: &Sample) -> u64 {
+    let scratch = tempfile::tempdir().expect("there is space");
+    let directory = scratch.path().join("old");
+    sample.unpack(&directory);
+    let found =
+        DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
+    read_state(&found.storage).expect("formats stay").state_hash()
 }
 
 fn keva(words: &[&str]) -> (i32, String, String) {
@@ -207,13 +224,12 @@ fn check_tokens(cluster: &Cluster) {
 
 #[test]
 fn the_directory_and_the_backup_of_a_release_with_tokens_go_on() {
-    for (name, level) in [("ecee644", 2), ("0d3dfb8", 3), ("ebea0d0", 4)] {
-        check_directory_and_backup(&Sample::read(name), level);
+    for name in ["ecee644", "0d3dfb8", "ebea0d0"] {
+        check_directory_and_backup(&Sample::read(name));
     }
 }
 
-/// The directory keeps its `level`. A cluster that is made from the backup is new.
-fn check_directory_and_backup(sample: &Sample, level: u16) {
+fn check_directory_and_backup(sample: &Sample) {
     let settings = "secret_file = 'keva.secret'\n[anonymous]\nread = ['']\n";
     let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(settings));
     let [old, new, saved] = ["old", "new", "saved"].map(|name| cluster.directory().join(name));
@@ -223,16 +239,13 @@ fn check_directory_and_backup(sample: &Sample, level: u16) {
         keva(&["restore", "--working-directory", text(&new), "--node-identity", "host1", text(&saved)]);
     assert_eq!(code, 0, "{said}");
 
-    for (directory, level) in [(old, level), (new, LEVEL)] {
+    for directory in [old, new] {
         cluster.node(0).set_working_directory(&directory);
         cluster.start_node(0);
         let backup = cluster.client(0).ask("GET", "/v1/snapshot", &[], b"").text();
-        let without_ttl = |backup: &str| {
-            keys(backup).into_iter().map(|(key, ttl)| (key, ttl.is_some())).collect::<Vec<_>>()
-        };
-        assert_eq!(without_ttl(&backup), without_ttl(&sample.saved));
+        assert_same_keys(&sample.saved, &backup);
         check_tokens(&cluster);
-        assert_eq!(cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json()["level"], level);
+        assert_eq!(cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json()["level"], LEVEL);
         cluster.node(0).kill();
     }
 }
@@ -247,12 +260,7 @@ fn a_directory_gives_the_state_that_its_release_had() {
         ("ebea0d0", 0xa11c_2ef7_364e_216e),
         ("1115469", 0x7e03_4810_c159_a4a8),
     ] {
-        let scratch = tempfile::tempdir().expect("there is space");
-        let directory = scratch.path().join("old");
-        unpack_sample(name, &directory);
-        let found =
-            DataDir::open_to_read(&directory).and_then(|files| salvage(files, false)).expect("it is sound");
-        assert_eq!(read_state(&found.storage).expect("formats stay").state_hash(), hash, "{name}");
+        assert_eq!(state_hash(&Sample::read(name)), hash, "{name}");
     }
 }
 

@@ -1,14 +1,10 @@
-//! Nodes and commands of two versions in one cluster: today's, and those of an earlier release. `scripts/check.sh upgrade`
-//! builds each release, and says in `KEVA_OLDER_BIN` where it is. It runs the tests with `below_level_3`, `at_level_3` or
-//! `from_level_3` in their names only with the releases that create such clusters, and those with `shares_a_rollout`
-//! only with releases that have rollouts.
+//! Nodes and commands of two versions in one cluster: today's, and those of the last release. `scripts/check.sh upgrade`
+//! builds that release, and says in `KEVA_OLDER_BIN` where it is.
 
 #[cfg(feature = "tls")]
-mod at_level_3;
+mod old_levels;
 #[cfg(feature = "tls")]
-mod below_level_3;
-#[cfg(feature = "tls")]
-mod from_level_3;
+mod states;
 
 use std::fs::File;
 use std::os::unix::fs::symlink;
@@ -19,8 +15,6 @@ use std::process::{Child, Stdio};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
-use crate::commands::Shell;
-use crate::history::assert_history_needs_upgrade;
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::stop;
 use support::launch;
@@ -63,10 +57,6 @@ keva rm a/once
 keva delete --prefix a/
 keva status --json | grep summary
 keva status --strict
-"#;
-
-/// The commands that the releases before 0d3dfb8 lack.
-const NEW_COMMANDS: &str = r#"
 mkdir in
 printf one > in/name
 keva push in files/
@@ -174,12 +164,6 @@ pub(crate) fn older_program() -> PathBuf {
     std::env::var_os("KEVA_OLDER_BIN").expect("scripts/check.sh upgrade sets it").into()
 }
 
-/// Whether the older program stores tokens in the cluster. c0db91e does not.
-#[cfg(feature = "tls")]
-fn older_has_tokens() -> bool {
-    launch::command(older_program()).args(["access", "--help"]).output().expect("it starts").status.success()
-}
-
 #[cfg(feature = "tls")]
 fn switch(cluster: &mut Cluster, nodes: &[usize], program: &Path) {
     for &node in nodes {
@@ -208,12 +192,11 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     let (older, today) = (older_program(), launch::program());
     let mut cluster = start_older_nodes(SETTINGS);
     #[cfg(feature = "tls")]
-    if older_has_tokens() {
+    {
         let add = "keva access add web --write app/ --secret-file ../keva.secret --timeout 4m";
         start(&cluster, &older, "older-stores-a-token", 0, add).finish(&cluster);
     }
     start(&cluster, &today, "today-with-older-nodes", 0, COMMANDS).finish(&cluster);
-    start(&cluster, &today, "new-with-older-nodes", 0, NEW_COMMANDS).finish(&cluster);
 
     let mut jobs = Vec::new();
     for (version, program) in [("older", &older), ("today", &today)] {
@@ -273,32 +256,11 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
 }
 
-#[cfg(feature = "tls")]
-#[test]
-#[ignore = "scripts/check.sh upgrade builds the older program"]
-fn nodes_go_back_to_a_release_that_knows_their_formats() {
-    if older_has_tokens() {
-        tokens_work_in_a_mixed_cluster();
-    } else {
-        nodes_can_go_back_until_the_first_token_is_added();
-    }
-}
-
-#[test]
-#[ignore = "scripts/check.sh upgrade builds the older program"]
-fn nodes_below_level_3_refuse_the_commands_of_the_history() {
-    let cluster = start_older_nodes(SETTINGS);
-    let shell = Shell::new(&[cluster.client_address(0)]);
-    shell.run(&["put", "key", "value"]);
-
-    let advice = "update all nodes, then run keva upgrade";
-    assert_history_needs_upgrade(&shell, "key", advice);
-    shell.fail(&["history", "--keep", "0"], 1, advice);
-}
-
 /// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the
 /// tokens from a snapshot of the other.
 #[cfg(feature = "tls")]
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
 fn tokens_work_in_a_mixed_cluster() {
     use crate::access::{assert_refused, bearer, wait_accepted};
     use support::disks::{SMALL_FILES, empty_directory, file_names, put};
@@ -354,45 +316,4 @@ fn tokens_work_in_a_mixed_cluster() {
             assert_refused(&cluster, node, &refused[0]);
         }
     }
-}
-
-/// An upgrade alone changes no format, and neither does a refused `keva access add`. The first stored token does.
-#[cfg(feature = "tls")]
-fn nodes_can_go_back_until_the_first_token_is_added() {
-    use crate::access::{assert_fails, succeed};
-    use support::disks::{SMALL_FILES, file_names, wait_said, write_some};
-
-    let (older, today) = (older_program(), launch::program());
-    let mut cluster = start_older_nodes(&format!("{SETTINGS}{SMALL_FILES}"));
-    assert_fails(&cluster, "access add web", 1, "update the nodes");
-    switch(&mut cluster, &[2], &today);
-    assert_fails(&cluster, "access add web", 1, "host1, host2");
-    switch(&mut cluster, &[0, 1], &today);
-    succeed(&cluster, "access add root");
-    assert_fails(&cluster, "access remove web", 1, "web");
-    let mut written = Vec::new();
-    for node in 0..3 {
-        let directory = cluster.node(node).working_directory().to_owned();
-        wait_for("a snapshot", || {
-            write_some(&mut cluster.client(node), &format!("key{}", written.len()), 100, &mut written);
-            file_names(&directory).into_iter().find(|name| name.ends_with(".snap"))
-        });
-    }
-    switch(&mut cluster, &[0, 1, 2], &today);
-    switch(&mut cluster, &[0, 1, 2], &older);
-    write_some(&mut cluster.client(0), "back", 1, &mut written);
-    (0..3).for_each(|node| assert_all_there(&mut cluster.client(node), &written));
-
-    switch(&mut cluster, &[0, 1, 2], &today);
-    succeed(&cluster, "access add web --write a/");
-    succeed(&cluster, "put a/b 1 --access-file web.access");
-    stop(&mut cluster, 0);
-    let offset = cluster.node(0).log_length();
-    cluster.node(0).set_program(&older);
-    cluster.node(0).start();
-    assert_eq!(cluster.node(0).wait_exit().code(), Some(2));
-    wait_said(&mut cluster, 0, offset, &["format 2", "Upgrade this node"]);
-    cluster.node(0).set_program(&today);
-    cluster.start_node(0);
-    assert_all_there(&mut cluster.client(0), &written);
 }

@@ -32,7 +32,7 @@ fn limit_outcomes(cluster: &mut Cluster, records_max: usize, memory_bytes_max: u
 
 /// Three nodes that drop each outcome with the next entry.
 fn forgetful() -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, ids) = Cluster::upgraded(1, |_| {});
+    let (mut cluster, ids) = Cluster::settled(1, |_| {});
     limit_outcomes(&mut cluster, IDEMPOTENCY_RECORDS_MAX, 0);
     (cluster, ids)
 }
@@ -71,7 +71,7 @@ fn a_retry_does_not_pass_the_writes_that_evict_its_outcome() {
 
 #[test]
 fn a_retry_does_not_pass_the_grant_that_evicts_its_outcome() {
-    let (mut cluster, [leader, ..]) = Cluster::upgraded(1, |_| {});
+    let (mut cluster, [leader, ..]) = Cluster::settled(1, |_| {});
     limit_outcomes(&mut cluster, 1, u64::MAX);
     cluster.write(leader, "lock", "holder");
     cluster.submit(leader, named("waiter", acquire(lock("lock", "next"))), TIMEOUT_MS);

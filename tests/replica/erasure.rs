@@ -2,7 +2,7 @@
 
 use keva::kv::command::{Command, Write};
 use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS, SNAPSHOT_CHUNK_BYTES};
-use keva::raft::members::{LEVEL, Member};
+use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::storage::{NodeStorage, Storage};
 use keva::replica::io::{Outcome, Request, Ticket};
@@ -23,43 +23,41 @@ struct Host {
     disk: SimDisk,
     replica: Replica<SimStorage>,
     now: Millis,
-    level: u16,
     snapshot_log_bytes: u64,
     /// The messages that the node has sent, until a test takes them.
     sent: Vec<Envelope>,
 }
 
 impl Host {
-    fn start(disk: SimDisk, level: u16, snapshot_log_bytes: u64) -> Host {
-        Host::start_beside(Vec::new(), disk, level, snapshot_log_bytes)
+    fn start(disk: SimDisk, snapshot_log_bytes: u64) -> Host {
+        Host::start_beside(Vec::new(), disk, snapshot_log_bytes)
     }
 
-    fn start_beside(others: Vec<Member>, disk: SimDisk, level: u16, snapshot_log_bytes: u64) -> Host {
+    fn start_beside(others: Vec<Member>, disk: SimDisk, snapshot_log_bytes: u64) -> Host {
         let mut storage = must_open(&disk, disk.operations());
         storage.start_helper(std::sync::Arc::new(|| {})).expect("the disk is sound");
-        let mut founders = voters(1, ELECTION_TIMEOUT_MS);
-        founders.level = level;
+        let founders = voters(1, ELECTION_TIMEOUT_MS);
         let own = Member { process_id: storage.process_id(), ..founders.members()[0].clone() };
         let founders = founders.with_members([vec![own], others].concat());
         let config = ReplicaConfig { snapshot_log_bytes, ..config_among(node(1), founders) };
         let replica = Replica::new(config, storage, Millis(0)).expect("the disk is sound");
-        let mut host = Host { disk, replica, now: Millis(0), level, snapshot_log_bytes, sent: Vec::new() };
+        let mut host = Host { disk, replica, now: Millis(0), snapshot_log_bytes, sent: Vec::new() };
         host.run_seconds(2);
         host
     }
 
-    fn with_secret(level: u16, snapshot_log_bytes: u64) -> Host {
-        let mut host = Host::start(SimDisk::default(), level, snapshot_log_bytes);
+    fn with_secret(snapshot_log_bytes: u64) -> Host {
+        let mut host = Host::start(SimDisk::default(), snapshot_log_bytes);
         host.write(attributed(put("app/db", SECRET)));
         assert!(host.has_secret());
         host
     }
 
     fn cut_power(self) -> Host {
-        let Host { disk, replica, level, snapshot_log_bytes, .. } = self;
+        let Host { disk, replica, snapshot_log_bytes, .. } = self;
         drop(replica);
         disk.crash_losing_all();
-        Host::start(disk, level, snapshot_log_bytes)
+        Host::start(disk, snapshot_log_bytes)
     }
 
     /// Returns the outcome of the request that ended in this turn.
@@ -102,7 +100,7 @@ impl Host {
 
 #[test]
 fn a_forgotten_value_leaves_within_a_minute_and_no_turn_waits() {
-    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    let mut host = Host::with_secret(u64::MAX);
     let waits = host.disk.waits();
     // The second one comes at every moment of the erasure of the first, and of the pause after it.
     for seconds_between in 0..30 {
@@ -125,7 +123,7 @@ fn a_forgotten_value_leaves_within_a_minute_and_no_turn_waits() {
 fn a_peer_that_has_died_amid_a_snapshot_delays_no_erasure() {
     let reader =
         Member { votes: false, may_vote: false, ..voters(2, ELECTION_TIMEOUT_MS).members()[1].clone() };
-    let mut host = Host::start_beside(vec![reader.clone()], SimDisk::default(), LEVEL, u64::MAX);
+    let mut host = Host::start_beside(vec![reader.clone()], SimDisk::default(), u64::MAX);
     host.write(attributed(put("app/db", SECRET)));
     for number in 0..2 * SNAPSHOT_CHUNK_BYTES / 1_000 {
         host.write(attributed(put(&format!("key{number}"), &"v".repeat(1_000))));
@@ -161,7 +159,7 @@ fn a_peer_that_has_died_amid_a_snapshot_delays_no_erasure() {
 /// The next process does not apply the entry again, because a snapshot covers it.
 #[test]
 fn a_power_cut_does_not_end_an_erasure() {
-    let mut host = Host::with_secret(LEVEL, 1);
+    let mut host = Host::with_secret(1);
     host.write(attributed(forget("app/db")));
     let forgotten = host.replica.store().applied_index().0;
     while host.snapshot_index() < forgotten {
@@ -176,27 +174,24 @@ fn a_power_cut_does_not_end_an_erasure() {
 }
 
 #[test]
-fn stored_outcomes_lose_the_value_at_once_or_below_level_4_at_their_end() {
-    for level in [3, 4] {
-        let mut host = Host::with_secret(level, u64::MAX);
-        let read = attributed(when(vec![], vec![op_get("app/db")]));
-        host.write(Write { idempotency_key: Some("once".into()), ..read });
-        host.write(attributed(Command::ForgetPrefix { prefix: "app/".into() }));
-        host.run_seconds(60);
-        assert_eq!(host.has_secret(), level == 3);
+fn stored_outcomes_lose_the_value_at_once() {
+    let mut host = Host::with_secret(u64::MAX);
+    let read = attributed(when(vec![], vec![op_get("app/db")]));
+    host.write(Write { idempotency_key: Some("once".into()), ..read });
+    host.write(attributed(Command::ForgetPrefix { prefix: "app/".into() }));
+    host.run_seconds(60);
+    assert!(!host.has_secret());
 
-        let mut host = host.cut_power();
-        host.run_seconds(IDEMPOTENCY_MS_MIN / 1_000 + 1);
-        host.write(attributed(put("other", "1")));
-        host.run_seconds(60);
-        assert!(!host.has_secret());
-        assert_eq!(host.disk.files_with(b"once"), [""; 0], "the checksum of a write leaves with its outcome");
-    }
+    let mut host = host.cut_power();
+    host.run_seconds(IDEMPOTENCY_MS_MIN / 1_000 + 1);
+    host.write(attributed(put("other", "1")));
+    host.run_seconds(60);
+    assert_eq!(host.disk.files_with(b"once"), [""; 0], "the checksum of a write leaves with its outcome");
 }
 
 #[test]
 fn without_space_an_erasure_waits_and_writes_go_on() {
-    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    let mut host = Host::with_secret(u64::MAX);
     host.disk.update_faults(|faults| faults.free_bytes = Some(0));
     host.write(attributed(forget("app/db")));
     host.run_seconds(100);
@@ -217,7 +212,7 @@ fn without_space_an_erasure_waits_and_writes_go_on() {
 /// The budget for much data has its test beside the code.
 #[test]
 fn many_forgets_share_an_erasure() {
-    let mut host = Host::with_secret(LEVEL, u64::MAX);
+    let mut host = Host::with_secret(u64::MAX);
     let mut snapshots = 0;
     for _ in 0..500 {
         let before = host.snapshot_index();
@@ -233,7 +228,7 @@ fn many_forgets_share_an_erasure() {
 /// An erasure keeps the log files that begin after its last entry.
 #[test]
 fn a_shared_erasure_reaches_a_forget_in_a_later_log_file() {
-    let mut host = Host::start(SimDisk::default(), LEVEL, u64::MAX);
+    let mut host = Host::start(SimDisk::default(), u64::MAX);
     // The next two forgets come during the pause after this erasure.
     host.write(attributed(forget("other")));
     host.run_seconds(8);

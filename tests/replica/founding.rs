@@ -1,7 +1,7 @@
 //! Bootstrap, joining, and changes of the membership.
 
 use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
-use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
+use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
@@ -81,9 +81,8 @@ fn nothing_is_founded_over_lost_data() {
 }
 
 #[test]
-fn a_new_cluster_begins_at_the_newest_level_unless_a_founder_is_older() {
-    for (level_max, level) in [(LEVEL + 1, LEVEL), (LEVEL, LEVEL), (3, 3), (2, LEVEL_FIRST), (1, LEVEL_FIRST)]
-    {
+fn a_new_cluster_begins_at_the_newest_level_that_all_founders_support() {
+    for (level_max, level) in [(LEVEL + 1, LEVEL), (LEVEL, LEVEL), (LEVEL - 1, LEVEL - 1)] {
         let mut replica = new_node(2, u64::MAX, false);
         let mut other = second(false);
         other.member.level_max = level_max;
@@ -271,7 +270,7 @@ fn a_new_process_is_listed_at_once() {
     let up = cluster.up();
     introduce(&mut cluster, follower, 6, &up);
     let process_id = introduce(&mut cluster, follower, 7, &[first]);
-    assert_eq!(listed(&cluster, first), (Some(process_id), 1));
+    assert_eq!(listed(&cluster, first), (Some(process_id), LEVEL));
 
     cluster.run_until("all nodes have that configuration", |cluster| {
         cluster.up().iter().all(|id| listed(cluster, *id).0 == Some(process_id))

@@ -39,7 +39,7 @@ fn assert_same_entries(cluster: &Cluster, leader: NodeId, follower: NodeId) {
 
 #[test]
 fn a_value_goes_only_to_the_nodes_that_lack_it() {
-    let (mut cluster, [leader, origin, other]) = Cluster::upgraded(1, |_| {});
+    let (mut cluster, [leader, origin, other]) = Cluster::settled(1, |_| {});
     cluster.write(origin, "alone", &value("a"));
     assert_eq!([values_sent_to(&cluster, origin), values_sent_to(&cluster, other)], [0, 1]);
 
@@ -66,7 +66,7 @@ fn a_cluster_that_may_have_older_nodes_sends_whole_entries() {
 
 #[test]
 fn an_origin_that_has_given_up_gets_the_value_without_delay() {
-    let (mut cluster, [leader, origin, _]) = Cluster::upgraded(3, |_| {});
+    let (mut cluster, [leader, origin, _]) = Cluster::settled(3, |_| {});
     let ticket = cluster.submit(origin, write_of(put("k", &value("a"))), 2);
     assert_eq!(cluster.await_reply(ticket).outcome, Outcome::OutcomeUnknown);
     await_abridged(&mut cluster);
@@ -80,7 +80,7 @@ fn an_origin_that_has_given_up_gets_the_value_without_delay() {
 
 #[test]
 fn a_restarted_origin_gets_the_value() {
-    let (mut cluster, [leader, origin, _]) = Cluster::upgraded(4, |_| {});
+    let (mut cluster, [leader, origin, _]) = Cluster::settled(4, |_| {});
     cluster.start_write(origin, "k", &value("a"));
     let late = await_abridged(&mut cluster);
     cluster.crash(origin);
@@ -97,7 +97,7 @@ fn a_restarted_origin_gets_the_value() {
 /// After a disk was rolled back, two writes can have the same ID. Here the leader's entry differs in its checksum.
 #[test]
 fn other_bytes_than_the_leaders_never_reach_the_log() {
-    let (mut cluster, [_, origin, _]) = Cluster::upgraded(5, |_| {});
+    let (mut cluster, [_, origin, _]) = Cluster::settled(5, |_| {});
     cluster.start_write(origin, "k", &value("a"));
     let mut envelope = await_abridged(&mut cluster);
     let Message::AppendAbridged { parts, .. } = &mut envelope.message else { unreachable!() };
@@ -113,7 +113,7 @@ fn other_bytes_than_the_leaders_never_reach_the_log() {
 #[test]
 fn a_write_is_offered_to_the_next_leader_from_its_entry() {
     for is_at_leader in [false, true] {
-        let (mut cluster, [leader, follower, other]) = Cluster::upgraded(6, |_| {});
+        let (mut cluster, [leader, follower, other]) = Cluster::settled(6, |_| {});
         let origin = if is_at_leader { leader } else { follower };
         cluster.lose(move |envelope| {
             let is_response = matches!(envelope.message, Message::AppendEntriesResponse { .. });

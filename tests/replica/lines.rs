@@ -16,7 +16,7 @@ use support::commands::{acquire, delete, lock};
 
 /// Three nodes whose key `lock` is held.
 fn with_holder(seed: u64) -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, ids) = Cluster::upgraded(seed, |_| {});
+    let (mut cluster, ids) = Cluster::settled(seed, |_| {});
     cluster.write(ids[0], "lock", "holder");
     (cluster, ids)
 }
@@ -216,7 +216,7 @@ fn only_joining_needs_space_and_memory() {
 }
 
 fn with_short_log(seed: u64) -> (Cluster, [NodeId; 3]) {
-    Cluster::upgraded(seed, |cluster| {
+    Cluster::settled(seed, |cluster| {
         cluster.snapshot_log_bytes = LOG_BYTES;
         cluster.maintenance_budget = Some(500);
     })

@@ -113,7 +113,7 @@ fn the_answer_at_the_limit_is_steady() {
 /// The smallest overdraft has 256 KiB.
 #[test]
 fn locks_in_flight_fill_the_overdraft_exactly() {
-    let (mut cluster, [leader, ..]) = Cluster::upgraded(1, |_| {});
+    let (mut cluster, [leader, ..]) = Cluster::settled(1, |_| {});
     cluster.limit_memory(leader, 0);
     let start = |number| cluster.submit(leader, write_of(small_lock(number)), TIMEOUT_MS);
     let tickets: Vec<_> = (0..260).map(start).collect();
@@ -170,22 +170,6 @@ fn what_fits_in_one_order_fits_in_every_order() {
         }
         assert_eq!(put_bytes(&mut cluster, leader, "more", 1_000), not_applied(NotApplied::OutOfMemory));
     }
-}
-
-/// A voter of an earlier release needs more memory for each key.
-#[test]
-fn keys_count_as_packed_only_after_the_upgrade() {
-    let keys_that_fit = |(mut cluster, [leader, ..]): (Cluster, [NodeId; 3])| {
-        cluster.limit_memory(leader, 2_000);
-        let mut keys = 0;
-        while keys < 100 && put_bytes(&mut cluster, leader, &format!("{keys:03}"), 1) == WRITTEN {
-            keys += 1;
-        }
-        assert!(cluster.status(leader).data_memory_bytes > 1_900, "the status counts in the same way");
-        keys
-    };
-    assert_eq!(keys_that_fit(Cluster::of_three(1)), 10);
-    assert_eq!(keys_that_fit(Cluster::upgraded(1, |_| {})), 20);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What shows the only voter that its disk is an old copy, and what does not. The simulator has whole clusters.
 
-use keva::raft::members::{LEVEL, Member, Membership};
+use keva::raft::members::{Member, Membership};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::plan::{PeerHealth, next_configuration};
 use keva::raft::storage::{Storage as _, StorageError};
@@ -18,9 +18,8 @@ const REMOVED: NodeId = NodeId(3);
 const STRANGER: NodeId = NodeId(9);
 
 /// An only voter with a learner, after it has removed another one. Only the voter runs.
-fn only_voter(level: u16) -> Cluster {
+fn only_voter() -> Cluster {
     let mut cluster = Cluster::of(vec![MemoryStorage::default(); 3], 1);
-    cluster.first_level = level;
     cluster.read_only = vec![LEARNER, REMOVED];
     cluster.snapshot_log_bytes = 2_000;
     cluster.start(VOTER);
@@ -58,21 +57,19 @@ fn an_unknown_configuration_exposes_the_only_voter() {
     type Change = fn(Membership) -> Membership;
     let later: Change = |own| Membership { listed: Index(99), ..own };
     let different: Change = |own| Membership { list_crc: !own.list_crc, ..own };
-    let rows: [(u16, NodeId, Change, bool); 10] = [
-        (LEVEL, STRANGER, later, true),
-        (LEVEL, STRANGER, different, true),
-        (LEVEL, LEARNER, |own| own, false),
-        (LEVEL, STRANGER, |own| Membership { list_crc: 0, ..own }, false),
-        (LEVEL, STRANGER, |own| Membership { cluster: ClusterId(8), listed: Index(99), ..own }, false),
-        (LEVEL, REMOVED, later, false),
-        (LEVEL, REMOVED, different, false),
+    let rows: [(NodeId, Change, bool); 8] = [
+        (STRANGER, later, true),
+        (STRANGER, different, true),
+        (LEARNER, |own| own, false),
+        (STRANGER, |own| Membership { list_crc: 0, ..own }, false),
+        (STRANGER, |own| Membership { cluster: ClusterId(8), listed: Index(99), ..own }, false),
+        (REMOVED, later, false),
+        (REMOVED, different, false),
         // Below level 4, any node but a member may have been removed.
-        (LEVEL, STRANGER, |own| Membership { level: 3, listed: Index(99), ..own }, false),
-        (3, STRANGER, later, false),
-        (3, LEARNER, later, true),
+        (STRANGER, |own| Membership { level: 3, listed: Index(99), ..own }, false),
     ];
-    for (row, (level, from, change, expected)) in rows.into_iter().enumerate() {
-        let mut cluster = only_voter(level);
+    for (row, (from, change, expected)) in rows.into_iter().enumerate() {
+        let mut cluster = only_voter();
         let theirs = change(own_membership(&cluster));
         assert_eq!(is_exposed(greet(&mut cluster, from, theirs)), expected, "row {row}");
     }
@@ -80,20 +77,18 @@ fn an_unknown_configuration_exposes_the_only_voter() {
 
 #[test]
 fn an_unknown_leader_exposes_the_only_voter() {
-    for level in [3, LEVEL] {
-        for later_by in [0, 1] {
-            let mut cluster = only_voter(level);
-            let membership = own_membership(&cluster);
-            greet(&mut cluster, STRANGER, membership).expect("it proves nothing");
-            let term = Term(cluster.status(VOTER).term.0 + later_by);
-            assert!(is_exposed(send(&mut cluster, STRANGER, term, from_leader())), "{level}, {later_by}");
-        }
+    for later_by in [0, 1] {
+        let mut cluster = only_voter();
+        let membership = own_membership(&cluster);
+        greet(&mut cluster, STRANGER, membership).expect("it proves nothing");
+        let term = Term(cluster.status(VOTER).term.0 + later_by);
+        assert!(is_exposed(send(&mut cluster, STRANGER, term, from_leader())), "{later_by}");
     }
 }
 
 #[test]
 fn a_leader_exposes_the_only_voter_after_a_response_has_brought_its_term() {
-    let mut cluster = only_voter(LEVEL);
+    let mut cluster = only_voter();
     let membership = own_membership(&cluster);
     greet(&mut cluster, STRANGER, membership).expect("it proves nothing");
     send(&mut cluster, LEARNER, Term(7), Message::RequestVoteResponse { granted: false }).expect("no leader");
@@ -102,7 +97,7 @@ fn a_leader_exposes_the_only_voter_after_a_response_has_brought_its_term() {
 
 #[test]
 fn a_learner_may_lead_with_the_vote_of_the_only_voter() {
-    let mut cluster = only_voter(LEVEL);
+    let mut cluster = only_voter();
     let membership = own_membership(&cluster);
     greet(&mut cluster, LEARNER, membership).expect("it proves nothing");
     let request = Message::RequestVote { last: EntryId::new(Term(6), Index(99)), transfer: true };
@@ -114,7 +109,7 @@ fn a_learner_may_lead_with_the_vote_of_the_only_voter() {
 #[test]
 fn a_removed_node_that_leads_is_ignored() {
     for later_by in [0, 1] {
-        let mut cluster = only_voter(LEVEL);
+        let mut cluster = only_voter();
         let membership = own_membership(&cluster);
         greet(&mut cluster, REMOVED, membership).expect("it proves nothing");
         let term = Term(cluster.status(VOTER).term.0 + later_by);
@@ -126,7 +121,7 @@ fn a_removed_node_that_leads_is_ignored() {
 #[test]
 fn after_a_snapshot_the_only_voter_reports_only_removals_on_record() {
     for (from, expected) in [(REMOVED, true), (STRANGER, false)] {
-        let mut cluster = only_voter(LEVEL);
+        let mut cluster = only_voter();
         let theirs = Membership { listed: Index(1), ..own_membership(&cluster) };
         cluster.maintenance_budget = Some(1 << 20);
         for _ in 0..20 {
@@ -145,20 +140,16 @@ fn after_a_snapshot_the_only_voter_reports_only_removals_on_record() {
 
 /// Otherwise an early image of that voter could pass for a later member, and condemn an only voter.
 #[test]
-fn a_replaced_voter_is_on_record_from_level_4_on() {
-    for (level, is_on_record) in [(3, false), (LEVEL, true)] {
-        let mut current = voters(3, ELECTION_TIMEOUT_MS);
-        current.level = level;
-        let successor = Member { id: STRANGER, votes: false, ..member(REMOVED, ELECTION_TIMEOUT_MS) };
-        let current = current.with_members([current.members(), &[successor]].concat());
-        let health = |id| {
-            let is_lost = id == REMOVED;
-            PeerHealth { silent_ms: 0, is_silent: is_lost, is_heard: !is_lost, keeps_up: !is_lost }
-        };
+fn a_replaced_voter_is_on_record() {
+    let current = voters(3, ELECTION_TIMEOUT_MS);
+    let successor = Member { id: STRANGER, votes: false, ..member(REMOVED, ELECTION_TIMEOUT_MS) };
+    let current = current.with_members([current.members(), &[successor]].concat());
+    let health = |id| {
+        let is_lost = id == REMOVED;
+        PeerHealth { silent_ms: 0, is_silent: is_lost, is_heard: !is_lost, keeps_up: !is_lost }
+    };
 
-        let next = next_configuration(&current, health, []).expect("the voter is replaced");
-        assert_eq!(next.get(REMOVED), None);
-        let without_record = current.with_members(next.members().to_vec());
-        assert_eq!(next != without_record, is_on_record, "level {level}");
-    }
+    let next = next_configuration(&current, health, []).expect("the voter is replaced");
+    assert_eq!(next.get(REMOVED), None);
+    assert_ne!(next, current.with_members(next.members().to_vec()), "only the record differs");
 }

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use keva::kv::command::Command;
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, JoinError, Message};
@@ -46,7 +45,7 @@ fn join_and_remove(cluster: &mut Cluster, id: NodeId) {
 
 #[test]
 fn a_removal_outlasts_the_leader_and_the_log() {
-    let (mut cluster, ids) = Cluster::upgraded(1, |cluster| {
+    let (mut cluster, ids) = Cluster::settled(1, |cluster| {
         cluster.snapshot_log_bytes = 2_000;
         cluster.maintenance_budget = Some(1 << 20);
     });
@@ -66,21 +65,8 @@ fn a_removal_outlasts_the_leader_and_the_log() {
 }
 
 #[test]
-fn a_removal_at_level_3_is_stored_only_by_the_upgrade() {
-    let (mut cluster, [leader, ..]) = Cluster::upgraded(2, |cluster| cluster.first_level = 3);
-    let before = cluster.replica(leader).raft().configuration().encode();
-    join_and_remove(&mut cluster, node(9));
-    assert_eq!(cluster.replica(leader).raft().configuration().encode(), before);
-    assert!(!joins(&mut cluster, node(9)));
-
-    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
-    cluster.crash(leader);
-    assert!(!joins(&mut cluster, node(9)));
-}
-
-#[test]
 fn only_the_last_128_removals_are_remembered() {
-    let (mut cluster, _) = Cluster::upgraded(3, |_| {});
+    let (mut cluster, _) = Cluster::settled(3, |_| {});
     for number in 0..=128 {
         join_and_remove(&mut cluster, node(1_000 - number));
     }
@@ -104,7 +90,7 @@ fn send_missing_entries(cluster: &mut Cluster, leader: NodeId, id: NodeId) {
 
 #[test]
 fn a_removed_node_answers_its_earlier_write_and_takes_no_new_one() {
-    let (mut cluster, [leader, removed, _]) = Cluster::upgraded(4, |_| {});
+    let (mut cluster, [leader, removed, _]) = Cluster::settled(4, |_| {});
     cluster.settle();
     cluster.lose(move |envelope| envelope.to == removed);
     let ticket = cluster.start_write(removed, "k", "v");

@@ -27,7 +27,7 @@ fn renew_at(cluster: &mut Cluster, id: NodeId, ttl_ms: u64) -> Millis {
 
 /// Three nodes with the key `k`, whose first renewal is in the log.
 fn with_lease(seed: u64, ttl_ms: u64) -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, ids) = Cluster::upgraded(seed, |_| {});
+    let (mut cluster, ids) = Cluster::settled(seed, |_| {});
     write_with_ttl(&mut cluster, ids[0], "k", ttl_ms);
     renew_at(&mut cluster, ids[0], ttl_ms);
     cluster.settle();
@@ -148,7 +148,7 @@ fn a_renewal_does_not_pass_a_proposed_expiry() {
 /// One entry expires at most 256 keys. Here 400 are due at once.
 #[test]
 fn keys_that_were_renewed_together_expire_together() {
-    let (mut cluster, [leader, ..]) = Cluster::upgraded(6, |_| {});
+    let (mut cluster, [leader, ..]) = Cluster::settled(6, |_| {});
     let prefixes = ["a/", "b/"];
     for prefix in prefixes {
         let put = |number: u32| Operation::Put {
@@ -195,7 +195,7 @@ fn a_renewal_that_overtakes_that_of_its_prefix_does_not_part_the_keys() {
 
 #[test]
 fn a_renewal_in_the_log_needs_neither_space_nor_memory() {
-    let (mut cluster, ids) = Cluster::upgraded(7, |_| {});
+    let (mut cluster, ids) = Cluster::settled(7, |_| {});
     write_with_ttl(&mut cluster, ids[0], "k", 60_000);
     for id in ids {
         cluster.faults(id).full.store(true, Ordering::SeqCst);

@@ -1,6 +1,5 @@
 //! How soon a removed token stops working, even on a node that misses the removal, and when a refusal is final.
 
-use keva::raft::members::{LEVEL, LEVEL_FIRST};
 use keva::raft::message::Message;
 
 use crate::whole_nodes::{Pipe, Setup, World, is_entries, with_token};
@@ -194,18 +193,16 @@ fn a_held_retry_is_not_called_unapplied() {
 /// The follower does not even know that the cluster stores tokens.
 #[test]
 fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
-    for level in [LEVEL_FIRST, LEVEL] {
-        let mut world = World::new(Setup { level, ..Setup::default() });
-        let root = world.root.clone();
-        assert_eq!(world.ask(&root, &["PUT /v1/storage/key/b"]), [200]);
-        world.lose = Box::new(|_| true);
-        world.store("root", "new", &[]);
-        world.run(950);
-        let write = world.connect(world.troubled, &with_token(&root, WRITE, ""));
-        world.lose = Box::new(|_| false);
-        world.run(1_000);
-        assert_eq!((write.statuses(), world.has_key()), (vec![401], false));
-    }
+    let mut world = World::new(Setup::default());
+    let root = world.root.clone();
+    assert_eq!(world.ask(&root, &["PUT /v1/storage/key/b"]), [200]);
+    world.lose = Box::new(|_| true);
+    world.store("root", "new", &[]);
+    world.run(950);
+    let write = world.connect(world.troubled, &with_token(&root, WRITE, ""));
+    world.lose = Box::new(|_| false);
+    world.run(1_000);
+    assert_eq!((write.statuses(), world.has_key()), (vec![401], false));
 }
 
 /// The old leader goes on sending heartbeats to a learner, long after an early election.
@@ -233,19 +230,13 @@ fn a_replaced_root_cannot_write_through_a_follower_of_a_replaced_leader() {
 /// Only the first write after a start waits for a barrier, and the writes after it do not overtake it.
 #[test]
 fn a_cluster_without_stored_tokens_needs_no_more_barriers() {
-    for level in [LEVEL_FIRST, LEVEL] {
-        let mut world = World::new(Setup { level, ..Setup::default() });
-        let writes =
-            ["1", "2", "3"].map(|value| with_token(&world.root, "POST /v1/storage/key/a?append", value));
-        let pipe = world.connect(world.troubled, &writes[..2].concat());
-        world.run(3_000);
-        world.send(world.troubled, &pipe, &writes[2]);
-        assert_eq!((pipe.statuses(), world.barriers), (vec![200; 3], 1));
-        assert_eq!(
-            *world.nodes[world.leader()].replica.store().get("a").expect("it was written").value,
-            *b"123"
-        );
-    }
+    let mut world = World::new(Setup::default());
+    let writes = ["1", "2", "3"].map(|value| with_token(&world.root, "POST /v1/storage/key/a?append", value));
+    let pipe = world.connect(world.troubled, &writes[..2].concat());
+    world.run(3_000);
+    world.send(world.troubled, &pipe, &writes[2]);
+    assert_eq!((pipe.statuses(), world.barriers), (vec![200; 3], 1));
+    assert_eq!(*world.nodes[world.leader()].replica.store().get("a").expect("it was written").value, *b"123");
 }
 
 #[test]
@@ -329,12 +320,10 @@ fn a_quiet_node_that_was_just_cut_off_still_serves_stale_reads() {
 
 #[test]
 fn a_cluster_without_stored_tokens_serves_stale_reads_without_a_barrier() {
-    for level in [LEVEL_FIRST, LEVEL] {
-        let mut world = World::new(Setup { level, ..Setup::default() });
-        world.lose = Box::new(|_| true);
-        let read = with_token(&world.root, "GET /v1/storage/key/a?consistency=stale", "");
-        assert_eq!(world.connect(world.troubled, &read).statuses(), [204], "at level {level}");
-    }
+    let mut world = World::new(Setup::default());
+    world.lose = Box::new(|_| true);
+    let read = with_token(&world.root, "GET /v1/storage/key/a?consistency=stale", "");
+    assert_eq!(world.connect(world.troubled, &read).statuses(), [204]);
 }
 
 #[test]

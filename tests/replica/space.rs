@@ -86,7 +86,6 @@ fn full_disks_refuse_growth_and_nothing_else() {
 #[test]
 fn each_shortage_gives_locks_a_whole_budget() {
     let (mut cluster, leader) = Cluster::with_leader(1, 1);
-    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
     let lock = |key: &str| {
         write_of(commands::acquire(Acquisition { ttl_ms: Some(60_000), ..commands::lock(key, "holder") }))
     };

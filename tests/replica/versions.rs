@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use keva::kv::command::Command;
 use keva::kv::version::VersionLimits;
 use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
-use keva::raft::members::LEVEL;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};
 
@@ -47,7 +46,7 @@ fn let_leader_react(cluster: &mut Cluster) {
 
 /// Three nodes, with the leader first. The second one has little memory.
 fn with_small_voter(seed: u64) -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, ids) = Cluster::upgraded(seed, |_| {});
+    let (mut cluster, ids) = Cluster::settled(seed, |_| {});
     cluster.limit_memory(ids[1], LIMIT_BYTES);
     let_leader_react(&mut cluster);
     (cluster, ids)
@@ -147,7 +146,7 @@ fn a_deletion_on_a_full_cluster_can_be_read_back() {
 
 #[test]
 fn the_versions_follow_the_limit_of_memory() {
-    let (mut cluster, [leader, small, _]) = Cluster::upgraded(4, |_| {});
+    let (mut cluster, [leader, small, _]) = Cluster::settled(4, |_| {});
     write_versions(&mut cluster, leader);
     cluster.limit_memory(small, LIMIT_BYTES);
     let_leader_react(&mut cluster);
@@ -216,7 +215,6 @@ fn set_full(cluster: &mut Cluster, ids: &[NodeId], is_full: bool) {
 fn versions_shrink_while_no_voter_has_disk_space() {
     for size in [1, 3] {
         let mut cluster = Cluster::of(vec![MemoryStorage::default(); size], 6);
-        cluster.first_level = LEVEL;
         cluster.maintenance_budget = Some(1 << 20);
         cluster.start_all();
         let leader = cluster.await_leader();
@@ -245,7 +243,7 @@ fn versions_shrink_while_no_voter_has_disk_space() {
 #[test]
 fn one_full_disk_of_three_limits_the_versions_but_keeps_the_newest() {
     for full in 0..2 {
-        let (mut cluster, ids) = Cluster::upgraded(7, |_| {});
+        let (mut cluster, ids) = Cluster::settled(7, |_| {});
         let bytes = write_versions(&mut cluster, ids[0]);
 
         // The leader cannot transfer leadership while its followers lack an entry.
@@ -272,7 +270,7 @@ fn one_full_disk_of_three_limits_the_versions_but_keeps_the_newest() {
 /// Without its version, a change is still known from the key's item.
 #[test]
 fn a_change_whose_version_goes_between_two_pages_is_listed_once() {
-    let (mut cluster, [leader, ..]) = Cluster::upgraded(8, |_| {});
+    let (mut cluster, [leader, ..]) = Cluster::settled(8, |_| {});
     ask(&mut cluster, leader, put("second", "old"));
     ask(&mut cluster, leader, when(vec![], vec![op_put("first", "new"), op_put("second", "new")]));
     let page_after = |cluster: &mut Cluster, after| {

@@ -86,6 +86,15 @@ fn local(member: &Member) -> Member {
 
 impl World {
     pub(crate) fn new(setup: Setup) -> World {
+        let election_ms = 10 * setup.election_timeout_ms;
+        let mut world = World::without_leader(setup);
+        world.run(election_ms);
+        world.troubled = (world.leader() + 1) % 3;
+        world
+    }
+
+    /// Nodes that have just started.
+    pub(crate) fn without_leader(setup: Setup) -> World {
         let mut founders = voters(3, setup.election_timeout_ms);
         founders.level = setup.level;
         let mut members: Vec<Member> = founders.members().iter().map(local).collect();
@@ -113,9 +122,6 @@ impl World {
             let node = world.start(world.config_of(member.id), MemoryStorage::default());
             world.nodes.push(node);
         }
-
-        world.run(10 * setup.election_timeout_ms);
-        world.troubled = (world.leader() + 1) % 3;
         world
     }
 

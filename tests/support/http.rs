@@ -11,7 +11,7 @@ use keva::metrics::StorageUse;
 use keva::raft::members::{self, Configuration, LEVEL};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
+use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
 use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
@@ -19,6 +19,7 @@ use keva::server::clients::Clients;
 use keva::server::node::{Node, Step};
 use keva::util::time::Millis;
 
+use crate::commands;
 use crate::members::{bootstrap, member};
 use crate::memory_node;
 use crate::memory_storage::MemoryStorage;
@@ -134,12 +135,12 @@ impl Client {
         Client::with(context())
     }
 
-    /// A client of a new cluster.
+    /// A client of a new cluster. Its first write gets revision 2.
     pub fn with(context: Rc<ClientContext>) -> Client {
         Client::at_level(LEVEL, context)
     }
 
-    /// A client of a cluster that has this format level, as one that an earlier release has founded.
+    /// A client of a cluster that begins at this format level, as one that an earlier release has founded.
     pub fn at_level(level: u16, context: Rc<ClientContext>) -> Client {
         Client::start(level, context, HISTORY_BYTES_DEFAULT)
     }
@@ -161,9 +162,20 @@ impl Client {
             forged_outcome: None,
         };
         client.pass(2 * ELECTION_TIMEOUT_MS);
-        assert_eq!(client.revision(), 1, "the node leads, and the first write gets revision 2");
+        assert!(client.node.replica.raft().is_leader());
         client.reconnect();
         client
+    }
+
+    /// Puts a key as an earlier release did: without a writer, and so without a version. Returns its revision.
+    pub fn put_without_writer(&mut self, key: &str, value: &str) -> u64 {
+        let ticket = Ticket(u64::MAX);
+        let write = Request::Write(commands::put(key, value).into());
+        self.node.replica.submit(self.now, ticket, write, Millis::NEVER);
+        self.node.replica.drain_immediate(self.now, &mut Vec::new()).expect("memory works");
+        self.node.replica.cancel(ticket);
+        self.pass(1);
+        self.revision()
     }
 
     /// Starts the node again, with a new context. Its state comes from the log, or from a snapshot and the log after it.

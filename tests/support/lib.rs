@@ -20,7 +20,6 @@ pub mod http_client;
 pub mod http_connection;
 pub mod http_message;
 pub mod launch;
-pub mod level_1;
 pub mod linearizability;
 pub mod lone_node;
 pub mod loopback;

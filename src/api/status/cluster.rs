@@ -92,7 +92,7 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
     json.serialize_entry("disk_full", &status.is_full)?;
     json.serialize_entry("leader_disk_full", &status.leader_is_full)?;
     json.serialize_entry("keys", &status.keys)?;
-    json.serialize_entry("history", &status.history.map(HistoryJson::of))?;
+    json.serialize_entry("history", &HistoryJson::of(status.history))?;
     json.serialize_entry("quorum", &view.quorum())?;
     json.serialize_entry("failures_tolerated", &failures_tolerated.unwrap_or_default())?;
     json.serialize_entry("members", &view.members)?;

@@ -29,7 +29,7 @@ pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
     describe_node(&mut page, view);
     describe_store(&mut page, view);
     describe_coordination(&mut page, &view.status.coordination);
-    describe_history(&mut page, view.status.history.unwrap_or_default());
+    describe_history(&mut page, view.status.history);
     describe_log(&mut page, view);
     describe_peers(&mut page, view);
     describe_requests(&mut page, view);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::api::action::{Action, Subject, Submission};
 use crate::api::auth::grant::Grant;
-use crate::api::failure::{not_applied, upgrade_needed};
+use crate::api::failure::not_applied;
 use crate::api::request::HttpRequest;
 use crate::api::request::headers::{ALLOW_READ, check_method, preferred};
 use crate::api::request::query::{Query, bad_parameter};
@@ -15,7 +15,6 @@ use crate::api::status::summary::Summary;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
-use crate::kv::command::COORDINATION_LEVEL;
 use crate::replica::io::{Consistency, KeyRange, Listing, NotApplied, Reply, Request, Store};
 use crate::services::{
     Cluster, FOLDER, LockPosition, LockUse, NAME_RULE, Overview, ServiceKey, folder_of, is_name, judge,
@@ -102,9 +101,6 @@ impl Services {
 impl Responder for Services {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         self.check_rights(&node.grant(reply.ticket))?;
-        if node.level() < COORDINATION_LEVEL {
-            return Err(upgrade_needed());
-        }
         let store = node.settled_store().ok_or_else(|| not_applied(NotApplied::Overloaded))?;
         let view = node.view();
         let cluster = NodeCluster {

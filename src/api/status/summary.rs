@@ -4,7 +4,6 @@ use crate::api::status::links::failures_tolerated;
 use crate::api::status::problems::{ClusterProblem, problems};
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
-use crate::limits::levels::HISTORY_LEVEL;
 use crate::replica::io::{MemberStatus, RoleName};
 
 /// The status as one node sees it. The leader has the most complete view.
@@ -174,13 +173,8 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     }
 
     if view.status.can_upgrade {
-        let features = if view.status.level < HISTORY_LEVEL {
-            "history, renewals and waiting in line"
-        } else {
-            "newer formats"
-        };
-        notes.push(format!(
-            "all nodes support {features}; `keva upgrade` turns them on, with no way back to an older Keva"
+        notes.push(String::from(
+            "all nodes support newer formats; `keva upgrade` turns them on, with no way back to an older Keva",
         ));
     }
     notes

@@ -25,12 +25,11 @@ use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, SANDBOX, TEXT};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Renewal, RenewalTarget, Requirement, Transaction};
-use crate::limits::levels::COORDINATION_LEVEL;
 use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::raft::types::Index;
 use crate::replica::io::{
     Applied, Consistency, Item, KeyRange, Listed, Listing, MemberStatus, NotApplied, Outcome, Page, Reply,
-    Request, Store,
+    Request,
 };
 use crate::util::time::LogicalTime;
 use crate::watch::{Subscription, WaitFor, WatchKind};
@@ -298,24 +297,6 @@ impl Responder for PatroniChange {
             _ => return WriteResponder::default().respond(reply, state),
         };
         Ok(with_index(response, revision))
-    }
-
-    /// Turns a renewal into an ordinary write, if the cluster's format level has no renewals yet.
-    fn resolve(
-        &mut self,
-        request: &mut Request,
-        _store: &Store,
-        node: &dyn NodeState,
-    ) -> Result<(), Problem> {
-        if node.level() < COORDINATION_LEVEL
-            && let Request::Write(write) = request
-            && let Command::Renew(renewal) = &write.command
-            && let RenewalTarget::Value { key, value, requirements } = renewal.target.clone()
-        {
-            let put = Operation::Put { key, value, content_type: None, ttl_ms: renewal.ttl_ms };
-            write.command = transaction(requirements, put);
-        }
-        Ok(())
     }
 }
 

@@ -204,7 +204,7 @@ impl Add {
         if let Some(token) = kept {
             let changes_rights = known.is_some_and(|known| rights.differ_from(known));
             if changes_rights && !self.is_root() {
-                rights.set(&mut session.client, &self.name, &token)?;
+                session.client.call().set_rights(&self.name, rights.read, rights.write)?;
             }
 
             let has_copied_pins = credentials.secrets.is_empty() && !credentials.pins.is_empty();

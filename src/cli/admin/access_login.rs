@@ -64,9 +64,7 @@ impl Credentials {
 
     fn of_secrets(config: Config, options: &ClientOptions) -> Credentials {
         // During a rotation, the nodes may know only one of the secrets.
-        let mut tokens: Vec<Token> = config.secrets.iter().map(Token::of_secret).collect();
-        // Older nodes know only the root token, and tell that they are older only to a client that has it.
-        tokens.extend(config.secrets.iter().map(Token::root));
+        let tokens: Vec<Token> = config.secrets.iter().map(Token::of_secret).collect();
 
         // An access file still names the nodes. It may be missing: this command may be about to create it.
         // It may also be that of another cluster, which must not get the secret's token.

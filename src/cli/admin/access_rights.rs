@@ -11,7 +11,6 @@ use crate::cli::options::ClientOptions;
 use crate::cli::terminal::output::print_line;
 use crate::cli::terminal::table::quoted;
 use crate::client::access::{KnownToken, NewToken};
-use crate::client::{Client, Error, ErrorKind};
 use crate::config::ROOT;
 use crate::config::check::check_token_name;
 use crate::secrets::Token;
@@ -84,16 +83,6 @@ pub(super) struct NewRights<'a> {
 impl<'a> NewRights<'a> {
     pub(super) fn given_to(self, token: &Token) -> NewToken<'a> {
         NewToken { sha256: token.hash().to_string(), read: self.read, write: self.write, replaces: false }
-    }
-
-    /// Gives a stored token these rights. An older cluster can do that only by storing the token again.
-    pub(super) fn set(self, client: &mut Client, name: &str, token: &Token) -> Result<(), Error> {
-        match client.call().set_rights(name, self.read, self.write) {
-            Err(error) if error.kind == ErrorKind::NeedsUpgrade => {
-                client.call().put_token(name, &self.given_to(token))
-            }
-            result => result,
-        }
     }
 
     pub(super) fn differ_from(self, known: &KnownToken) -> bool {

@@ -13,7 +13,7 @@ use crate::cli::process::boot_time::BootTime;
 use crate::cli::terminal::output::{has_colours, print, print_json};
 use crate::cli::terminal::table::{UNKNOWN, counted, quoted};
 use crate::client::Client;
-use crate::client::cluster::{ClusterView, HistoryStatus, HistorySupport, Member};
+use crate::client::cluster::{ClusterView, HistoryStatus, Member};
 use crate::config::units::show_bytes;
 use crate::util::columns::{BOLD, PLAIN, aligned_with_styles, painted};
 
@@ -114,8 +114,8 @@ fn describe(cluster: &ClusterView, has_colours: bool) -> String {
     health.extend(cluster.problems.iter().map(|problem| line(problem, WARNING)));
     health.extend(cluster.notes.iter().map(|note| line(note, PLAIN)));
     let history = match &cluster.history {
-        HistorySupport::Supported(history) => format!("history: {}\n", describe_history(history)),
-        HistorySupport::OlderRelease | HistorySupport::BelowLevel3 => String::new(),
+        Some(history) => format!("history: {}\n", describe_history(history)),
+        None => String::new(),
     };
     format!(
         "{health}\nleader: {}\nterm: {}\nkeys: {}\n{history}seen by: {}\n\n{}",

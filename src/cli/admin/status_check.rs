@@ -37,14 +37,14 @@ const JUDGED_BY_LEADER: [&str; 4] = ["node-silent", "node-behind", "disk-hangs",
 /// The problems that the node that was asked `first` reports, but the leader does not. Problems that only the leader
 /// detects are left out, because its own view of them is newer.
 fn missing_problems(leader: &ClusterView, first: &ClusterView) -> Vec<String> {
-    let listed = leader.coded_problems();
+    let listed = &leader.problem_details;
     let mut missing = Vec::new();
-    for problem in first.coded_problems() {
+    for problem in &first.problem_details {
         // What the first node has learned from the leader is older than the leader's view.
         let is_outdated = JUDGED_BY_LEADER.contains(&problem.code.as_str());
-        let is_listed = listed.iter().any(|other| is_same_problem(other, &problem));
+        let is_listed = listed.iter().any(|other| is_same_problem(other, problem));
         if !is_outdated && !is_listed {
-            missing.push(problem.text);
+            missing.push(problem.text.clone());
         }
     }
     missing
@@ -216,10 +216,6 @@ mod tests {
         ClusterView::deserialize(&json).expect("a cluster")
     }
 
-    fn older_view(problems: &[(&str, &str, &str)]) -> ClusterView {
-        ClusterView { problem_details: None, ..view(problems) }
-    }
-
     #[test]
     fn a_problem_is_listed_once_and_only_while_the_leader_sees_it() {
         let leader = view(&[
@@ -237,24 +233,5 @@ mod tests {
             ("of-a-later-version", "c", "c is new"),
         ]);
         assert_eq!(missing_problems(&leader, &first), ["f is down", "the disk of c is full", "c is new"]);
-    }
-
-    #[test]
-    fn the_problems_of_older_nodes_are_merged_in_the_same_way() {
-        let of_leader = [
-            ("node-down", "a", "a is down, or cut off, for 2 seconds"),
-            ("certificate-invalid", "b", "the certificate of b has expired"),
-        ];
-        let of_first = [
-            ("node-down", "a", "a is down, or cut off, for 3 seconds"),
-            ("node-behind", "d", "d has to catch up on 9 entries"),
-            ("certificate-invalid", "c", "the certificate of c has expired"),
-        ];
-
-        for leader in [view(&of_leader), older_view(&of_leader)] {
-            for first in [view(&of_first), older_view(&of_first)] {
-                assert_eq!(missing_problems(&leader, &first), ["the certificate of c has expired"]);
-            }
-        }
     }
 }

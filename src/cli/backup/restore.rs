@@ -25,7 +25,7 @@ use crate::cli::mistakes::held::GuardedKeys;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::Client;
-use crate::client::cluster::{ClusterView, HistorySupport};
+use crate::client::cluster::ClusterView;
 use crate::client::listing::Probe;
 use crate::client::transaction::{Operation, PutFields};
 use crate::limits::VERSIONS_BYTES_DEFAULT;
@@ -305,7 +305,7 @@ impl Restore {
         view: Option<&ClusterView>,
         contents: &Contents,
     ) -> Result<Option<u64>, Failure> {
-        let Some(ClusterView { cluster, history: HistorySupport::Supported(history), .. }) = view else {
+        let Some(ClusterView { cluster, history: Some(history), .. }) = view else {
             return Ok(None);
         };
         let is_new = *cluster != contents.cluster && history.keep == VERSIONS_BYTES_DEFAULT;

@@ -11,7 +11,6 @@ use crate::cli::history::moment::{Moment, parse_time_s};
 use crate::cli::mistakes::names::{pattern_advice, suggestion};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::Client;
-use crate::client::cluster::HistorySupport;
 use crate::client::history::{Query, Scope};
 use crate::http::time::time_text;
 use crate::limits::KEY_VERSIONS_MAX;
@@ -139,7 +138,7 @@ impl<'a> Filter<'a> {
 fn missing_reach(client: &mut Client, since_s: u64) -> Option<String> {
     // A client without a token may be allowed to read the history, but not the status.
     let history = client.call().single_round().cluster().map(|view| view.history);
-    let Ok(HistorySupport::Supported(status)) = history else {
+    let Ok(Some(status)) = history else {
         return Some(String::from("the history may not reach back that far"));
     };
     let Some(oldest_s) = status.oldest_written.as_deref().and_then(parse_time_s) else {

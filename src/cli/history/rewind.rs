@@ -14,7 +14,6 @@ use crate::cli::history::next_command;
 use crate::cli::history::undo_plan::Selection;
 use crate::cli::terminal::output::warn;
 use crate::client::Client;
-use crate::client::cluster::HistorySupport;
 use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::watch::{EventKind, Watched};
@@ -91,9 +90,7 @@ fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -
         return Ok(true);
     }
     match client.call().cluster().map(|view| view.history) {
-        Ok(HistorySupport::Supported(status)) => {
-            Ok(status.oldest_revision.is_some_and(|oldest| oldest <= revision))
-        }
+        Ok(Some(status)) => Ok(status.oldest_revision.is_some_and(|oldest| oldest <= revision)),
         Err(error) if !error.is_denied() => Err(error.into()),
         _ => Ok(false),
     }

@@ -11,10 +11,10 @@ use crate::cli::mistakes::names::empty_prefix;
 use crate::cli::mistakes::slash::PrefixReach;
 use crate::cli::terminal::output::{print_line, warn};
 use crate::cli::terminal::table::{counted, quoted};
+use crate::client::Client;
 use crate::client::history::Scope;
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
-use crate::client::{Client, Error, ErrorKind};
 use crate::config::pattern_hint;
 
 /// The arguments of `keva delete`.
@@ -63,7 +63,7 @@ impl Delete {
         if self.dry_run {
             return self.show_key(client, key);
         }
-        client.call().delete(key, self.if_rev, self.versions()).map_err(explain)?;
+        client.call().delete(key, self.if_rev, self.versions())?;
         Ok(())
     }
 
@@ -85,7 +85,7 @@ impl Delete {
             return self.show_prefix(client, prefix);
         }
 
-        let deleted = client.call().delete_prefix(prefix, self.versions()).map_err(explain)?;
+        let deleted = client.call().delete_prefix(prefix, self.versions())?;
         let Some(count) = deleted else {
             warn("the keys were deleted, but the cluster no longer knows how many");
             return Ok(());
@@ -142,13 +142,6 @@ impl Delete {
     fn versions(&self) -> Versions {
         if self.forget { Versions::Forget } else { Versions::Keep }
     }
-}
-
-fn explain(error: Error) -> Failure {
-    if error.kind == ErrorKind::NeedsUpgrade {
-        return Failure::not_served(format!("nothing was deleted, because of --forget: {error}"));
-    }
-    error.into()
 }
 
 fn print_total(count: u64) -> Result<(), Failure> {

@@ -7,7 +7,6 @@ use crate::cli::mistakes::lookup::look_before;
 use crate::cli::mistakes::names::{comparable_prefix, most_similar};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
-use crate::client::cluster::HistorySupport;
 use crate::client::history::{Previous, Query, Scope};
 use crate::client::listing::Listing;
 use crate::client::{Client, Error};
@@ -72,7 +71,7 @@ fn unless_repeated(client: &mut Client, neighbour: Scope<'_>, mistake: String) -
 /// Whether the history has dropped no deletion, as far as a client can see: it is far from full, and reaches back to
 /// the creation of the `neighbour`.
 fn has_whole_history(client: &mut Client, neighbour: Scope<'_>) -> Result<bool, Error> {
-    let HistorySupport::Supported(status) = client.call().cluster()?.history else { return Ok(false) };
+    let Some(status) = client.call().cluster()?.history else { return Ok(false) };
     if status.bytes >= status.budget / 2 {
         return Ok(false);
     }

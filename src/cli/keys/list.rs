@@ -79,10 +79,6 @@ impl Keys {
             return print(b"],\"next\":null}\n");
         }
 
-        if self.writers {
-            client.call().check_writers_are_known(prefix)?;
-        }
-
         let mut lines = Lines { options: self, is_terminal: stdout().is_terminal(), left_out: 0 };
         print_listing(&mut client, Listing::of(prefix), &mut lines)?;
         let left_out = lines.left_out;

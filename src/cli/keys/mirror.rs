@@ -189,8 +189,7 @@ mod tests {
         assert_eq!(due_times([(0, 0)].into_iter().chain(hundred_in_a_second)), [0, 1_800, 2_390]);
     }
 
-    /// A write that leaves the value unchanged must not count as a change. In a cluster that has not had `keva upgrade`
-    /// yet, each renewal of a TTL rewrites the same value.
+    /// A write that leaves the value unchanged must not count as a change: a script may renew a TTL in that way.
     #[test]
     fn a_write_of_the_same_value_neither_begins_nor_extends_a_burst() {
         assert_eq!(due_times([(0, 0), (1_000, 0), (2_000, 1), (2_300, 1)]), [0, 2_400]);

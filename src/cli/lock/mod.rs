@@ -67,8 +67,7 @@ deletes it at the end. Its value is unique for each run. The command gets these 
   KEVA_LOCK_VALUE     the value; a transaction that requires it succeeds only while the lock is held
   KEVA_LOCK_REVISION  a fencing number: each later holder gets a higher one
 
-Clients get the lock in the order in which they have asked. A cluster from an older release has no queues \
-and no slots until you run keva upgrade: there, the fastest client gets the lock.
+Clients get the lock in the order in which they have asked.
 
 If the lock cannot be renewed, keva stops the command and its child processes (SIGTERM, then SIGKILL) before \
 the lock expires. If the host was suspended for too long, keva stops them when it wakes up. If the key is \

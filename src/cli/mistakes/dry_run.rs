@@ -18,7 +18,7 @@ impl WriteCheck {
     pub(crate) fn new(client: &mut Client) -> WriteCheck {
         let rights = match client.call().writable_prefixes() {
             Ok(write) => Rights { read: Vec::new(), write },
-            // An older node does not report the client's rights.
+            // The real run would report this failure; it proves nothing about the rights.
             Err(_) => Rights::all(),
         };
         WriteCheck { rights, first_forbidden: None, largest_key: String::new(), largest_bytes: 0 }

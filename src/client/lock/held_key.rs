@@ -126,12 +126,6 @@ impl HeldKey {
         match renew(call, &self.key, self.ttl, revision)? {
             Renewal::Since(since) => self.since = Some(since),
             Renewal::Changed => self.revision = None,
-            Renewal::Unsupported => {
-                self.write(
-                    call,
-                    Put { if_revision: Some(revision), ..self.put() }.into_request().harmless_twice(),
-                )?;
-            }
         }
         Ok(())
     }

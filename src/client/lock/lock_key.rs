@@ -23,7 +23,6 @@ use crate::client::keys::Written;
 use crate::client::lock::margin::ElectionMargin;
 use crate::client::lock::mount_key::{Admission, MountKey};
 use crate::client::lock::renewal::{Renewal, renew};
-use crate::client::older::success_at_level_3;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
 use crate::util::holder_name::plain_name;
@@ -55,7 +54,6 @@ pub struct LockKey {
     /// The key that the holder writes before it mounts an unfenced disk, and deletes with the lock.
     mount_key: Option<MountKey>,
     admission: Admission,
-    pub(super) renewal_interval: Duration,
     /// The time just before the last successful write or renewal was first sent.
     pub(super) since: BootTime,
     /// The duration of the slowest renewal since the last check for slow renewals.
@@ -113,7 +111,6 @@ impl LockKey {
             refuses_other_form: false,
             admission: Admission::Given,
             mount_key: None,
-            renewal_interval: ttl / 6,
             since: host.now(),
             slowest_renewal: Duration::ZERO,
             stray_write: None,
@@ -143,6 +140,10 @@ impl LockKey {
         &self.admission
     }
 
+    pub(super) fn renewal_interval(&self) -> Duration {
+        self.ttl / 6
+    }
+
     #[must_use]
     pub fn deadlines(&self) -> Deadlines {
         let kill_at = self.since + self.ttl / 6 * 5;
@@ -157,7 +158,7 @@ impl LockKey {
         client: &mut Client,
         holder: &mut dyn Holder,
     ) -> Result<Option<Duration>, Error> {
-        let mut due_at = self.since + self.renewal_interval;
+        let mut due_at = self.since + self.renewal_interval();
         let mut look_at = self.since + LOOK_INTERVAL;
         let margin = ElectionMargin { ttl: self.ttl, outage_max: self.deadlines().give_up_at.since(due_at) };
         loop {
@@ -184,7 +185,7 @@ impl LockKey {
             let give_up_at = self.deadlines().give_up_at;
             match self.renew(&mut client.call().in_same_cluster().within(self.ttl).before(give_up_at)) {
                 Ok(true) => {
-                    due_at = self.since + self.renewal_interval;
+                    due_at = self.since + self.renewal_interval();
                     holder.on_renewed(self.deadlines());
                 }
                 Err(error) if error.is_refused(Refusal::OtherCluster) => return Err(replaced()),
@@ -235,22 +236,16 @@ impl LockKey {
             Renewal::Since(since) => {
                 self.since = since;
                 self.slowest_renewal = self.slowest_renewal.max(call.now().since(since));
-                self.renewal_interval = self.ttl / 6;
                 Ok(true)
             }
             // Another revision does not prove that the lock is lost: the command may have written the same
             // value, or a write of this client may have succeeded without a reply.
             Renewal::Changed => self.rewrite(call),
-            Renewal::Unsupported => {
-                // Renew less often, because each rewrite reaches every node's disk.
-                self.renewal_interval = self.ttl / 3;
-                self.rewrite(call)
-            }
         }
     }
 
     /// Extends the lock by writing its key again, if the key still has this client's value. Unlike a renewal, this
-    /// works with every release of Keva.
+    /// needs no known revision.
     pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
         let mut write = self.while_held(&[put]).harmless_twice().prepare(call.host());
@@ -296,7 +291,7 @@ pub(super) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Resu
     loop {
         let result = call.send(write);
         if result.is_ok() || !may_send_again(call) {
-            return result.and_then(success_at_level_3);
+            return result.and_then(Reply::success);
         }
     }
 }

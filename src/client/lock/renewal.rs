@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, ErrorKind, Refusal};
+use crate::client::error::{Error, Refusal};
 use crate::client::host::BootTime;
 
 /// The result of a request to renew a key's time to live.
@@ -12,8 +12,6 @@ pub(super) enum Renewal {
     Since(BootTime),
     /// The key is gone, or has another revision.
     Changed,
-    /// The cluster does not support renewals yet, so the key must be written again.
-    Unsupported,
 }
 
 pub(super) fn renew(call: &mut Call<'_>, key: &str, ttl: Duration, revision: u64) -> Result<Renewal, Error> {
@@ -21,7 +19,6 @@ pub(super) fn renew(call: &mut Call<'_>, key: &str, ttl: Duration, revision: u64
     match call.renew(key, ttl, Some(revision)) {
         Ok(()) => Ok(Renewal::Since(sent_at)),
         Err(error) if error.is_refused(Refusal::ConditionFailed) => Ok(Renewal::Changed),
-        Err(error) if error.kind == ErrorKind::NeedsUpgrade => Ok(Renewal::Unsupported),
         Err(error) => Err(error),
     }
 }

@@ -8,7 +8,6 @@ use crate::client::error::{Error, ErrorKind, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::keys::Put;
 use crate::client::lock::lock_key::{LockKey, RELEASE_TIMEOUT, may_send_again, send_lock_write};
-use crate::client::older::success_at_level_3;
 use crate::client::transport::fetch::WAIT_MAX;
 use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
@@ -86,7 +85,7 @@ impl LockKey {
                 self.release_if_failed(call, looked)?;
             }
             for _ in 0..CONFIRMATIONS_MAX {
-                if is_held && call.is_grant_late(self.since, self.renewal_interval) {
+                if is_held && call.is_grant_late(self.since, self.renewal_interval()) {
                     let renewed = self.renew(call);
                     // In another cluster, the same revision may be another client's.
                     is_held =
@@ -141,7 +140,7 @@ impl LockKey {
             // After a long outage, this client may have the key although the cluster has forgotten the write.
             // Then it must not wait behind itself.
             Err(_) if may_send_again(call) => send_lock_write(call, &mut write),
-            result => result.and_then(success_at_level_3),
+            result => result.and_then(Reply::success),
         };
 
         match &result {
@@ -262,5 +261,5 @@ fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
 
 /// Whether the error means that a write could not join the lock's queue, but may succeed without queueing.
 fn has_no_queue(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::NeedsUpgrade | ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
+    matches!(error.kind, ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
 }

@@ -141,14 +141,6 @@ impl Placement {
 
     /// Checks all that does not depend on whether the target of a move is ready.
     fn check(&self, reading: &Reading) -> Result<(), String> {
-        if self.goal != Goal::Undrain
-            && reading.has_one_holder()
-            && let Some((name, ..)) = reading.roster.processes().find(|(.., report)| !report.candidacy.yields)
-        {
-            return Err(format!(
-                "{name} runs an older release, which cannot move services; upgrade keva there, and restart its unit"
-            ));
-        }
         if self.goal != Goal::Move {
             return Ok(());
         }
@@ -518,17 +510,6 @@ mod tests {
 
     fn place(goal: Goal, host: &str, reading: &Reading) -> Placement {
         Placement::new(goal, "s", host, reading, BootTime::default())
-    }
-
-    #[test]
-    fn a_wrapper_of_an_older_release_prevents_a_move_and_a_drain() {
-        let mut older = lock_service();
-        older.roster.hosts.get_mut("web1").expect("it has a record").reports[0].candidacy.yields = false;
-        for goal in [Goal::Move, Goal::Drain] {
-            let refusal = place(goal, "web1", &older).check(&older).expect_err("it would not yield");
-            assert!(refusal.starts_with("web1 runs an older release"), "{refusal}");
-        }
-        assert_eq!(place(Goal::Undrain, "web1", &older).check(&older), Ok(()));
     }
 
     #[test]

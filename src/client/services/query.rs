@@ -2,9 +2,7 @@
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
-use crate::client::older::success_at_level_3;
 use crate::client::transport::request::Request;
-use crate::limits::NODES_MAX;
 use crate::services::{Overview, Verdict};
 
 impl Call<'_> {
@@ -14,24 +12,14 @@ impl Call<'_> {
         overview.services.pop().ok_or_else(|| Error::new(ErrorKind::BadReply, "the node has sent no verdict"))
     }
 
-    /// Fetches the verdicts on the named services, or on all if `names` is empty, both parsed and as raw JSON. Nodes of
-    /// older releases that lack the route are skipped.
+    /// Fetches the verdicts on the named services, or on all if `names` is empty, both parsed and as raw JSON.
     pub fn services(&mut self, names: &[String]) -> Result<(Overview, Vec<u8>), Error> {
         let mut request = Request::get("/v1/services").parameter("format", "json");
         if !names.is_empty() {
             request = request.parameter("name", names.join(","));
         }
 
-        // One endpoint may be a DNS name or a proxy for several nodes, so the limit is not the number of endpoints.
-        for _ in 0..NODES_MAX {
-            let reply = self.fetch(request.clone())?;
-            if !reply.is_unknown_request() {
-                let reply = success_at_level_3(reply)?;
-                return Ok((reply.parse()?, reply.body));
-            }
-            self.fail_over();
-        }
-        let reason = "the nodes run an older release of Keva, which does not judge services; update them";
-        Err(Error::new(ErrorKind::NeedsUpgrade, reason))
+        let reply = self.execute(request)?;
+        Ok((reply.parse()?, reply.body))
     }
 }

@@ -160,6 +160,7 @@ impl Reply {
         let kind = match self.head.status {
             ..400 | 506 | 508.. => ErrorKind::BadReply,
             _ if self.finds_no_node() => ErrorKind::NotApplied,
+            _ if self.has_code("upgrade-needed") => ErrorKind::NeedsUpgrade,
             _ => ErrorKind::Refused(self.refusal()),
         };
         Error::new(kind, self.reason())
@@ -184,7 +185,7 @@ impl Reply {
     }
 
     /// Whether the node does not know the path, the method or a parameter.
-    pub(crate) fn is_unknown_request(&self) -> bool {
+    fn is_unknown_request(&self) -> bool {
         UNKNOWN.iter().any(|code| self.has_code(code))
     }
 

@@ -19,7 +19,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::levels::UPGRADE_LEVEL_MIN;
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
 use crate::raft::members::{Configuration, LEVEL, Member, Membership};
 use crate::raft::message::JoinError;
@@ -272,10 +271,7 @@ impl Bootstrap {
 
         // A new cluster has no older release to go back to. A missing node must support the level too.
         let known = self.met.iter().map(|other| &other.member).chain([&self.config.own]);
-        let level = known.map(|member| member.level_max).fold(LEVEL, u16::min);
-        if level >= UPGRADE_LEVEL_MIN {
-            founders.level = level;
-        }
+        founders.level = known.map(|member| member.level_max).fold(LEVEL, u16::min);
         Some(founders)
     }
 

@@ -6,7 +6,7 @@
 //! | deadline | a forwarded write comes long after its client's timeout | it could replace newer values | 504, at that timeout |
 //! | backlog | the leader is several turns behind with applying; the write waits | followers may be faster: see `backlog.rs` | its answer later, or 503 or 504 at its timeout |
 //! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
-//! | level | the write needs a higher format level, and may not raise it: see `level.rs` | an older node would stop at the entry | 409 if members are too old, else 503 |
+//! | level | the write needs a higher format level, and is no upgrade: see `level.rs` | an older node would stop at the entry | 503 |
 //! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed; small locks get an overdraft | the kernel would kill that node | 507 |
 //! | queue | the client would take the last room in the queues | other clients must be able to wait | 409 |
 //!
@@ -24,11 +24,9 @@ use crate::kv::attribution::client_of;
 use crate::kv::command::{Command, Write};
 use crate::kv::payload::{deadline_of, level_of};
 use crate::kv::store::Store;
-use crate::limits::levels::UPGRADE_LEVEL_MIN;
 use crate::limits::{LINES_BYTES_MAX, STANDSTILL_MS};
 use crate::raft::storage::NodeStorage;
 use crate::replica::encoded_write::{EncodedWrite, WriteKind};
-use crate::replica::io::Outcome;
 use crate::replica::leader::memory::{ROOM_BYTES_MIN, growth_max};
 use crate::replica::leader::{Leader, Leadership};
 use crate::replica::needs_space::{command_grows, is_small_lock, memory_growth, net_memory_growth};
@@ -144,43 +142,24 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     // ---- level ----------------------------------------------------------------------------------
 
-    /// Decides whether the cluster's format level is raised for a write that needs a higher one. No node can
-    /// be downgraded after the level has risen. So it rises only for a write that will take effect.
+    /// Rejects a write that needs a higher format level, unless it is an upgrade. No node can be downgraded after the
+    /// level has risen. So it rises only for an upgrade that will take effect.
     fn judge_level(&mut self, encoded: &EncodedWrite) -> AdmissionDecision {
-        let level = self.level_for(encoded);
+        let is_upgrade = encoded.kind == WriteKind::Upgrade;
+        let level = if is_upgrade { self.levels.common(self.raft) } else { level_of(&encoded.payload) };
         if level <= self.level() {
             return AdmissionDecision::Append;
         }
 
-        let write = encoded.decode();
-        let is_retry = || self.leadership.is_retry(self.store, &write);
-        let refusal = self.levels.refusal(self.raft, self.store, &write.command, is_retry);
-        if let Some(Outcome::NodesTooOld(old_nodes)) = refusal {
-            return AdmissionDecision::Reject(Rejection::Level { old_nodes });
-        }
-        // An origin adds the writer once it has seen an upgrade. That upgrade may have been lost with its leader.
-        let is_for_attribution = write.level() != write.command.level();
+        let is_retry = self.leadership.is_retry(self.store, &encoded.decode());
         // The state machine would skip it.
         let is_overtaken = !self.store.sessions().is_newer(encoded.id());
-        if refusal.is_some() || is_for_attribution || is_overtaken {
+        if !is_upgrade || is_retry || is_overtaken {
             return AdmissionDecision::Reject(Rejection::Level { old_nodes: Vec::new() });
         }
 
         // A write that has to wait may never be appended.
         if self.may_append(encoded) { AdmissionDecision::RaiseLevel(level) } else { AdmissionDecision::Wait }
-    }
-
-    /// The level that the cluster must have before this write is appended.
-    fn level_for(&self, write: &EncodedWrite) -> u16 {
-        if write.kind == WriteKind::Upgrade {
-            // A process that has ended may have run a release whose upgrade meant level 3.
-            let id = write.id();
-            let origin = self.raft.last_met(id.origin);
-            if origin.is_some_and(|origin| origin.process_id.incarnation == id.incarnation) {
-                return self.levels.common(self.raft).max(UPGRADE_LEVEL_MIN);
-            }
-        }
-        level_of(&write.payload)
     }
 
     // ---- memory ---------------------------------------------------------------------------------

@@ -5,7 +5,6 @@
 
 use crate::kv::command::Command;
 use crate::kv::store::Store;
-use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
 use crate::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::raft::types::Index;
@@ -108,7 +107,7 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     /// Proposes to drop write results that are stored for retries, if a voter lacks the memory for them.
     fn propose_outcome_expiries(&mut self) -> Result<(), StorageError> {
-        if self.is_pending(OwnEntry::ExpireOutcomes) || self.level() < OUTCOME_EXPIRY_LEVEL {
+        if self.is_pending(OwnEntry::ExpireOutcomes) {
             return Ok(());
         }
         let affordable = outcomes_bytes_max(self.store, self.lowest_limit().unwrap_or(u64::MAX));

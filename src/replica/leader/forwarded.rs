@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::kv::payload::{Payload, is_canonical};
+use crate::kv::payload::Payload;
 use crate::kv::session::{Sessions, WriteId};
 use crate::limits::memory::Share;
 use crate::limits::{FORWARDS_HELD_BYTES_MAX, SMALL_WRITE_BYTES_MAX};
@@ -85,7 +85,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Queues a write of the peer `from`, if it is valid and new.
     pub(in crate::replica) fn accept_forwarded(&mut self, from: NodeId, payload: Vec<u8>) {
         let forwarded = &mut self.leadership.forwarded;
-        // The other nodes delay their large writes, unless they run an older release.
+        // The other nodes delay their large writes, but may not know this node's memory limit yet.
         if payload.len() > SMALL_WRITE_BYTES_MAX && forwarded.bytes > self.shares.bytes(Share::Writes) {
             return;
         }
@@ -97,9 +97,6 @@ impl<S: NodeStorage> Leader<'_, S> {
             }
             Ok(Payload { id, .. }) if id.origin != from => {
                 log::warn!("dropping a write that {from} sent in the name of {}", id.origin);
-            }
-            Ok(Payload { write, .. }) if !is_canonical(&payload, &write) => {
-                log::warn!("dropping a write from {from} that older nodes could not read");
             }
             Ok(Payload { id, write, .. }) if self.store.sessions().is_newer(id) => {
                 forwarded.accept(id, EncodedWrite::new(payload, &write, self.store, self.now));

@@ -14,7 +14,7 @@ use crate::raft::storage::NodeStorage;
 use crate::raft::types::NodeId;
 use crate::replica::io::MemoryUse;
 use crate::replica::leader::{Leader, Leadership};
-use crate::replica::shares::{counted_bytes, shares_of};
+use crate::replica::shares::shares_of;
 use crate::util::time::Millis;
 
 /// A voter counts as out of memory when it has fewer than this many bytes left for keys.
@@ -58,7 +58,7 @@ impl Leadership {
         own: Option<MemoryUse>,
         now: Millis,
     ) -> impl Iterator<Item = NodeId> {
-        let needed_bytes = counted_bytes(store, raft.configuration().level) + ROOM_BYTES_MIN;
+        let needed_bytes = store.memory_bytes() + ROOM_BYTES_MIN;
         self.data_limits(raft, own, now).filter(move |(_, limit)| *limit < needed_bytes).map(|(id, _)| id)
     }
 }
@@ -72,7 +72,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// By how many bytes the keys may still grow.
     pub(super) fn room(&self) -> u64 {
         let Some(lowest) = self.lowest_limit() else { return u64::MAX };
-        lowest.saturating_sub(counted_bytes(self.store, self.level()))
+        lowest.saturating_sub(self.store.memory_bytes())
     }
 
     /// The most memory that the entries which are not applied yet can add.
@@ -86,7 +86,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     pub(super) fn overdraft_left(&self) -> Option<u64> {
         let Some(lowest) = self.lowest_limit() else { return Some(u64::MAX) };
         let overdraft = shares_of(self.store, lowest).bytes(Share::Overdraft) as u64;
-        let used_bytes = counted_bytes(self.store, self.level()) - self.store.lease_bytes();
+        let used_bytes = self.store.memory_bytes() - self.store.lease_bytes();
         lowest.saturating_add(overdraft).checked_sub(used_bytes)
     }
 }

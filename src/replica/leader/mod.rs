@@ -183,8 +183,8 @@ impl Leadership {
     }
 
     /// Cuts large values out of the entries for the followers that forwarded them: see [`Abridger::abridge`].
-    pub(super) fn abridge(&mut self, level: u16, messages: &mut [Envelope]) {
-        self.abridger.abridge(level, messages);
+    pub(super) fn abridge(&mut self, messages: &mut [Envelope]) {
+        self.abridger.abridge(messages);
     }
 
     /// The payload bytes of the forwarded writes that wait, and those that are proposed but not committed.

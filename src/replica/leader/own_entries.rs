@@ -25,6 +25,8 @@ pub(super) enum OwnEntry {
     DropWaiters,
     LimitVersions,
     Tick,
+    /// The first step of raising an old format level. It has a sequence number, like the write of a client.
+    TurnHistoryOff,
 }
 
 /// Tracks the entries that the leader has proposed without a client.
@@ -52,15 +54,25 @@ impl<S: NodeStorage> Leader<'_, S> {
         self.leadership.own_entries.is_pending(kind, self.store.applied_index())
     }
 
-    pub(super) fn is_paused(&self) -> bool {
+    pub(in crate::replica) fn is_paused(&self) -> bool {
         self.leadership.own_entries.paused_until > self.now
     }
 
     /// Appends one of the leader's own entries, and returns whether that was possible.
     pub(super) fn append_own(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
-        let Proposal::Appended(index) = self.append_command(self.own_id, command)? else { return Ok(false) };
+        let proposal = self.append_command(self.own_id, command)?;
+        Ok(self.record_own(kind, proposal))
+    }
+
+    /// Marks the entry as pending if it was appended, and returns whether it was.
+    pub(super) fn record_own(&mut self, kind: OwnEntry, proposal: Proposal) -> bool {
+        let Proposal::Appended(index) = proposal else { return false };
         self.leadership.own_entries.last.insert(kind, index);
-        Ok(true)
+        true
+    }
+
+    pub(super) fn pause(&mut self) {
+        self.leadership.own_entries.paused_until = self.now.after(UPKEEP_PAUSE_MS);
     }
 
     /// Like [`Leader::append_own`], but starts a pause if the entry cannot be appended. Otherwise it would be
@@ -68,7 +80,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     pub(super) fn append_or_pause(&mut self, kind: OwnEntry, command: Command) -> Result<bool, StorageError> {
         let is_appended = self.append_own(kind, command)?;
         if !is_appended {
-            self.leadership.own_entries.paused_until = self.now.after(UPKEEP_PAUSE_MS);
+            self.pause();
         }
         Ok(is_appended)
     }

@@ -9,7 +9,7 @@
 //! otherwise deleting a key would free no space. The newest versions stay, because more often another program has
 //! filled the disk.
 
-use crate::kv::command::{Command, HISTORY_LEVEL};
+use crate::kv::command::Command;
 use crate::kv::version::VersionLimits;
 use crate::limits::{VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use crate::raft::storage::{NodeStorage, StorageError};
@@ -21,7 +21,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Proposes new memory and disk limits for the old versions of keys, if those limits have changed. Called before
     /// the turn's client writes.
     pub(in crate::replica) fn propose_version_limits(&mut self) -> Result<(), StorageError> {
-        if self.is_pending(OwnEntry::LimitVersions) || self.is_paused() || self.level() < HISTORY_LEVEL {
+        if self.is_pending(OwnEntry::LimitVersions) || self.is_paused() {
             return Ok(());
         }
 

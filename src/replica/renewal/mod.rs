@@ -30,7 +30,7 @@
 
 pub(super) mod outbox;
 
-use crate::kv::command::{COORDINATION_LEVEL, check_key};
+use crate::kv::command::check_key;
 use crate::kv::idempotency::{decode_outcome, encode_outcome};
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
@@ -51,8 +51,7 @@ impl<S: NodeStorage> Replica<S> {
         while let Some(payload) = self.renewals.take_unsent(now) {
             if leader == self.raft.id() {
                 self.on_renew(now, leader, self.raft.term(), &payload);
-            } else if self.level() >= COORDINATION_LEVEL {
-                // The entry that raised the level may have been replaced, by a leader of an older release.
+            } else {
                 self.raft.send(leader, Message::Renew { payload });
             }
         }

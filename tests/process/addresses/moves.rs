@@ -334,21 +334,6 @@ fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_serv
 
 #[test]
 #[ignore = "needs an earlier release: scripts/check.sh upgrade"]
-fn during_an_upgrade_older_wrappers_share_a_service_that_cannot_be_drained() {
-    let Some(site) = Site::new(&format!("{BOTH} --prefer host1 --prefer-after 100ms"), "") else { return };
-    let older = older_program();
-    let _second = site.hosts[1].start("host2", &format!("{} {}", older.display(), site.arguments));
-    site.await_view("host2 active");
-    let first = site.start(1, "active (preferred)");
-    site.run("keva services --strict --wait 1m");
-    site.check_failure("drain host1", "host2 runs an older release");
-    assert!(!site.run("keva get _services/s/host1").contains("drained"));
-    first.process.send(Signal::TERM);
-    site.await_view("host2 active");
-}
-
-#[test]
-#[ignore = "needs an earlier release: scripts/check.sh upgrade"]
 fn during_an_upgrade_a_drain_passes_a_sick_host_between_older_wrappers() {
     let Some(site) = Site::new("lock seat --ttl 10h --address 192.0.2.100 --stop true", PROGRAM) else {
         return;

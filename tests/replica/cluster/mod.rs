@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
-use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST};
+use keva::raft::members::{Configuration, LEVEL};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
 use keva::raft::storage::Storage;
@@ -18,7 +18,6 @@ use keva::replica::io::{ReplicaStatus, Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::{LogicalTime, Millis};
 
-use support::level_1;
 use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;
 
@@ -80,8 +79,6 @@ pub(crate) struct Cluster {
     pub(crate) maintenance_budget: Option<usize>,
     /// The format level at which the cluster begins. Takes effect when the nodes first start.
     pub(crate) first_level: u16,
-    /// Forwarded writes need not be readable at level 1.
-    pub(crate) may_forward_tokens: bool,
     /// The nodes with `leads = false`. Takes effect when a node starts.
     pub(crate) tiebreakers: Vec<NodeId>,
     /// The nodes with `votes = false`. Takes effect when the nodes first start.
@@ -121,7 +118,7 @@ impl Cluster {
             seed,
             snapshot_log_bytes: u64::MAX,
             history_bytes: HISTORY_BYTES_DEFAULT,
-            first_level: LEVEL_FIRST,
+            first_level: LEVEL,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             ..Cluster::default()
         };
@@ -163,10 +160,9 @@ impl Cluster {
         (cluster, [leader, others[0], others[1]])
     }
 
-    /// Like [`Cluster::of_three`], at the newest format level. `configure` runs before the nodes start.
-    pub(crate) fn upgraded(seed: u64, configure: impl FnOnce(&mut Cluster)) -> (Cluster, [NodeId; 3]) {
+    /// Like [`Cluster::of_three`], after all nodes have applied the log. `configure` runs before the nodes start.
+    pub(crate) fn settled(seed: u64, configure: impl FnOnce(&mut Cluster)) -> (Cluster, [NodeId; 3]) {
         let mut cluster = Cluster::of(vec![MemoryStorage::default(); 3], seed);
-        cluster.first_level = LEVEL;
         configure(&mut cluster);
         cluster.start_all();
 
@@ -368,10 +364,6 @@ impl Cluster {
 
     fn send(&mut self, envelope: Envelope) {
         self.check_time(&envelope);
-        let is_forward_to_new = is_forward(&envelope) && self.may_forward_tokens;
-        if self.replica(envelope.from).raft().configuration().level == 1 && !is_forward_to_new {
-            level_1::check_message(&envelope);
-        }
         let link = (envelope.from, envelope.to);
         let lost = self.lose.as_mut().is_some_and(|lose| lose(&envelope));
         if lost || self.cut.contains(&link) || self.nodes[&envelope.to].replica.is_none() {

@@ -6,7 +6,6 @@ mod patience;
 mod waiters;
 
 use keva::limits::ELECTION_TIMEOUT_MS_DEFAULT as WAIT_TIME_MS;
-use keva::raft::members::LEVEL;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::NodeId;
 
@@ -23,7 +22,6 @@ fn configured(
     configure: impl FnOnce(&mut Cluster),
 ) -> (Cluster, NodeId, Vec<NodeId>) {
     let mut cluster = Cluster::of(vec![MemoryStorage::default(); size], seed);
-    cluster.first_level = LEVEL;
     cluster.election_timeout_ms = WAIT_TIME_MS;
     cluster.suspecting = cluster.ids();
     configure(&mut cluster);

@@ -9,7 +9,6 @@ use keva::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
 use crate::cluster::node::host_index;
-use crate::runner::plan::{Class, Plan};
 use support::storage_fixture::SimStorage;
 
 /// A committed configuration.
@@ -38,15 +37,9 @@ pub(crate) struct Members {
     pub(crate) unwanted: BTreeSet<String>,
     /// All configuration entries, committed or not.
     written: BTreeSet<(Index, Term)>,
-    /// `false` while a cluster that was founded at level 3 has not been asked to upgrade.
-    pub(crate) may_have_level_4: bool,
 }
 
 impl Members {
-    pub(super) fn new(plan: &Plan) -> Members {
-        Members { may_have_level_4: !plan.classes.has(Class::Level3), ..Members::default() }
-    }
-
     /// A node has this entry in its log.
     pub(super) fn on_written(&mut self, entry: &Entry<'_>) {
         if entry.kind() == EntryKind::Configuration {
@@ -67,15 +60,13 @@ impl Members {
         }
         let members =
             Configuration::decode(entry.payload()).expect("only valid configurations are committed");
-        assert!(members.level < 4 || self.may_have_level_4, "no operator has asked for {members:?}");
         for member in members.members() {
             // A node that never learned that it was a member may ask to join again. It may return if it was only replaced
-            // by another node of the same name. Below level 4, the next leader does not know of its removal either.
+            // by another node of the same name.
             let may_return = |(gone, list): &(Member, usize)| {
-                let CommittedConfiguration { term, members, .. } = &self.configurations[*list];
+                let CommittedConfiguration { members, .. } = &self.configurations[*list];
                 let gave_way = members.members().iter().any(|it| it.name == gone.name);
-                let is_forgotten = members.level < 4 && *term < entry.term();
-                !self.arrived.contains(&member.id) && (gave_way || is_forgotten)
+                !self.arrived.contains(&member.id) && gave_way
             };
             let is_new = self.gone.get(&member.id).is_none_or(may_return);
             assert!(is_new, "{} is a member again: {members:?}", member.id);

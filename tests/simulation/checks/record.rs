@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use keva::kv::command::{Command, Operation, RenewalTarget, Write};
 use keva::kv::payload::Payload;
+use keva::limits::levels::HISTORY_LEVEL;
 use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::members::Configuration;
 use keva::raft::types::{Index, NodeId, Term};
@@ -148,13 +149,29 @@ impl Record {
             write = Some(payload.write);
         } else if entry.kind() == EntryKind::Configuration {
             let configuration = Configuration::decode(entry.payload()).expect("it is committed");
-            self.model.versions.level = configuration.level;
+            self.on_level(entry.index(), configuration.level);
         }
         let (term, crc) = (entry.term(), entry.crc());
         let at = self.ttls.now;
         let leapt = self.ttls.leapt;
         let time = self.model.time;
         self.log.push(Committed { term, crc, seen_in, tick, at, leapt, time, decision, write });
+    }
+
+    /// A configuration with this format level is committed.
+    fn on_level(&mut self, index: Index, level: u16) {
+        let versions = &mut self.model.versions;
+        let begins_history = index > Index(1) && versions.level < HISTORY_LEVEL && level >= HISTORY_LEVEL;
+        if begins_history {
+            assert!(versions.is_off(), "entry {index} keeps deleted values that no operator has asked for");
+            self.writers.upgrade = Some(index);
+        }
+        versions.level = level;
+    }
+
+    /// Whether the entry that raised the level to 3 or higher was committed before this tick.
+    pub(crate) fn was_raised_before(&self, tick: u64) -> bool {
+        self.writers.upgrade.is_some_and(|index| self.log[index.0 as usize - 1].tick <= tick)
     }
 
     fn carry_out(&mut self, index: u64, term: Term, payload: &Payload) -> Decision {
@@ -180,9 +197,6 @@ impl Record {
                 return Decision::Skipped;
             }
             self.newest.insert(id.origin, number);
-        }
-        if payload.write.command == Command::Upgrade {
-            self.writers.upgrade.get_or_insert(Index(index));
         }
         self.check_retry(term, &payload.write);
         let decision = self.model.apply(index, id, &payload.write);

@@ -21,7 +21,7 @@ use super::snapshots::Snapshots;
 use super::versions::hash_of;
 use crate::cluster::node::host_index;
 use crate::runner::marks::{Mark, Marks};
-use crate::runner::plan::{Class, Plan};
+use crate::runner::plan::Plan;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
@@ -72,10 +72,6 @@ pub(crate) struct Checks {
     pub(crate) forwarded: BTreeSet<(usize, u64)>,
     /// No more faults happen.
     pub(crate) is_calm: bool,
-    /// The cluster was founded at level 3 or higher, or a client has asked for that level.
-    pub(crate) may_be_upgraded: bool,
-    /// When a client was first told that the upgrade is done, in ticks.
-    pub(crate) upgraded_at: u64,
 }
 
 impl Checks {
@@ -87,7 +83,7 @@ impl Checks {
             snapshots: Snapshots::new(plan),
             leaders: BTreeMap::new(),
             leadership: Leadership::new(plan),
-            members: Members::new(plan),
+            members: Members::default(),
             votes: BTreeMap::new(),
             entries: BTreeMap::new(),
             bytes: BTreeMap::new(),
@@ -97,8 +93,6 @@ impl Checks {
             tick: 0,
             forwarded: BTreeSet::new(),
             is_calm: false,
-            may_be_upgraded: !plan.classes.has(Class::Upgrade),
-            upgraded_at: u64::MAX,
         }
     }
 

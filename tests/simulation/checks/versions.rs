@@ -117,6 +117,10 @@ impl Default for Versions {
 }
 
 impl Versions {
+    pub(super) fn is_off(&self) -> bool {
+        self.state.keep_bytes == 0
+    }
+
     /// The size of the history that was set at this revision, in bytes.
     pub(super) fn keep_bytes_at(&self, revision: u64) -> u64 {
         self.state_at(revision).keep_bytes

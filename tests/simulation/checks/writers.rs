@@ -94,7 +94,7 @@ pub(crate) struct Writers {
     times: BTreeSet<(usize, u64)>,
     has_wall_clocks: bool,
     is_founded_at_level_3: bool,
-    /// The first entry that has asked for level 3.
+    /// The entry that has raised the level from below 3.
     pub(super) upgrade: Option<Index>,
     /// For each node whose process has applied that entry: how many writes had been sent by then. A node that is
     /// behind may not know of the upgrade, and then sends no attribution.

@@ -4,12 +4,13 @@
 use keva::api::Delivery;
 use keva::api::action::Effect;
 use keva::limits::STANDSTILL_MS;
+use keva::limits::levels::LEVEL_FIRST;
 use keva::net::source::Source;
 use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
-use keva::replica::io::{Applied, NotApplied, Outcome, TOKENS_LEVEL, TransferError};
+use keva::replica::io::{Applied, NotApplied, Outcome, TransferError};
 use keva::server::node::Step;
 use keva::util::time::Millis;
 
@@ -22,7 +23,6 @@ use crate::cluster::sockets::HostNetwork;
 use crate::runner::marks::Mark;
 use crate::runner::plan::{Class, exponential};
 use crate::workloads::real_clients::timeout_ms_max;
-use support::level_1;
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
@@ -170,18 +170,19 @@ impl Node {
         }
     }
 
-    /// Until there is a cluster, each node may take the others for nodes of an earlier release.
+    /// Until there is a cluster, each node may take the others for nodes of an earlier release, and so found the cluster at
+    /// an old level. This happens after the greeting was checked, which refuses such a node.
     fn pretend_earlier_release(&mut self, env: &Env) {
         let node = &mut self.process().node;
         let Some(PeerEvent::Greeted(other)) = node.peers.events.front_mut() else { return };
         // Founders that have not heard of the first commit would otherwise plan a cluster of the newest level.
         let are_founding = other.membership.is_none() && node.replica.membership().is_none();
-        let is_left_behind = are_founding && env.checks.record.len() == 1 && !env.checks.may_be_upgraded;
+        let is_left_behind = are_founding && env.checks.record.len() == 1;
         if env.checks.record.len() > 0 && !is_left_behind {
             return;
         }
         if env.plan.classes.has(Class::Upgrade) {
-            other.member.level_max = TOKENS_LEVEL;
+            other.member.level_max = LEVEL_FIRST;
         } else if env.plan.classes.has(Class::Level3) {
             other.member.level_max = 3;
         }
@@ -292,7 +293,6 @@ impl Node {
             if envelope.message == Message::RolledBack && env.checks.harms.on_told_of_rollback(envelope.to) {
                 env.mark(Mark::SetBackNoticed);
             }
-            check_format(env, envelope);
             note_sent(env, index, envelope, raft, node.is_stopping());
             env.trace(|| format!("node{} sends {}", index + 1, describe(envelope)));
         }
@@ -409,19 +409,6 @@ impl Node {
 pub(crate) fn may_answer(outcome: &Outcome, asked_at: u64, last_member_at: Option<u64>) -> bool {
     let was_member = last_member_at.is_some_and(|member_at| member_at >= asked_at);
     was_member || !matches!(outcome, Outcome::Applied(_))
-}
-
-/// Until a client asks for the upgrade, nodes of an earlier release can read every message.
-fn check_format(env: &Env, envelope: &Envelope) {
-    if env.checks.may_be_upgraded {
-        return;
-    }
-    if env.plan.classes.has(Class::Scripts) {
-        // Tokens need level 2.
-        level_1::check_header(envelope);
-    } else {
-        level_1::check_message(envelope);
-    }
 }
 
 fn note_message(env: &mut Env, envelope: &Envelope, raft: &Raft<SimStorage>) {

@@ -153,13 +153,13 @@ pub(crate) enum Class {
     /// Load: holders wait in line for locks and slots, and renew them.
     #[value(alias = "Lines")]
     Queues,
-    /// Setup: the cluster is founded at format level 1, as with nodes of an earlier release. Holders may upgrade it.
+    /// Setup: the cluster is founded at format level 1, as by an earlier release. Its leaders raise that.
     Upgrade,
     /// Load: auditors read the history, forget values, and keep few versions. Wall clocks are wrong, and jump.
     History,
     /// Setup: some nodes have `leads = false`: mostly one, at times several or all.
     Tiebreakers,
-    /// Setup, without `Upgrade`: the cluster is founded at format level 3. In half of the runs, operators upgrade it.
+    /// Setup, without `Upgrade`: the cluster is founded at format level 3. Its leaders raise that, and operators ask for upgrades.
     Level3,
     /// Load: the client of the `keva` commands, on hosts that sleep and links that break.
     RealClients,

@@ -19,7 +19,7 @@ use crate::runner::plan::{Plan, exponential, stream};
 use crate::workloads::alarm::Alarm;
 use crate::workloads::auditor_requests::{Audit, check_past_read};
 use crate::workloads::call::{Call, Progress};
-use crate::workloads::holder_requests::{check_upgrade, on_upgrade_needed};
+use crate::workloads::holder_requests::on_upgrade_needed;
 use crate::workloads::listings::List;
 use crate::workloads::requests::{Request, RichRequest, rich_key, write_command};
 use crate::workloads::response::Answer;
@@ -33,7 +33,6 @@ enum Task {
     History(Audit),
     ReadAt { key: String, revision: u64 },
     Keep { bytes: u64 },
-    Upgrade,
 }
 
 /// A request that was sent.
@@ -78,7 +77,7 @@ impl Task {
             },
             Task::History(audit) => audit.is_allowed(caller),
             Task::ReadAt { key, .. } => caller.may_write(key),
-            Task::Keep { .. } | Task::Upgrade => caller.may_write(""),
+            Task::Keep { .. } => caller.may_write(""),
             Task::Rich(RichRequest::Read { .. } | RichRequest::List(_)) => true,
         }
     }
@@ -93,7 +92,6 @@ impl Task {
                 request
             }
             Task::Keep { bytes } => write_command(rng, &Command::KeepVersions { bytes: *bytes }),
-            Task::Upgrade => Request::new("POST", "/v1/cluster/upgrade"),
         }
     }
 }
@@ -168,9 +166,6 @@ impl Auditor {
             env.checks.record.ttls.on_ask(tag);
             env.checks.record.writers.on_sent(tag, self.name(caller));
         }
-        if matches!(task, Task::Upgrade) {
-            env.checks.may_be_upgraded = true;
-        }
 
         let attempt = Attempt { task, caller, call: env.checks.next_tick() };
         attempt.on_awaited(env);
@@ -215,14 +210,7 @@ impl Auditor {
             return Ok(());
         }
         if answer.code() == "upgrade-needed" {
-            on_upgrade_needed(env, *call)?;
-            if self.rng.u32(..8) == 0 {
-                self.planned = Some((Task::Upgrade, administrator(&env.plan)));
-            }
-            return Ok(());
-        }
-        if matches!(task, Task::Upgrade) {
-            return check_upgrade(env, answer).map(drop);
+            return on_upgrade_needed(env, *call);
         }
 
         let revision = answer.head.revision.ok_or("an answer has a revision")?;
@@ -279,7 +267,6 @@ impl Auditor {
                     env.mark(Mark::PastValueRead);
                 }
             }
-            Task::Upgrade => unreachable!("it has no revision"),
         }
         Ok(())
     }

@@ -30,7 +30,6 @@ pub(crate) enum Claim {
         key: String,
         is_json: bool,
     },
-    Upgrade,
 }
 
 /// A request that was sent.
@@ -55,7 +54,6 @@ pub(crate) enum Told {
     },
     Done,
     Refused,
-    NeedsUpgrade,
     /// The request had no effect, or its outcome is unknown.
     Nothing,
 }
@@ -104,7 +102,6 @@ impl Claim {
                 }
                 request
             }
-            Claim::Upgrade => Request::new("POST", "/v1/cluster/upgrade"),
         };
         request.query.push(format!("timeout={timeout_ms}ms"));
 
@@ -159,9 +156,6 @@ impl Attempt {
             env.checks.record.ttls.on_ask(tag);
             env.checks.record.late.on_awaited(tag, env.now);
         }
-        if matches!(claim, Claim::Upgrade) {
-            env.checks.may_be_upgraded = true;
-        }
 
         let sent = Sent::now(&env.checks.record);
         Attempt { claim, sent_at: env.now, sent, call: env.checks.next_tick() }
@@ -178,14 +172,13 @@ impl Attempt {
     pub(crate) fn check(&self, env: &mut Env, load: &mut Load, answer: &Answer) -> Told {
         let result = match (&self.claim, answer.head.status) {
             _ if answer.code() == "upgrade-needed" => {
-                on_upgrade_needed(env, self.call).map(|()| Told::NeedsUpgrade)
+                on_upgrade_needed(env, self.call).map(|()| Told::Nothing)
             }
             (Claim::Acquire { acquisition, .. }, _) => self.check_acquisition(env, acquisition, answer),
             (_, 408 | 503 | 504 | 507) | (Claim::Renew(_), 307) => Ok(Told::Nothing),
             (Claim::Write(command), _) => Ok(self.check_write(env, load, command, answer)),
             (Claim::Renew(renewal), _) => self.check_renewal(env, renewal, answer),
             (Claim::Waiters { key, is_json }, _) => self.check_waiters(env, load, key, *is_json, answer),
-            (Claim::Upgrade, _) => check_upgrade(env, answer),
         };
         result.unwrap_or_else(|complaint| {
             let body = String::from_utf8_lossy(&answer.body);
@@ -348,24 +341,9 @@ impl Attempt {
 
 /// A request that was sent at the tick `call` is refused because the cluster lacks level 3.
 pub(crate) fn on_upgrade_needed(env: &mut Env, call: u64) -> Result<(), String> {
-    if !env.plan.classes.has(Class::Upgrade) || env.checks.upgraded_at <= call {
+    if !env.plan.classes.has(Class::Upgrade) || env.checks.record.was_raised_before(call) {
         return Err("the cluster has level 3".to_owned());
     }
     env.mark(Mark::UpgradeNeeded);
     Ok(())
-}
-
-pub(crate) fn check_upgrade(env: &mut Env, answer: &Answer) -> Result<Told, String> {
-    match (answer.head.status, answer.code().as_str()) {
-        (200, _) => {
-            env.checks.upgraded_at = env.checks.upgraded_at.min(env.checks.next_tick());
-            env.mark(Mark::Upgraded);
-            Ok(Told::Done)
-        }
-        // A member has never been seen.
-        (409, "nodes-too-old") => Ok(Told::Refused),
-        // Holders do not have the root token.
-        (401 | 403, _) if env.plan.classes.has(Class::Scripts) => Ok(Told::Refused),
-        _ => Err("this is no answer to an upgrade".to_owned()),
-    }
 }

@@ -44,7 +44,6 @@ pub(crate) struct Holder {
     held: Option<Held>,
     /// A request with an idempotency key whose outcome is not known yet.
     unsettled: Option<Claim>,
-    needs_upgrade: bool,
     requests_left: u32,
     next_at: u64,
     pub(crate) alarm: Alarm,
@@ -60,7 +59,6 @@ impl Holder {
             calls: Vec::new(),
             held: None,
             unsettled: None,
-            needs_upgrade: false,
             requests_left: plan.holder_requests,
             next_at: rng.u64(..=plan.unit() * 4),
             rng,
@@ -181,7 +179,6 @@ impl Holder {
                 self.held = Some(Held { key, tag, revision, ttl_ms });
             }
             Told::Refused => self.held = None,
-            Told::NeedsUpgrade => self.needs_upgrade = true,
             Told::Done | Told::Nothing => {}
         }
         self.plan_next(env, attempt);
@@ -227,9 +224,6 @@ impl Holder {
     }
 
     fn choose(&mut self, env: &mut Env, load: &mut Load) -> Option<Claim> {
-        if std::mem::take(&mut self.needs_upgrade) && self.rng.u32(..4) == 0 {
-            return Some(Claim::Upgrade);
-        }
         if let Some(held) = self.held.clone() {
             return self.keep_or_release(env, held);
         }
@@ -284,8 +278,7 @@ impl Holder {
 
     fn register(&mut self, plan: &Plan, tag: u64) -> Claim {
         let draw = self.rng.u32(..12);
-        // Below level 3, each such request is a write, and the checks expect a value to be written once.
-        if draw == 0 && !plan.classes.has(Class::Upgrade) {
+        if draw == 0 {
             return self.put_as_patroni(tag);
         }
 

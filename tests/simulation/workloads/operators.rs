@@ -68,11 +68,7 @@ impl Operator {
     pub(crate) fn new(number: usize, plan: &Plan) -> Operator {
         let mut rng = stream(plan.seed, 6000 + number as u64);
         let index = plan.users + plan.watchers + number;
-        let mut duties: Vec<Class> = DUTIES.into_iter().filter(|class| plan.classes.has(*class)).collect();
-        let stays_at_level_3 = plan.seed.is_multiple_of(2);
-        if stays_at_level_3 {
-            duties.retain(|duty| *duty != Class::Level3);
-        }
+        let duties: Vec<Class> = DUTIES.into_iter().filter(|class| plan.classes.has(*class)).collect();
         Operator {
             index,
             host: plan.nodes + index,
@@ -97,7 +93,7 @@ impl Operator {
     pub(crate) fn start_final(&mut self, env: &mut Env, load: &Load) {
         self.is_final = true;
         self.asleep_until = 0;
-        // No node is removed from now on, and the level stays.
+        // No node is removed from now on, and upgrades change nothing.
         self.duties.retain(|duty| !matches!(duty, Class::Removals | Class::Level3));
         if load.targets.len() == 1 || env.plan.may_have_one_voter() {
             // There is no node to transfer leadership to.
@@ -159,12 +155,7 @@ impl Operator {
         let request = match self.duties[self.rng.usize(..self.duties.len())] {
             Class::Backups => AdminRequest::Backup { is_stale: self.rng.u32(..3) == 0 },
             Class::Removals => AdminRequest::Removal { of: self.rng.usize(..env.plan.nodes) },
-            // Seldom, so that the cluster first works at level 3 for a while.
-            Class::Level3 if self.rng.u32(..4) > 0 => return self.leave(env),
-            Class::Level3 => {
-                env.checks.members.may_have_level_4 = true;
-                AdminRequest::Upgrade
-            }
+            Class::Level3 => AdminRequest::Upgrade,
             _ => {
                 let any = load.targets[self.rng.usize(..load.targets.len())];
                 AdminRequest::TransferLeader { to: self.rng.bool().then_some(any) }
@@ -357,11 +348,11 @@ impl Operator {
     }
 }
 
-/// The level stays at 3 while a member is not known to support more.
+/// An upgrade finds the level raised, or raises it before the leader does.
 fn finish_upgrade(env: &mut Env, answer: &Answer) {
     match (answer.head.status, &answer.body[..]) {
         (200, br#"{"level":4}"#) => env.mark(Mark::UpgradedFromLevel3),
-        (200, br#"{"level":3}"#) | (408 | 503 | 504 | 507, _) => {}
+        (408 | 503 | 504 | 507, _) => {}
         // Operators may lack the root token.
         (401 | 403, _) if env.plan.classes.has(Class::Scripts) => {}
         _ => panic!("unexpected response to an upgrade: {answer:?}"),

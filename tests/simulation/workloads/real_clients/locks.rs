@@ -66,7 +66,7 @@ impl Job {
             WaitPhase::GrantExpired => {}
         };
 
-        // Below level 3, seven requests may follow the deadline: two for the line, a read, a write, a rewrite after a
+        // With a full queue, seven requests may follow the deadline: two for the line, a read, a write, a rewrite after a
         // doubt, and a late grant's renewal and rewrite.
         let time = longest_wait + CONNECT_MAX + 7 * request_time(self.timeout);
         let key = lock.key.clone();

@@ -241,7 +241,6 @@ impl Services {
             match choice {
                 0 | 1 if may_fail => unit.set_condition(env, program_fault),
                 2 | 3 if may_fail => unit.crash_command(env),
-                4 | 6 if self.setup.has_ranks => unit.set_condition(env, Condition::OlderRelease),
                 0..=4 => unit.terminate(env),
                 5 => unit.kill(env),
                 _ => unit.set_condition(env, host_fault),

@@ -36,8 +36,6 @@ pub(super) enum Condition {
     CutOff,
     /// It lacks `--service`.
     Unreporting,
-    /// Its wrapper knows no ranks, and drops the marks from its record.
-    OlderRelease,
     /// The command soon exits with an error.
     Fails,
     /// A worker fails its check, and a job does not end.
@@ -58,7 +56,7 @@ impl Condition {
 
     /// Whether the unit must restart when this condition begins or ends.
     fn has_other_wrapper(self) -> bool {
-        matches!(self, Condition::Unreporting | Condition::OlderRelease)
+        self == Condition::Unreporting
     }
 
     pub(super) fn reports(self) -> bool {

@@ -45,7 +45,7 @@ pub(super) fn ranking(setup: WorkerSetup, name: u64, condition: Condition) -> Op
         ranking.preference =
             Some(Preference::new(&name.to_string(), &FIRST_CLIENT_TAG.to_string(), PREFER_AFTER));
     }
-    if setup.has_ranks && !matches!(condition, Condition::Unreporting | Condition::OlderRelease) {
+    if setup.has_ranks && condition != Condition::Unreporting {
         ranking.service = Some(Service::Worker.name().to_owned());
         return Some(ranking);
     }

@@ -1,4 +1,4 @@
-//! Today's nodes beside those of a release with a history, renewals and lines.
+//! Today's nodes and those of the last release compute the same state from one log.
 
 use serde_json::json;
 
@@ -19,7 +19,7 @@ fn ask(client: &mut HttpClient, method: &str, target: &str, body: &str, status: 
 }
 
 /// The level that each node has after a linearizable read.
-pub(super) fn levels(cluster: &Cluster) -> [u64; 3] {
+fn levels(cluster: &Cluster) -> [u64; 3] {
     [0, 1, 2].map(|node| {
         let mut client = cluster.client(node);
         ask(&mut client, "GET", "key/none", "", 204);
@@ -28,7 +28,7 @@ pub(super) fn levels(cluster: &Cluster) -> [u64; 3] {
 }
 
 /// Leaves keys, versions, forgotten values and leases below `prefix`.
-pub(super) fn write_and_forget(client: &mut HttpClient, prefix: &str) {
+fn write_and_forget(client: &mut HttpClient, prefix: &str) {
     for folder in ["kept", "deleted", "forgotten"].repeat(2) {
         let put = |number| json!({"put": format!("{prefix}{folder}/{number}"), "value": folder});
         let puts: Vec<_> = (0..300).map(put).collect();
@@ -52,7 +52,7 @@ pub(super) fn write_and_forget(client: &mut HttpClient, prefix: &str) {
 }
 
 /// Hands a lock on by each kind of deletion. Returns the connection of a client that still waits.
-pub(super) fn pass_lock(cluster: &Cluster, node: usize, lock: &str) -> HttpClient {
+fn pass_lock(cluster: &Cluster, node: usize, lock: &str) -> HttpClient {
     let mut client = cluster.client(node);
     ask(&mut client, "PUT", &format!("key/{lock}?if_absent&ttl=1h"), "holder", 200);
     let wait = Request::new("PUT", &format!("/v1/storage/key/{lock}?if_absent&ttl=1h&wait=5m"), &[], b"next");
