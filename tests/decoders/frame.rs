@@ -229,7 +229,12 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
             step_fresh_nodes(envelope);
         }
     }
-    assert_eq!(decode(&[&again]), (envelopes, Ok(false)), "what was decoded survives another trip");
+    // A short header leaves out the sender and the receiver.
+    let contents = |envelopes: Vec<Envelope>| -> Vec<(Term, Message)> {
+        envelopes.into_iter().map(|envelope| (envelope.term, envelope.message)).collect()
+    };
+    let (decoded, is_mid_frame) = decode(&[&again]);
+    assert_eq!((contents(decoded), is_mid_frame), (contents(envelopes), Ok(false)), "it survives another trip");
     match end {
         Ok(is_mid_frame) => !is_mid_frame,
         Err(error) => {

@@ -181,7 +181,6 @@ fn what_is_too_large_names_the_setting() {
     play(&mut Client::new(), "", &rows);
 }
 
-/// Below level 3, each renewal is a write. `renewals.rs` has the other case.
 #[test]
 fn patroni_elects_a_leader() {
     let rows = [

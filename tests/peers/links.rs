@@ -384,6 +384,8 @@ fn a_peer_with_an_incoming_link_is_not_lost() {
     let mut earlier = Puppet::welcome(&mut nodes[0], &listener, &identity(peer, 1));
     let process_id = identity(peer, 2);
     let link = Puppet::greet(&nodes[0], &process_id);
+    // The earlier process does not answer the probe.
+    run_until(&mut nodes, "the probe", |_| listener.accept().is_ok());
     run_until(&mut nodes, "the link to the earlier process to end", |_| earlier.is_closed());
     drop(Puppet::welcome(&mut nodes[0], &listener, &process_id));
     drop(listener);

@@ -277,7 +277,7 @@ fn a_new_process_is_listed_at_once() {
     });
     cluster.crash(first);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(process_id), 1));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 
     let others: Vec<NodeId> = cluster.up().into_iter().filter(|id| *id != leader).collect();
     let process_id = introduce(&mut cluster, follower, 8, &others);

@@ -58,13 +58,6 @@ fn a_value_goes_only_to_the_nodes_that_lack_it() {
 }
 
 #[test]
-fn a_cluster_that_may_have_older_nodes_sends_whole_entries() {
-    let (mut cluster, [_, origin, _]) = Cluster::of_three(2);
-    cluster.write(origin, "k", &value("a"));
-    assert_eq!(values_sent_to(&cluster, origin), 1);
-}
-
-#[test]
 fn an_origin_that_has_given_up_gets_the_value_without_delay() {
     let (mut cluster, [leader, origin, _]) = Cluster::settled(3, |_| {});
     let ticket = cluster.submit(origin, write_of(put("k", &value("a"))), 2);

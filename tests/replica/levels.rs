@@ -1,6 +1,7 @@
 //! A leader raises an old format level by itself, and first turns the history off.
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc;
 
 use keva::kv::command::{Command, Condition};
 use keva::kv::payload::Payload;
@@ -97,12 +98,15 @@ fn a_raise_from_level_3_leaves_the_history_on() {
 fn a_leader_that_dies_between_the_two_entries_leaves_no_deleted_value() {
     let mut cluster = old_cluster(3, LEVEL_FIRST);
     // The first message with two entries is that of the raise.
-    let is_raise = |envelope: &Envelope| matches!(&envelope.message, Message::AppendEntries { entries, .. } if entries.iter().count() > 1);
-    cluster.lose(is_raise);
+    let (sender, lost) = mpsc::channel();
+    cluster.lose(move |envelope| match &envelope.message {
+        Message::AppendEntries { entries, .. } if entries.iter().count() > 1 => sender.send(envelope.clone()).is_ok(),
+        _ => false,
+    });
     cluster.start_all();
-    cluster.run_until("the raise is sent", |cluster| cluster.sent.iter().any(is_raise));
+    cluster.run_until("the raise", |cluster| cluster.ids().iter().any(|id| cluster.replica(*id).level() == LEVEL_MIN));
 
-    let mut envelope = cluster.sent.iter().find(|envelope| is_raise(envelope)).expect("just seen").clone();
+    let mut envelope = lost.try_recv().expect("the leader has sent the raise");
     let Message::AppendEntries { entries, .. } = &mut envelope.message else { unreachable!("just matched") };
     let first = entries.iter().next().expect("it has two").bytes().to_vec();
     *entries = Entries::decode(first).expect("it is whole");
@@ -219,12 +223,11 @@ fn an_upgrade_that_comes_before_the_raise_turns_the_history_on() {
 /// Its own log is still at level 1, but the greeting of a peer tells it of the raise.
 #[test]
 fn a_node_that_was_down_during_the_raise_attributes_its_writes() {
-    let mut cluster = old_cluster(3, LEVEL_FIRST);
-    let late = node(3);
-    cluster.start(node(1));
-    cluster.start(node(2));
-    let leader = cluster.await_leader();
-    cluster.settle();
+    let (mut cluster, [leader, late]) = with_delayed_raise();
+    cluster.write(late, "other", "v");
+    cluster.crash(late);
+    cluster.run(ELECTION_TIMEOUT_MS);
+    assert_eq!(states(&mut cluster), [RAISED; 2]);
     cluster.replica_mut(leader).set_wall_clock(1_000);
 
     cluster.lose(move |envelope| envelope.to == late && is_entries(envelope));

@@ -43,7 +43,7 @@ fn the_voter_with_the_least_memory_decides() {
     let (mut cluster, leader) = Cluster::with_leader(3, 1);
     cluster.settle();
     let (ids, small, value) = (cluster.ids(), cluster.others(leader)[0], "v".repeat(1_000_000));
-    cluster.limit_memory(small, 1_000_250);
+    cluster.limit_memory(small, 1_000_154);
     cluster.run(ELECTION_TIMEOUT_MS);
     let named = || Request::Write(Write::new(put("k", &value), Some("once".into())));
     for ticket in [named(), named()].map(|request| cluster.submit(leader, request, TIMEOUT_MS)) {

@@ -265,9 +265,14 @@ fn a_node_that_cannot_follow_says_so_at_once() {
     };
     cluster.write(node, "k", "old");
     cluster.settle();
+    // A leader that learns of the full disk limits the history, with an entry that the node would miss.
+    cluster.lose(move |envelope| {
+        envelope.from == node && matches!(envelope.message, Message::HeartbeatResponse { .. })
+    });
     set_no_space(&cluster, true);
     assert_behind(&mut cluster, delete("k"));
     assert_eq!(cluster.read(node, "k"), Some("old".into()), "it has missed no write yet");
+    cluster.heal();
 
     set_no_space(&cluster, false);
     let write = cluster.start_write(node, "k", "new");

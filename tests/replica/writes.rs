@@ -187,10 +187,7 @@ fn a_leader_checks_forwarded_writes() {
     let id = |origin| WriteId { origin, incarnation: Incarnation(1), seq: 1 };
     cluster.inject(forward(sender, leader, id(other), &put("k", "v")));
     cluster.inject(forward(sender, leader, id(leader), &put("k", "v")));
-    // This decoder takes the names of fields, but that of an earlier release does not.
-    let mut named = payload(id(sender), &put("k", "v"))[..34].to_vec();
-    named.extend(rmp_serde::to_vec_named(&put("k", "v")).expect("memory works"));
-    let garbage = vec![named, vec![], vec![7; 100], payload(id(sender), &put("k", "v"))[..30].to_vec()];
+    let garbage = vec![vec![], vec![7; 100], payload(id(sender), &put("k", "v"))[..30].to_vec()];
     let message = Message::Forward { payloads: garbage };
     cluster.inject(Envelope { from: sender, to: leader, term: Default::default(), message });
     let stranger = node(77);

@@ -4,14 +4,12 @@
 use crate::kv::command::{Command, Write};
 use crate::kv::payload::{Payload, stamp, stamp_wall_clock};
 use crate::kv::session::WriteId;
-use crate::limits::levels::{HISTORY_LEVEL, LEVEL_MIN};
 use crate::limits::memory::Share;
 use crate::raft::raft::ProposeError;
 use crate::raft::storage::{NodeStorage, Purpose, StorageError};
 use crate::raft::types::{EntryId, Index};
 use crate::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes, WriteKind};
 use crate::replica::leader::admission::AdmissionDecision;
-use crate::replica::leader::own_entries::OwnEntry;
 use crate::replica::leader::reserve::is_majority_full;
 use crate::replica::leader::{Leader, Leadership};
 use crate::replica::needs_space::is_small_lock;
@@ -64,7 +62,10 @@ impl<S: NodeStorage> Leader<'_, S> {
     pub(in crate::replica) fn propose(&mut self, write: &mut EncodedWrite) -> Result<Proposal, StorageError> {
         match self.admit(write) {
             AdmissionDecision::Append => self.append(write),
-            AdmissionDecision::RaiseLevel(level) => self.raise_level_and_append(level, write),
+            AdmissionDecision::RaiseLevel(level) => {
+                let is_raised = self.raise_level(level, write.payload.len())?;
+                if is_raised { self.append(write) } else { Ok(Proposal::DiskFull) }
+            }
             AdmissionDecision::Reject(rejection) => self.append_command(write.id(), rejection.placeholder()),
             AdmissionDecision::Wait => Ok(Proposal::NotNow),
             AdmissionDecision::Discard => Ok(Proposal::Discarded),
@@ -97,52 +98,14 @@ impl<S: NodeStorage> Leader<'_, S> {
         !is_share_used && self.leadership.has_capacity(write.payload.len())
     }
 
-    fn raise_level_and_append(
-        &mut self,
-        level: u16,
-        write: &mut EncodedWrite,
-    ) -> Result<Proposal, StorageError> {
-        let is_raised = self.raft.raise_level(self.now, level, write.payload.len())?;
-        if !is_raised {
-            return Ok(Proposal::DiskFull);
+    /// Appends the configuration with a higher format level. Returns `false` if the disk has no space for it, and for
+    /// `next_bytes` after it.
+    pub(super) fn raise_level(&mut self, level: u16, next_bytes: usize) -> Result<bool, StorageError> {
+        let is_raised = self.raft.raise_level(self.now, level, next_bytes)?;
+        if is_raised {
+            log::info!("the cluster now uses format level {level}");
         }
-
-        log::info!("the cluster now uses format {level}: older nodes cannot take part");
-        self.append(write)
-    }
-
-    /// Raises the level to [`LEVEL_MIN`], or pauses if the disk has no space for that. `id` is an unused ID of this
-    /// process.
-    ///
-    /// The history is turned off first. In the other order, a leader that died between the two entries would leave it
-    /// on. In this order, the next leader does what is left.
-    pub(in crate::replica) fn raise_to_lowest_level(&mut self, id: WriteId) -> Result<(), StorageError> {
-        let lacks_history = self.level() < HISTORY_LEVEL;
-        let may_raise = !lacks_history || self.turn_history_off(id)?;
-        if !may_raise || !self.raft.raise_level(self.now, LEVEL_MIN, 0)? {
-            self.pause();
-            return Ok(());
-        }
-
-        log::info!("the cluster now uses format level {LEVEL_MIN}");
-        if lacks_history {
-            log::info!("the history is off; keva history --keep 8MiB turns it on");
-        }
-        Ok(())
-    }
-
-    /// Appends the write that turns the history off, unless the log has one. Returns whether it has one now.
-    fn turn_history_off(&mut self, id: WriteId) -> Result<bool, StorageError> {
-        if self.store.versions().keep_bytes() == 0 || self.is_pending(OwnEntry::TurnHistoryOff) {
-            return Ok(true);
-        }
-        // The state machine would skip it.
-        if !self.store.sessions().is_newer(id) {
-            return Ok(false);
-        }
-
-        let proposal = self.append_command(id, Command::KeepVersions { bytes: 0 })?;
-        Ok(self.record_own(OwnEntry::TurnHistoryOff, proposal))
+        Ok(is_raised)
     }
 
     /// Stamps a write with the logical time and the wall-clock time, and appends it to the log.

@@ -10,6 +10,7 @@
 //! | `reserve` | which writes may use the last space of full disks |
 //! | `pending_outcomes` | whether a retry will still find its stored outcome |
 //! | `own_entries` | entries that no client has asked for; `expiry`, `version_limits` and `waiters` propose them |
+//! | `old_level` | the entries that raise an old format level |
 //! | `renewals` | renewals in memory, with their `renewal_inbox` and the `deadlines` of leases |
 //! | `transfers` | requests to make another node the leader |
 
@@ -20,6 +21,7 @@ mod deadlines;
 pub(crate) mod expiry;
 mod forwarded;
 mod memory;
+mod old_level;
 pub(crate) mod own_entries;
 mod pending_outcomes;
 pub(super) mod renewal_inbox;

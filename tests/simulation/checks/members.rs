@@ -17,7 +17,6 @@ struct CommittedConfiguration {
     /// When it was committed, in ticks.
     tick: u64,
     index: Index,
-    term: Term,
     members: Configuration,
 }
 
@@ -91,7 +90,6 @@ impl Members {
         self.configurations.push(CommittedConfiguration {
             tick,
             index: entry.index(),
-            term: entry.term(),
             members,
         });
     }
