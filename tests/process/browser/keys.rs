@@ -30,8 +30,8 @@ fn keys_are_browsed_searched_uploaded_and_downloaded() {
     console.sees("app/deep/Colours 1 1 B");
     assert!(console.shows("app/colour blue 4 B") && !console.shows("<img>"));
 
-    // A bookmark of an earlier release.
-    console.browser.run("location.hash = '#prefix=app/'");
+    // A bookmark.
+    console.browser.run("location.hash = '#/keys?prefix=app/'");
     console.sees("deep/ 1 key colour blue");
     console.browser.run("upload('logo.png', [0, 255, 1], 'image/png')");
     console.sees("logo.png binary 3 B");

@@ -190,18 +190,12 @@ fn a_viewer_asks_only_for_the_services_that_it_may_read() {
 fn services_that_cannot_be_judged_are_not_called_ok() {
     let cluster = Cluster::start(1);
     let Some(mut console) = Console::open(&format!("{}#/services", url(&cluster, 0))) else { return };
-    console.browser.run("refuse('/v1/services', 409, 'upgrade-needed')");
-    console.sees("run keva upgrade");
-    console.has_header("good", "");
-
     put(&mut cluster.client(0), "_services/backup/nightly", "26h");
+    console.has_header("good", "1 service ok");
+
+    console.browser.run("refuse('/v1/services', 503, 'overloaded')");
+    console.sees("status 503");
     console.has_header("warn", "Services unknown");
-    for (refusal, text) in [("404, 'no-such-path'", "open another node"), ("503, 'overloaded'", "status 503")]
-    {
-        console.browser.run(&format!("refuse('/v1/services', {refusal})"));
-        console.sees(text);
-        console.has_header("warn", "Services unknown");
-    }
 }
 
 #[test]

@@ -33,7 +33,6 @@ import { readOverview, serviceGrade } from "./overview.js";
  * @property {string | null} cluster
  * @property {string} [cluster_name]
  * @property {number} term
- * @property {number} level
  * @property {number} keys
  * @property {{versions: number, budget: number, oldest_written: string | null} | null} history
  * @property {Member[]} members
@@ -73,8 +72,8 @@ function worstGrade(grades) {
 }
 
 /** @param {Overview} overview */
-function summarizeServices({ services, failure, isUnused }) {
-  if (failure && !isUnused) {
+function summarizeServices({ services, failure }) {
+  if (failure) {
     return { grade: "warn", text: "Services unknown" };
   }
 

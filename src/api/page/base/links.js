@@ -12,13 +12,7 @@ export function addressOf(view, query = {}) {
 /** The view and the parameters in the URL. */
 export function currentAddress() {
   const [, view, query] = /^#\/([a-z]*)\??(.*)$/s.exec(location.hash) ?? [];
-  if (view) {
-    return { view, parameters: new URLSearchParams(query) };
-  }
-
-  // Bookmarks of earlier releases are like #prefix=app/&key=app/a.
-  const parameters = new URLSearchParams(location.hash.slice(1));
-  return { view: parameters.has("key") ? "key" : "keys", parameters };
+  return { view: view || "keys", parameters: new URLSearchParams(query) };
 }
 
 /** @param {string} key @param {string} text */

@@ -11,8 +11,8 @@ import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
  * @property {{reason: string, code?: number} | null} last_end
  * @property {string} summary
  * @property {string} [rank] "drained", "preferred" or "chosen". An ordinary host has none.
- * @property {string} [drained_since] When the host was drained. Older nodes do not send it.
- * @property {number} [limit_seconds] The time after which a job or a ping is late. Older nodes do not send it.
+ * @property {string} [drained_since] When the host was drained. Only a drained host has it.
+ * @property {number} [limit_seconds] The time after which a job or a ping is late. Other services have none.
  */
 /**
  * @typedef {object} Verdict
@@ -27,7 +27,6 @@ import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
  * @typedef {object} Overview
  * @property {Verdict[]} services
  * @property {string} [failure] Why there are no verdicts.
- * @property {boolean} [isUnused] No service has reported, so the failure hides nothing.
  */
 
 export const SERVICES_FOLDER = "_services/";
@@ -36,11 +35,6 @@ const SERVICE_KEY = /^_services\/([\w.-]{1,64})\//;
 const SERVICE_RIGHT = /^_services\/(?:[\w.-]{1,64}\/?)?$/;
 const NAMES_PER_REQUEST = 50;
 const OVERVIEW_TIMEOUT_MS = 5000;
-/** By the code of the refusal. @type {Map<string | undefined, string>} */
-const UPGRADE_ADVICE = new Map([
-  ["no-such-path", "this node runs an older Keva; upgrade it, or open another node"],
-  ["upgrade-needed", "the cluster has an older format; when all nodes run this version, run keva upgrade"],
-]);
 
 export function servicePrefixes() {
   return readableParts(SERVICES_FOLDER).filter((prefix) => SERVICE_RIGHT.test(prefix));
@@ -101,20 +95,6 @@ async function readableVerdicts(signal) {
   return services;
 }
 
-/** @param {AbortSignal} signal @returns {Promise<Overview>} */
-async function verdictsOrUpgradeAdvice(signal) {
-  try {
-    return { services: await readableVerdicts(signal) };
-  } catch (error) {
-    const advice = error instanceof ApiError && UPGRADE_ADVICE.get(error.code);
-    if (!advice) {
-      throw error;
-    }
-    const names = await findServiceNames(signal);
-    return { services: [], failure: advice, isUnused: names.length === 0 };
-  }
-}
-
 /** It never throws. @returns {Promise<Overview>} */
 export async function readOverview() {
   if (connection.isCutOff) {
@@ -125,7 +105,7 @@ export async function readOverview() {
     if (!viewer.isCurrent) {
       await loadViewer();
     }
-    return await verdictsOrUpgradeAdvice(AbortSignal.timeout(OVERVIEW_TIMEOUT_MS));
+    return { services: await readableVerdicts(AbortSignal.timeout(OVERVIEW_TIMEOUT_MS)) };
   } catch (error) {
     // The token has lost a right. With the old rights, every later request would be refused too.
     if (error instanceof ApiError && error.status === 403) {

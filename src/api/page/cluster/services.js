@@ -220,11 +220,11 @@ function noServices() {
 }
 
 /** @param {Overview} overview @param {string} search The text of the filter by host. */
-function overviewContent({ services, failure, isUnused }, search) {
+function overviewContent({ services, failure }, search) {
   if (failure) {
     const title = make("h2", {}, "The state of the services is unknown");
     const reason = make("p", { class: "note" }, failure, ".");
-    return [make("section", { class: isUnused ? "card" : "card warn" }, title, reason)];
+    return [make("section", { class: "card warn" }, title, reason)];
   }
   if (services.length === 0) {
     return [noServices()];

@@ -137,9 +137,6 @@ function noChanges({ search, writer, sinceMs }, hasMore) {
 
 /** Why no list can be shown, or `null`. @param {ChangeFilter} filter */
 function obstacleToChanges({ sinceMs }) {
-  if (health.cluster?.history === null) {
-    return emptyState("This cluster keeps no history yet", "It begins after ", code("keva upgrade"), ".");
-  }
   if (Number.isNaN(sinceMs)) {
     const ago = ["Write how long ago, as in ", code("10m"), " or ", code("1d")];
     return emptyState(

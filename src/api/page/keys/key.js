@@ -4,7 +4,6 @@
 import { ask, conditionOn, isConflict, keyPath, read, urlOf } from "../base/api.js";
 import { button, code, emptyState, focusHeading, make, renew } from "../base/dom.js";
 import { age, durationText, sizeText } from "../base/format.js";
-import { health } from "../base/health.js";
 import { addressOf, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { act, confirmAction, tell } from "../base/notices.js";
@@ -180,10 +179,9 @@ export function showKey(view, parameters, viewSignal) {
     }
   };
   const refresh = keepCurrent(viewSignal, async (signal) => {
-    const hasHistory = mayWrite(key) && health.cluster?.history;
     const [latest, changes] = await Promise.all([
       readItem(item, signal),
-      hasHistory ? readVersions(key, signal) : [],
+      mayWrite(key) ? readVersions(key, signal) : [],
     ]);
     item = latest.item;
 

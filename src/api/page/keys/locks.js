@@ -5,7 +5,6 @@
 import { KEYS_PATH, keyPages, pages } from "../base/api.js";
 import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
 import { age, durationText } from "../base/format.js";
-import { health } from "../base/health.js";
 import { addressOf, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
@@ -18,8 +17,6 @@ import { terraformLocks } from "./tools.js";
 
 const LOCK_ROWS = 200;
 const WAITERS_SHOWN_MAX = 50;
-/** Queues exist from this format level on. */
-const QUEUES_LEVEL = 3;
 /** The value of a lock: HOST:PID:RANDOM. */
 const HOLDER_NAME = /^([\w.-]+):(\d+):[\da-f]{32}$/i;
 /** @type {[string, string][]} */
@@ -61,8 +58,7 @@ async function findHeld(search, rowsMax, signal) {
 async function findQueues(search, rowsMax, signal) {
   /** @type {Queue[]} */
   const queues = [];
-  const hasQueues = (health.cluster?.level ?? 0) >= QUEUES_LEVEL;
-  for (const prefix of hasQueues ? readableParts("") : []) {
+  for (const prefix of readableParts("")) {
     /** @type {AsyncGenerator<{lines: Queue[], next: string | null}>} */
     const queuePages = pages(KEYS_PATH, { prefix, waiters: "" }, signal);
     for await (const page of queuePages) {
