@@ -93,8 +93,6 @@ load_cluster() {
     read -r nodes address base_port wait_time release <"$marker" || die "$marker is damaged; delete $directory"
     release=${wanted_release:-$release}
     [[ $nodes =~ ^[1-9]$ && $base_port =~ ^[0-9]+$ ]] || die "$marker is damaged; delete $directory"
-    # Scripts may pass --wait-time 1 to later commands only: it was the default of earlier releases.
-    if [[ $wanted_time == 1 && $wait_time == "$WAIT_TIME_DEFAULT" ]]; then wanted_time=; fi
     if [[ ${wanted_address:-$address} != "$address" || ${wanted_port:-$base_port} != "$base_port" ||
         ${wanted_time:-$wait_time} != "$wait_time" ]]; then
         die "the cluster in $directory has --address $address, --base-port $base_port and --wait-time $wait_time; run 'down' first"

@@ -66,8 +66,7 @@ while (($# > 0)); do
         ;;
     -*) usage_error "there is no option $1" ;;
     *)
-        # The scenario had the first name in an earlier release.
-        scenarios+=("${1/#three-four-three/three-two-three}")
+        scenarios+=("$1")
         mutants=false
         ;;
     esac

@@ -25,7 +25,7 @@ Options:
                only the bugs whose source file, named tests or entry you have changed since that commit. After a
                change of the simulator itself, use --quick instead
   --quick      leave out the bugs that other tests than the simulator look for
-  --list       print the names of the bugs; with BUG, today's name of a bug from an earlier release
+  --list       print the names of the bugs; with BUG, check that it exists
   --check      only check that each bug still fits the source; compiles nothing
   --copy       only write the copy of the source that has all of them, and print where it is
   --seed N     run this seed only, with one bug
@@ -58,11 +58,8 @@ all_bugs() {
     sed -nE 's/^\[\[(.*)\]\]$/\1/p' tests/mutants/rules.toml | sort -u
 }
 
-# Prints today's name of a bug.
-name_of() {
-    local renamed
-    renamed=$(awk -v bug="$1" '$1 == bug { print $2 }' scripts/renamed-bugs.txt)
-    all_bugs | grep -xF -- "${renamed:-$1}" || usage_error "there is no bug $1, and --list names those that exist"
+check_name() {
+    all_bugs | grep -xF -- "$1" >/dev/null || usage_error "there is no bug $1, and --list names those that exist"
 }
 
 # Prints the bugs that the command line selects.
@@ -114,7 +111,10 @@ while (($# > 0)); do
         shift
         ;;
     -*) usage_error "there is no option $1" ;;
-    *) named+=("$(name_of "$1")") ;;
+    *)
+        check_name "$1"
+        named+=("$1")
+        ;;
     esac
     shift
 done

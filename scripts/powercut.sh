@@ -62,10 +62,8 @@ done
 : "${images:=$((${#mutants[@]} > 0 ? 6000 : 600))}"
 
 cd -- "$(dirname -- "${BASH_SOURCE[0]}")/.."
-if ((${#mutants[@]} > 0)); then
-    names=$(scripts/mutants.sh --list "${mutants[@]}")
-    mapfile -t mutants <<<"$names"
-fi
+# An unknown name must fail before the build.
+scripts/mutants.sh --list "${mutants[@]}" >/dev/null
 target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 
 skip() {

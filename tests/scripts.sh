@@ -79,65 +79,10 @@ case_a_cluster_runs_the_quick_build_unless_it_was_made_with_release() {
     [[ $(<calls) == 'build --locked --bin keva --release' ]]
 }
 
-# What the scripts of earlier releases took, and still take.
-case_options_of_earlier_releases_are_accepted() {
-    local words
-    while read -r -a words; do
-        # Each script reads its arguments in order, so the help appears only if it has accepted those before.
-        ends_with 0 "scripts/${words[0]}.sh" "${words[@]:1}" --help
-        said "Usage: scripts/${words[0]}.sh"
-    done <<'TEXT'
-api --nodes 3 --seed 1 --seeds 1 --examples 1 --minutes 1
-bench --only size --seconds 1 --idle-seconds 1 --connections 1 --value-bytes 1 --rounds 1 --overwrites 1 --directory .
-bench --overwritten-keys 1 --keys 1 --key-value-bytes 1 --watchers 1 --followers 1 --beside etcd,redis --no-install
-bench --slow-link-keys 1 --steady-seconds 1 --conditions loss --neighbors none --holders 1 --clients
-chaos --minutes 1 --nodes 3 --seed 1 --faults kill --wait-time 500 --directory .
-check --quick --commit --night --all --no-install format scripts lints units documentation short tests api browser alerts doors
-check upgrade simulator mutants model states oracle chaos hosts patroni powercut fuzz release demo package container fresh
-check arm --strict references python javascript night-lints packages posix package-faults manifests compare old-tests
-check macos memory drill web-servers --changed examples processes components seeds upgrade-ends upgrade-between
-cluster --dir . --address 127.0.0.1 --base-port 9000 --wait-time 1 --keep --no-install
-fuzz --executions 1 --seed 1
-model --short --mutants --seconds 1
-mutants --seeds 1 --start 1 --jobs 1 --quick --copy --seed 1 --trace --shrink --with Kill --without Loss --nodes 3
-mutants --users 1 --keys 1 --operations 1 vote-before-sync a-leader-has-every-committed-entry
-oracle --schedules 1 --seed 1
-package --all --static --program bin/cargo --architecture arm64 --out .
-package --no-package
-powercut --images 1 --seed 1 --mutants --mutant names-not-synced
-sim --seeds 1 --start 1 --jobs 1 --marks --seed 1 --trace --shrink --with Kill --without Loss --nodes 3 --users 1 --keys 1
-sim --operations 1
-TEXT
-}
-
-# The scripts pass these names on to the programs that they build.
-case_names_of_earlier_releases_exist() {
-    local name names
-    for name in Throughput Latency Idle Failover Size Growth Keys Rejoin Amplification Listing Watchers; do
-        grep -q "Part::$name =>" "$ROOT/tests/bench/load.rs"
-    done
-
-    for name in Cut Narrow Drift Leap Torn Rot Large Storm Echo Falter Freeze Misdirect Bulk Rich Lives Repeats Lists Follow \
-        HandOvers Foreign Copy Namesake Movement OneLine Lines Suspicion Strangers FewAnswers; do
-        grep -qF "alias = \"$name\"" "$ROOT/tests/simulation/runner/classes.rs"
-    done
-
-    mapfile -t names < <(sed '/^#/d; s/ .*//' scripts/renamed-bugs.txt)
-    ends_with 0 scripts/mutants.sh --list "${names[@]}"
-    said a-vote-is-durable-before-it-is-sent
-
-    install -D /bin/echo target/mutants/model/examples/model
-    ends_with 0 scripts/model.sh elections-{1,2,2a,2b,3} pre-votes longer-log figure-8 snapshot{,-2} one-to-three \
-        three-{four-three,two-three,to-five} a-spare-for-the-dead four-to-three successor reads{,-again,-new,-follower} \
-        founding{,-crash,-election,-five}
-    read -r -a names <output
-    for name in "${names[@]:2}"; do grep -qF "name: \"$name\"" "$ROOT/tests/model/scenarios.rs"; done
-}
-
 case_options_are_passed_on_to_the_simulator_and_the_benchmark() {
-    ends_with 0 scripts/sim.sh --seeds 7 --without Rot --marks
+    ends_with 0 scripts/sim.sh --seeds 7 --without BitRot --marks
     ends_with 0 scripts/bench.sh --no-install --only size --directory .
-    grep -q -e '--test simulation -- --seeds 2000 --jobs 2 --seeds 7 --without Rot --marks$' calls
+    grep -q -e '--test simulation -- --seeds 2000 --jobs 2 --seeds 7 --without BitRot --marks$' calls
     grep -qxF "bench --locked --quiet --bench load -- --only size --directory $(pwd -P)" calls
 
     ends_with 2 scripts/sim.sh --see 1

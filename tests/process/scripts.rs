@@ -160,8 +160,7 @@ fn cluster_sets_wait_time_only_if_asked_to() {
 
         let file = std::fs::read_to_string(scratch.path().join("keva.toml")).expect("up has written it");
         assert_eq!(file.lines().find(|line| line.starts_with("wait_time")), expected);
-        let output =
-            cluster(scratch.path()).args(["--wait-time", "1", "down"]).output().expect("bash starts");
+        let output = cluster(scratch.path()).args(options).arg("down").output().expect("bash starts");
         assert!(output.status.success(), "{}", stderr(&output));
     }
 }

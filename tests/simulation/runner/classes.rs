@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use crate::faults::LONG;
 
 /// A fault, a load, a setup of the cluster or a scenario that a seed may have. `--with`, `--without` and `--only` take
-/// these names, and the aliases, which are the names in earlier releases.
+/// these names.
 ///
 /// The position of a class selects its random stream. Add a new one at the end, or all seeds change.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum)]
@@ -21,20 +21,16 @@ pub(crate) enum Class {
     /// Fault: connections are reset, even in the middle of a frame.
     Reset,
     /// Fault: streams are cut into pieces at any byte.
-    #[value(alias = "Cut")]
     Fragmentation,
     /// Fault: sockets take few bytes at a time.
-    #[value(alias = "Narrow")]
     SmallBuffers,
     /// Fault: groups of nodes cannot reach one another.
     Partition,
     /// Fault: bytes get through in one direction only.
     OneWay,
     /// Fault: clocks run at different rates.
-    #[value(alias = "Drift")]
     ClockDrift,
     /// Fault: clocks leap forward.
-    #[value(alias = "Leap")]
     ClockJump,
     /// Fault: a process pauses between any two steps of a turn.
     Pause,
@@ -49,14 +45,12 @@ pub(crate) enum Class {
     /// Fault: a process dies again during recovery.
     RecoveryCrash,
     /// Fault: unsynced blocks may also survive in part.
-    #[value(alias = "Torn")]
     TornWrite,
     /// Fault: a sync fails once and would succeed when repeated.
     SyncError,
     /// Fault: no space for new files.
     DiskFull,
     /// Fault: bits change in files, at rest or in use, on a minority of the nodes.
-    #[value(alias = "Rot")]
     BitRot,
     /// Fault: syncs take long.
     SlowDisk,
@@ -65,73 +59,56 @@ pub(crate) enum Class {
     /// Fault: users disconnect without waiting for the response.
     HangUp,
     /// Load: some values are large.
-    #[value(alias = "Large")]
     LargeValues,
     /// Fault: new leaders are cut off, fully or partly, while the other clocks leap. This produces several leaders at a
     /// time, and logs that differ over several terms.
-    #[value(alias = "Storm")]
     ElectionStorm,
     /// Fault: disks are emptied, but never so many that committed data could be lost.
     Wipe,
     /// Fault: responses to a leader are held back, and arrive after another leader is elected.
-    #[value(alias = "Echo")]
     LateResponses,
     /// Fault: a process pauses just after it starts to campaign, and other nodes campaign meanwhile.
-    #[value(alias = "Falter")]
     PausedCandidate,
     /// Fault: a clock stops for a while: with the whole host, as in a suspend, or alone.
-    #[value(alias = "Freeze")]
     ClockFreeze,
     /// Fault: a block is written to a wrong offset while the node is down, on a minority of the nodes.
-    #[value(alias = "Misdirect")]
     MisdirectedWrite,
     /// Fault: a disk is replaced by an older copy, when its peers are able to notice.
     RollBack,
     /// Load: so much data that a snapshot is sent in several parts.
-    #[value(alias = "Bulk")]
     LargeSnapshot,
     /// Fault: a node is cut off until the others have committed so much that it may need a snapshot.
     Lag,
     /// Load: counters, appends, transactions, deletions of prefixes.
-    #[value(alias = "Rich")]
     Transactions,
     /// Load: keys with a TTL.
-    #[value(alias = "Lives")]
     Ttls,
     /// Load: requests that are retried with an idempotency key.
-    #[value(alias = "Repeats")]
     Retries,
     /// Load: listings.
-    #[value(alias = "Lists")]
     Listings,
     /// Load: watches and long polls.
-    #[value(alias = "Follow")]
     Watches,
     /// Load: operators take backups, and values have content types.
     Backups,
     /// Load: operators transfer leadership.
-    #[value(alias = "HandOvers")]
     Transfers,
     /// Fault: a node is started with the directory of another cluster, which was made from the same configuration.
-    #[value(alias = "Foreign")]
     ForeignDirectory,
     /// Setup: some hosts start only after the cluster is founded.
     Growth,
     /// Load: operators remove nodes, which come back with empty disks.
     Removals,
     /// Setup: one node is read-only.
-    #[value(alias = "Copy")]
     ReadOnlyNode,
     /// Setup: once the cluster exists, nodes start with contact addresses instead of a file.
     Contacts,
     /// Fault: a host with an empty disk starts with another node's name, until its operator notices.
-    #[value(alias = "Namesake")]
     DuplicateName,
     /// Scenario: at the end, all nodes but one are lost permanently.
     Survivor,
     /// Fault: one host may get a new address at each start. The files of the other nodes show it only after their next
     /// start.
-    #[value(alias = "Movement")]
     AddressChange,
     /// Fault: a host sleeps for seconds. Its clocks keep running.
     Suspend,
@@ -141,7 +118,6 @@ pub(crate) enum Class {
     LongCut,
     /// Setup: all hosts start with the same `--join` list from the beginning. Some lose their disks while they found the
     /// cluster.
-    #[value(alias = "OneLine")]
     JoinList,
     /// Load: a script changes tokens, and acts as Terraform and Patroni. At the end it must get through while one node is
     /// in trouble.
@@ -151,7 +127,6 @@ pub(crate) enum Class {
     /// Load: holders renew keys and prefixes. At the end, a lease must last for minutes, and end by its horizon.
     Leases,
     /// Load: holders wait in line for locks and slots, and renew them.
-    #[value(alias = "Lines")]
     Queues,
     /// Setup: the cluster is founded at format level 1, as with nodes of an earlier release. Holders may upgrade it.
     Upgrade,
@@ -164,12 +139,10 @@ pub(crate) enum Class {
     /// Load: the client of the `keva` commands, on hosts that sleep and links that break.
     RealClients,
     /// Setup: nodes run as without `wait_time`, and so hold early elections. In some runs, only a part of them does.
-    #[value(alias = "Suspicion")]
     EarlyElections,
     /// Scenario: the cluster begins with one node. At the end, a disk from a time with one voter is put back.
     OldCopy,
     /// Fault, with `RealClients`: a second cluster and a web server are among their endpoints.
-    #[value(alias = "Strangers")]
     ForeignServers,
     /// Scenario, with `RealClients`: at the end, they lose every reply for minutes.
     LostReplies,
@@ -180,7 +153,6 @@ pub(crate) enum Class {
     /// Scenario, with `Leases`: at the end, requests arrive while the deletion of a prefix takes many turns.
     LongDeletion,
     /// Setup: the cluster stores only a few outcomes. Users retry; the clients that need every outcome stay away.
-    #[value(alias = "FewAnswers")]
     FewOutcomes,
     /// Load: real clients have floating addresses, or a service with a stop command. It replaces their other jobs, so only
     /// `--with` selects it.
