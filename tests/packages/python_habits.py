@@ -402,18 +402,6 @@ def encoding_subclass(keva: Keva, key: str) -> None:
     JsonKeva(keva.nodes).put(key, value)
 
 
-def lost_constants(_: Keva, __: str) -> list[str]:
-    """The constants of earlier releases that `import *` does not give."""
-    earlier = """
-        ACCESS_FILE_BYTES_MAX ANSWER_BYTES_MAX DEFAULT_PORT HEARTBEAT_SILENCE_SECONDS HEDGE_SECONDS
-        KEYS_PATH LOCK_THREAD LONG_PAUSE_SECONDS NODE_TIMEOUT OPEN_PER_NODE_MAX OUTCOME_UNKNOWN OWN_CA_NAME
-        PAUSE_SECONDS PROBE_SECONDS QUICK_RETRIES_MAX READ_BYTES RELEASE_SECONDS RENEWAL_SECONDS_MAX
-        RESEND_SECONDS SILENCE_SECONDS TICK_SECONDS TRANSACTION_PATH TRY_NEXT TTL_SECONDS_MIN
-        WAIT_SECONDS_MAX WATCH_SILENCE_SECONDS
-    """
-    return [name for name in earlier.split() if name not in package.__all__]
-
-
 def closed_watch_with_sigpipe(keva: Keva, key: str) -> None:
     """The watch is closed just before it reads, as another thread may do."""
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)

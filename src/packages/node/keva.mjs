@@ -127,7 +127,7 @@ const WAIT_MS_MAX = 300_000; // The longest wait that a node allows.
 const RESEND_MS = 40_000; // A waiting request is sent again before a proxy's usual timeout of a minute.
 const PROBE_MS = 1000; // It checks its node this often, and leaves one that is silent for 1.5 times as long.
 const HEARTBEAT_SILENCE_MS = 3000;
-const WATCH_SILENCE_MS = 30_000; // For older nodes, which send no heartbeats.
+const WATCH_SILENCE_MS = 30_000; // The longest silence, and the limit for a stream without heartbeats.
 const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key was deleted.
 const RELEASE_MS = 5000;
 const TTL_SECONDS_MIN = 1;
@@ -493,11 +493,11 @@ class Holder {
     try {
       return await this.session.send({ ...call, waitUntil: deadline });
     } catch (error) {
-      if (!(error instanceof KevaError && [400, 409].includes(error.status) && error.code)) {
+      if (!(error instanceof KevaError && error.code === "line-full")) {
         throw error;
       }
     }
-    // The queue is full, or the nodes are too old to have one. A wrong request is refused here again.
+    // The queue is full, so this client races for the lock.
     return this.session.send(call);
   }
 
@@ -530,9 +530,9 @@ class Holder {
     const renewal = new Call("POST", keyPath(this.name), { renew: "", ttl: this.ttl, if_rev: this.revision });
     let reply;
     try {
-      reply = await this.ask({ ...renewal, signal, accepts: [400, 409, 412] });
+      reply = await this.ask({ ...renewal, signal, accepts: [412] });
       if (reply.answer.status !== 200) {
-        // Older nodes have no renewals. And the revision may be that of our own unanswered write.
+        // The key may have the revision of our own unanswered write.
         const put = { put: this.name, value: this.value, ttl: this.ttl };
         reply = await this.ask({ ...transactionCall([this.condition], [put]), signal });
       }
@@ -1354,9 +1354,6 @@ class Exchange {
     const headers = { ...this.keva.headers, "Keva-Cluster": this.cluster || "?1" };
     if (call.method !== "GET") {
       headers["Idempotency-Key"] = call.idempotencyKey;
-    }
-    if ("values" in call.query) {
-      headers.Accept = "application/json"; // Older nodes insist on it.
     }
     if (call.streams) {
       Object.assign(headers, { Accept: "application/x-ndjson", "Keva-Heartbeat": "?1" });

@@ -77,35 +77,6 @@ __all__ = [
     "Watch",
     "key_path",
 ]
-# The constants that `import *` has given in any release.
-__all__ += [
-    "ACCESS_FILE_BYTES_MAX",
-    "ANSWER_BYTES_MAX",
-    "DEFAULT_PORT",
-    "HEARTBEAT_SILENCE_SECONDS",
-    "HEDGE_SECONDS",
-    "KEYS_PATH",
-    "LOCK_THREAD",
-    "LONG_PAUSE_SECONDS",
-    "NODE_TIMEOUT",
-    "OPEN_PER_NODE_MAX",
-    "OUTCOME_UNKNOWN",
-    "OWN_CA_NAME",
-    "PAUSE_SECONDS",
-    "PROBE_SECONDS",
-    "QUICK_RETRIES_MAX",
-    "READ_BYTES",
-    "RELEASE_SECONDS",
-    "RENEWAL_SECONDS_MAX",
-    "RESEND_SECONDS",
-    "SILENCE_SECONDS",
-    "TICK_SECONDS",
-    "TRANSACTION_PATH",
-    "TRY_NEXT",
-    "TTL_SECONDS_MIN",
-    "WAIT_SECONDS_MAX",
-    "WATCH_SILENCE_SECONDS",
-]
 
 NODE_TIMEOUT = "5s"  # After this time, a node gives up and says so.
 SILENCE_SECONDS = 7
@@ -135,7 +106,7 @@ WAIT_SECONDS_MAX = 300  # The longest wait that a node allows.
 RESEND_SECONDS = 40  # A waiting request is sent again before a proxy's usual timeout of a minute.
 PROBE_SECONDS = 1.0  # It checks its node this often, and leaves a node that is silent for 1.5 times as long.
 HEARTBEAT_SILENCE_SECONDS = 3
-WATCH_SILENCE_SECONDS = 30  # For older nodes, which send no heartbeats.
+WATCH_SILENCE_SECONDS = 30  # The longest silence, and the limit for a stream without heartbeats.
 WATCH_START_SECONDS = 0.25  # A healthy node has opened a new watch by then.
 FORK_SECONDS = 2  # The first lookups after a fork wait so long for the current keys.
 RENEWAL_SECONDS_MAX = 1.0  # A holder notices within this time that its key was deleted.
@@ -666,9 +637,9 @@ class Lock:
         try:
             return self._keva._send(replace(call, wait_until=deadline)).reply
         except KevaError as error:
-            if error.status not in (400, 409) or not error.code:
+            if error.code != "line-full":
                 raise
-        # The queue is full, or the nodes are too old to have one. A wrong request is refused here again.
+        # The queue is full, so this client races for the lock.
         return self._keva._send(call).reply
 
     def _keep(self, on_lost: Callable[[], object] | None) -> None:
@@ -689,9 +660,9 @@ class Lock:
         sent_at = _now()
         query = {"renew": "", "ttl": self._ttl_text, "if_rev": self._revision}
         try:
-            reply = self._ask(_Call("POST", key_path(self.name), query, accepts=(400, 409, 412)))
+            reply = self._ask(_Call("POST", key_path(self.name), query, accepts=(412,)))
             if reply.answer.status != 200 and self.is_held():
-                # Older nodes have no renewals. And the revision may be that of our own unanswered write.
+                # The key may have the revision of our own unanswered write.
                 put = {"put": self.name, "value": self.value, "ttl": self._ttl_text}
                 reply = self._ask(_transaction_call([self.condition], [put]))
         except KevaError as error:
@@ -923,19 +894,11 @@ class LiveMapping(Mapping[str, bytes]):
         self._restart_after_fork()
         return self._revision
 
-    @revision.setter
-    def revision(self, revision: int) -> None:
-        self._revision = revision
-
     @property
     def error(self) -> Exception | None:
         """Why the keys are not being updated, such as an outage or a removed token."""
         self._restart_after_fork()
         return self._trouble.error
-
-    @error.setter
-    def error(self, error: Exception | None) -> None:
-        self._trouble.error = error
 
     def __getitem__(self, key: str) -> bytes:
         return self.snapshot()[key]
@@ -1368,8 +1331,6 @@ class _Exchange:
         headers = {**self.keva.headers, "Keva-Cluster": self.cluster or "?1"}
         if call.method != "GET":
             headers["Idempotency-Key"] = call.idempotency_key
-        if "values" in call.query:
-            headers["Accept"] = "application/json"  # Older nodes insist on it.
         if call.streams:
             headers.update({"Accept": "application/x-ndjson", "Keva-Heartbeat": "?1"})
         return headers
