@@ -33,7 +33,7 @@ Options:
 TEXT
 }
 
-packages=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,iputils-arping,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3,zsh
+packages=cron,curl,dbus,dnsmasq,docker-compose,docker.io,e2fsprogs,ifupdown,keepalived,mosquitto,netcat-openbsd,nftables,nginx,openssh-server,postgresql,procps,prometheus,python3,zsh
 # shellcheck source=/dev/null
 release=${DEBIAN_RELEASE:-$(. /etc/os-release && printf '%s' "${VERSION_CODENAME:-}")}
 # After Debian 12, docker.io has only the daemon.
@@ -62,7 +62,8 @@ mkdir -p -- "$directory"/{logs,run/shared/monitor} "$group"
 cp -- "$program" "$directory/run/keva"
 # Compression would only make the set-up and each upgrade slower.
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/shared" >/dev/null
-cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{drill,excerpts.bash} "$directory/run/shared"
+cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{drill,excerpts.bash} \
+    tests/process/stored/bd80092-examples "$directory/run/shared"
 # All hosts, links and mounts end with this command.
 setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \
     python3 -B -u tests/drill/drill.py "$directory" "$group" "$@"

@@ -193,9 +193,8 @@ make_package() {
     install -m 0755 scripts/package/keva-scsi "$root/usr/bin"
     install -D -m 0644 -t "$root/usr/lib/systemd/system" scripts/package/{keva,keva-scsi@}.service
     install -D -m 0644 LICENSE "$documents/copyright"
-    install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json,floating-address-script.service}
-    install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/{floating-address,reload-nginx}
-    install -m 0644 -t "$documents/examples" scripts/package/examples/*
+    install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json}
+    install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/reload-nginx
     install -m 0644 README.md "$documents"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
         "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d"

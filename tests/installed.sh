@@ -50,17 +50,16 @@ keva put app/config new
 timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/null
 echo 'a service got its configuration'
 
-# Users have scripts that copy the example units, so their names must stay.
-examples=/usr/share/doc/keva/examples
-ls $examples/{blog,container,firewall-files,floating-address,nginx-files,packaged,worker}.service >/dev/null
-systemd-analyze verify $examples/*.service 2>&1 | diff /dev/null -
+# Users still run copies of the example units that release 0.8.0 shipped.
+copied=/srv/tests/process/stored/bd80092-examples
+systemd-analyze verify $copied/*.service 2>&1 | diff /dev/null -
 run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
 # The drill shortens the period of the crontab line.
 install -m 600 report.access /etc
 printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
-line=$(sed -n 's/^0 3 \* \* \* root //p' $examples/report.cron)
+line=$(sed -n 's/^0 3 \* \* \* root //p' $copied/report.cron)
 [[ $(env -i sh -c "$line; $line") == written ]]
-echo 'systemd accepts the example units'
+echo 'systemd accepts the copied units'
 
 run_excerpt address-install
 run_excerpt report-install
@@ -73,20 +72,8 @@ echo 'an address and a job were installed and uninstalled'
 
 # After a crash of nginx, its file can name another process. SIGHUP would end this shell.
 echo $$ >nginx.pid
-[[ $($examples/reload-nginx nginx.pid) == *'nginx does not run'* ]]
+[[ $(/usr/share/doc/keva/examples/reload-nginx nginx.pid) == *'nginx does not run'* ]]
 echo 'reload-nginx left another process alone'
-
-# The script is for IPv4. For IPv6, its /32 would include the host's own address.
-ip address add 2001:db8::11/64 dev lan nodad
-install -m 600 address.access /etc
-cp $examples/floating-address /usr/local/sbin
-sed 's/^Environment=.*/Environment=ADDRESS=2001:db8::100 DEVICE=lan/' $examples/floating-address-script.service \
-    >/etc/systemd/system/floating-address.service
-systemctl start floating-address
-timeout 30 sh -c 'until journalctl --unit floating-address | grep -q "use keva lock --address"; do sleep 0.1; done'
-systemctl stop floating-address
-[[ $(ip -6 -brief address show dev lan scope global | awk '{ print $3, NF }') == '2001:db8::11/64 3' ]]
-echo 'the script for a floating address refused IPv6, and the host kept its own address'
 
 systemctl stop keva
 chown -R root: /var/lib/keva

@@ -12,6 +12,7 @@ readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft 
 readonly SYSTEM_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/engines tests/hosts tests/packages tests/shared_disk'
 readonly NOT_SIMULATED='*.md src/api/page src/cli/*/* src/packages'
 readonly PLANTED_BUGS='scripts/mutants.sh tests/mutants'
+readonly COPIED_UNITS=tests/process/stored/bd80092-examples
 readonly PACKAGING='LICENSE scripts/package* scripts/patroni.sh tests/boot.sh'
 
 # What every stage depends on that builds and tests Keva. The commit in the program's version does not count.

@@ -37,7 +37,7 @@ check_scripts() {
     if can_check 'the logic of the scripts' git; then tests/scripts.sh; fi
     mapfile -t files < <(find scripts src tests -name target -prune -o \( -name '*.sh' -o -name '*.bash' \) -print)
     if can_check 'the shell scripts' shellcheck; then
-        shellcheck "${files[@]}" .ci/run scripts/package/{floating-address,keva-scsi,reload-nginx}
+        shellcheck "${files[@]}" .ci/run scripts/package/{keva-scsi,reload-nginx}
     fi
     if can_check 'the workflows' actionlint; then actionlint .github/workflows/*.yml; fi
     require 'the guard of test networks' ip python3

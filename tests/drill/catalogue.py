@@ -8,13 +8,12 @@ import changes
 import compose
 import groups
 import monitored
-import old_tokens
 import packaged
 import stops
 import upkeep
 from faults import Fault
 from hosts import Host
-from subjects import ADDRESS, ADDRESSES, CONTAINER, PACKAGED, SCRIPT, WORKER
+from subjects import ADDRESS, CONTAINER, WORKER
 
 Faults = dict[str, Callable[[Fault], None]]
 
@@ -38,15 +37,10 @@ SCENARIOS: Faults = {
     "check-as-user": addresses.check_as_user,
     "failback": addresses.failback,
     "crash-preferred": addresses.crash_preferred,
-    "container-stop-fails": lambda fault: stops.break_stop(fault, CONTAINER, "fails"),
-    "container-stop-hangs": lambda fault: stops.break_stop(fault, CONTAINER, "hangs"),
-    "container-stop-overtakes": lambda fault: stops.overtake_start(fault, CONTAINER),
+    "container-stop-fails": lambda fault: stops.break_stop(fault, "fails"),
+    "container-stop-hangs": lambda fault: stops.break_stop(fault, "hangs"),
+    "container-stop-overtakes": stops.overtake_start,
     "kill-container-keva": lambda fault: fault.kill_keva(CONTAINER),
-    "packaged-stop-fails": lambda fault: stops.break_stop(fault, PACKAGED, "fails"),
-    "packaged-stop-hangs": lambda fault: stops.break_stop(fault, PACKAGED, "hangs"),
-    "packaged-stop-overtakes": lambda fault: stops.overtake_start(fault, PACKAGED),
-    "kill-packaged-keva": lambda fault: fault.kill_keva(PACKAGED),
-    "standby-restart": packaged.restart_on_standbys,
     "postgresql-crash": packaged.crash_database,
     "group-move": groups.move,
     "group-crash": groups.crash,
@@ -62,9 +56,6 @@ SCENARIOS: Faults = {
     "group-upgrade": groups.upgrade,
     "start-by-hand": groups.start_by_hand,
     "dnsmasq-reboot": groups.reboot_with_dnsmasq,
-    "kill-script-keva": lambda fault: fault.kill_keva(SCRIPT),
-    "kill-script": lambda fault: fault.signal(SCRIPT, "KILL"),
-    "delete-script-address": lambda fault: fault.strike(SCRIPT, f"ip address flush to {ADDRESSES[SCRIPT]}"),
     "good-change": changes.push_good,
     "nginx-syntax": lambda fault: changes.push_bad(fault, changes.SYNTAX_ERROR),
     "nginx-broken": lambda fault: changes.push_bad(fault, changes.BROKEN_SITE),
@@ -100,7 +91,6 @@ LONG: Faults = {
     "job-failed": monitored.fail_job,
     "job-never-ran": monitored.never_run_job,
     "rollout-stopped": monitored.stop_rollout,
-    "old-tokens": old_tokens.run_with_old_tokens,
     "maintenance": monitored.maintain,
     "rolling-upgrade": upkeep.upgrade_hosts,
     "rotation": upkeep.rotate_secret,

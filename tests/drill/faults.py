@@ -15,8 +15,6 @@ from subjects import ADDRESS, ADDRESSES, FAMILIES, KEEPALIVED, KEYS, WORKER, ser
 LENGTHS = [(0.1, 1.5), (1.5, 4.5), (4.5, 12.0)]
 # Before a timed fault: standbys join the line, and the fault falls anywhere between two heartbeats.
 SETTLE_SECONDS = (2.0, 3.0)
-# Linux cuts the name of a process.
-PROCESS_NAME_BYTES_MAX = 15
 
 
 def unit_time(host: Host, unit: str, transition: str) -> float:
@@ -81,10 +79,8 @@ class Fault:
         self.strike(unit, f"systemctl kill --signal=KILL {unit}")
 
     def signal(self, unit: str, signal: str) -> None:
-        """Only for the program under the lock, whose name begins like that of its service."""
-        find = (
-            f"pgrep --cgroup /system.slice/{unit}.service --exact {service_of(unit)[:PROCESS_NAME_BYTES_MAX]}"
-        )
+        """Only for the program under the lock, which has the name of its service."""
+        find = f"pgrep --cgroup /system.slice/{unit}.service --exact {service_of(unit)}"
         self.strike(unit, f"kill -{signal} $({find})")
 
     def stop(self) -> None:

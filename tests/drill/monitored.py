@@ -12,7 +12,7 @@ from harness.commands import Failure, wait_for
 from hosts import Host
 from monitor import Monitor, query, shorten
 from services import NGINX, SLOW_POLL_SECONDS, Services
-from subjects import ADDRESS, EXCLUSIVE, GROUP, SCRIPT, WORKER
+from subjects import ADDRESS, COPIED, EXCLUSIVE, GROUP, WORKER
 
 # The copy of the nightly job in setup.sh, whose next run comes soon.
 JOB = "report-10s"
@@ -204,7 +204,7 @@ def drain(fault: Fault) -> None:
     forget_earlier_faults(services)
     host = services.active(GROUP)
     # A copied unit must give way too.
-    services.move(SCRIPT, host)
+    services.move(COPIED, host)
     await_ok(services, [])
     with drained(services, host):
         for _ in range(len(services.hosts) - 1):

@@ -1,4 +1,4 @@
-"""Scenarios for packaged services: starts that do not come from keva, and Debian's PostgreSQL."""
+"""The scenario for a packaged service: Debian's PostgreSQL."""
 
 import time
 
@@ -6,29 +6,9 @@ from faults import Fault
 from harness.commands import wait_for
 from hosts import Host
 from services import SLOW_POLL_SECONDS
-from subjects import PACKAGED
 
 # The service that setup.sh installs for PostgreSQL.
 DATABASE = "database"
-
-
-def restart_on_standbys(fault: Fault) -> None:
-    """One of them has had the lock before."""
-    services = fault.services
-    services.await_standbys(PACKAGED)
-    holder = fault.dice.choice(services.others(services.active(PACKAGED)))
-    services.move(PACKAGED, holder)
-    services.await_standbys(PACKAGED)
-    for host in services.others(holder):
-        # It must succeed, or Ansible and package upgrades would fail.
-        host.run("systemctl restart app")
-        if host.run("systemctl is-active app", check=False) == "active":
-            fault.problems.append(f"the service runs on the standby {host.name}")
-            host.run("systemctl stop app")
-
-    since = time.time()
-    holder.run("systemctl restart app")
-    services.await_event("takes", PACKAGED, since)
 
 
 def database_hosts(hosts: list[Host]) -> list[Host]:

@@ -54,9 +54,8 @@ def worker() -> None:
         time.sleep(CLEANUP_SECONDS)
 
 
-def idle(subject: str) -> None:
-    """A container, or the packaged service."""
-    announce(subject)
+def container() -> None:
+    announce("keva-container")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     try:
         signal.pause()
@@ -112,8 +111,7 @@ def responder() -> None:
 
 PROGRAMS = {
     "worker": worker,
-    "container": lambda: idle("keva-container"),
-    "packaged": lambda: idle("packaged"),
+    "container": container,
     "stack-db": lambda: stop_slowly(STACK_CLEANUP_SECONDS),
     "stack-web": stack_web,
     "blog": blog,

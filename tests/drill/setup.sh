@@ -4,7 +4,8 @@ set -euo pipefail
 # shellcheck source=tests/excerpts.bash
 source "$(dirname -- "${BASH_SOURCE[0]}")/../excerpts.bash"
 
-readonly EXAMPLES=/usr/share/doc/keva/examples UNITS=/etc/systemd/system
+# Each host edits its own copy of the example units of release 0.8.0.
+readonly EXAMPLES=/opt/examples UNITS=/etc/systemd/system
 # The drill has only one version.
 readonly REINSTALL='s/apt install/apt reinstall -y/'
 
@@ -88,13 +89,12 @@ step_image() {
     # No updates and no disk maintenance.
     rm -f "$UNITS"/timers.target.wants/* "$UNITS"/*.wants/e2scrub* /etc/cron.{d,daily}/*
 
-    for program in blog container packaged report responder stack-db stack-web worker; do
+    for program in blog container report responder stack-db stack-web worker; do
         install /srv/tests/drill/programs.py "/usr/local/bin/$program"
     done
     install /srv/tests/drill/starter.sh /usr/local/bin/starter
     printf '#!/bin/sh\ncat >>/srv/mail\n' >/usr/sbin/sendmail
     chmod +x /usr/sbin/sendmail
-    write_unit packaged app
     write_unit responder responder
     systemctl enable responder
     share_mounts
@@ -170,8 +170,8 @@ step_monitor() {
 step_package() { dpkg --install /srv/keva_*.deb; }
 
 step_tokens() {
-    # Some services share a token, so that the scenario old-tokens covers them too.
-    run_excerpt service-tokens 's:add address .*:& --write _services/preferred/ --write _services/script/:
+    # These services have the token of another.
+    run_excerpt service-tokens 's:add address .*:& --write _services/preferred/ --write _services/copied/:
         s:add report .*:& --write _services/report-10s/:'
     run_excerpt group-token
     keva access add database --for lock
@@ -188,7 +188,7 @@ step_tokens() {
     run_excerpt blog-publish
 }
 
-# What differs from the help and from the package's examples. README.md in this directory has the reasons.
+# What differs from the help and from the example units. README.md in this directory has the reasons.
 step_units() {
     edit_command 's|$| --address 2001:db8::100 --check /srv/tests/drill/address-check.sh|' address
     edit_command 's|install address|install preferred --access-file address.access lock address/preferred|
@@ -203,25 +203,21 @@ step_units() {
     edit_command 's|report --at 03:00|report-10s --access-file report.access --at "*:*:0/10"|
         s/ --every 1d --/-10s --every 10s -- env PERIOD=10/' report
 
+    cp -r /srv/tests/process/stored/bd80092-examples "$EXAMPLES"
     cd "$EXAMPLES"
     sed -i 's/^0 3 /* * /; s/--every 1d/--every 1m/' report.cron
-    sed -i 's:address/lock:address/script:; s/192.0.2.100/192.0.2.102/; s/--service address/--service script/' \
-        floating-address-script.service
-    sed -i 's/ --access-file/ --ttl 12s&/; s/ -- / -- starter /' packaged.service
-    add_settings app.service '[Unit]' Wants=nss-lookup.target Before=nss-lookup.target
+    sed -i 's:address/lock:address/copied:; s/192.0.2.100/192.0.2.102/; s/--service address/--service copied/' \
+        floating-address.service
     add_settings nginx.service '[Service]' 'ExecStartPre=-cp /etc/nginx/conf.d/site.conf /run/site-at-start'
     add_settings mosquitto.service '[Service]' 'ExecStartPre=sh -c "test ! -e /run/slow-start || sleep 45"'
 }
 
-# The set-up of users who copy the package's examples.
+# The set-up of users who have copied the example units.
 copy_examples() {
-    install -m 600 {address,packaged,report}.access /etc
+    install -m 600 {address,report}.access /etc
     cp "$EXAMPLES/report.cron" /etc/cron.d/report
-    cp "$EXAMPLES/floating-address" /usr/local/sbin
-    cp "$EXAMPLES"/{floating-address-script,packaged}.service "$UNITS"
-    # The indented part of the unit's first comment is the guard.
-    sed -n 's/^#   //p' "$EXAMPLES/packaged.service" >"$UNITS/app.service.d/keva.conf"
-    systemctl enable --now floating-address-script packaged
+    cp "$EXAMPLES/floating-address.service" "$UNITS"
+    systemctl enable --now floating-address
 }
 
 step_services() {
@@ -318,28 +314,19 @@ step_database() {
     run_excerpt packaged-install "$(edits database)"
 }
 
-# step_break_stop UNIT fails|hangs: the stop command does that until the step mend_stop.
+# step_break_stop fails|hangs: the container's stop command does that until the step mend_stop.
 step_break_stop() {
-    local setting=/run/systemd/system/app.service.d/z-broken.conf
-    mkdir -p "${setting%/*}"
-    case $1-$2 in
-    keva-container-fails) mv /run/docker.sock /run/docker.sock.away ;;
-    keva-container-hangs) systemctl kill --kill-who=main --signal=STOP docker ;;
-    packaged-fails) printf '[Unit]\nRefuseManualStop=yes\n' >"$setting" ;;
-    packaged-hangs)
-        printf '[Service]\nTimeoutStopSec=infinity\nExecStop=sh -c "while test -e %s; do sleep 0.1; done"\n' "$setting" >"$setting"
-        ;;
+    case $1 in
+    fails) mv /run/docker.sock /run/docker.sock.away ;;
+    hangs) systemctl kill --kill-who=main --signal=STOP docker ;;
     esac
-    systemctl daemon-reload
 }
 
 step_mend_stop() {
-    case $1-$2 in
-    keva-container-fails) mv /run/docker.sock.away /run/docker.sock ;;
-    keva-container-hangs) systemctl kill --kill-who=main --signal=CONT docker ;;
-    packaged-*) rm /run/systemd/system/app.service.d/z-broken.conf ;;
+    case $1 in
+    fails) mv /run/docker.sock.away /run/docker.sock ;;
+    hangs) systemctl kill --kill-who=main --signal=CONT docker ;;
     esac
-    systemctl daemon-reload
 }
 
 # paste_excerpt NAME [SED_SCRIPT]: runs a loop in a new shell, which has the real scp, and does not stop by itself at a failure.
@@ -409,7 +396,7 @@ step_new_access_files() {
 step_plant() {
     cd "$EXAMPLES"
     case $1 in
-    address-per-host) sed -i "s:address/script:&-$HOSTNAME:" floating-address-script.service ;;
+    address-per-host) sed -i "s:address/copied:&-$HOSTNAME:" floating-address.service ;;
     no-ipv6) edit_command 's/ --address 2001:db8::100//' address ;;
     flush-own) add_settings keva-address.service '[Service]' 'ExecStopPost=ip address flush dev eth0 to 2001:db8::100/32' ;;
     long-ttl) edit_command 's/$/ --ttl 6s/' address ;;
@@ -423,15 +410,8 @@ step_plant() {
     few-rights) add_settings keva-address.service '[Service]' 'CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW' ;;
     no-prefer) edit_command 's/ --prefer .*//' preferred ;;
     no-delay) edit_command 's/--prefer-after 8s/--prefer-after 1ms/' preferred ;;
-    no-stop)
-        edit_command "s/--stop '[^']*'//" container
-        sed -i "s/--stop '[^']*'//" packaged.service
-        ;;
-    no-stop-post)
-        add_settings keva-container.service '[Service]' ExecStopPost=
-        sed -i /^ExecStopPost/d packaged.service floating-address-script.service
-        ;;
-    no-condition) add_settings app.service '[Unit]' ConditionPathExists= ;;
+    no-stop) edit_command "s/--stop '[^']*'//" container ;;
+    no-stop-post) add_settings keva-container.service '[Service]' ExecStopPost= ;;
     no-cleanup) add_settings keva-mqtt.service '[Service]' ExecStopPost= RestartSec=20 ;;
     no-guard) add_settings var-lib-mosquitto.mount '[Unit]' ConditionPathExists= ;;
     late-crash) add_settings mosquitto.service '[Service]' "ExecStopPost=sh -c 'test \$\$EXIT_STATUS != KILL || sleep 11'" ;;
@@ -442,13 +422,12 @@ step_plant() {
     compose-client) edit_command 's|^ExecStart=\S+|ExecStart=/usr/bin/docker compose|' stack ;;
     compose-create) edit_command 's/up --no-start/create/' stack ;;
     compose-unattached) edit_command 's/\|attach: false//' stack ;;
-    unreported) sed -i 's/ --service script//' floating-address-script.service ;;
+    unreported) sed -i 's/ --service copied//' floating-address.service ;;
     group-unit) edit_command 's/postgresql@.*/postgresql/' database ;;
-    no-outer-shell) sed -i 's:-- sh -c .*:-- /usr/local/sbin/floating-address:' floating-address-script.service ;;
     two-workers) edit_command 's/--ttl/--slots 2 &/' worker ;;
     no-restart) add_settings keva-worker.service '[Service]' Restart=no ;;
     key-per-host) sed -i "s:report/runs:&-$HOSTNAME:" report.cron ;;
-    wrong-token) sed -i s/report.access/packaged.access/ report.cron ;;
+    wrong-token) sed -i s/report.access/address.access/ report.cron ;;
     no-delete) edit_command 's/ --delete//' nginx ;;
     no-cache) edit_command 's/ --stale --cache [^ ]*//; s/--rollout//' blog ;;
     no-rollout) edit_command 's/--rollout//' nginx firewall blog ;;
@@ -463,7 +442,6 @@ step_plant() {
     no-files-restart) add_settings keva-nginx.service '[Service]' Restart=no ;;
     waits-for-network) add_settings keva-firewall.service '[Service]' 'ExecStartPre=ssh -nT -i /etc/probe.key probe@monitor' ;;
     hidden-failure) edit_command 's:/usr/local/bin/report:sh -c "& || true":' report ;;
-    noisy-job) sed -i 's:/usr/local/bin/report:env --debug &:' report.cron ;;
     no-patience | lax-reboot | old-access) touch "/srv/monitor/$1" ;;
     early-alert) sed -i '/ for: /d' /srv/scripts/package/alerts.yml ;;
     *)

@@ -7,7 +7,6 @@ if mv "/srv/slow-$1" "/srv/$HOSTNAME/slow-$1" 2>/dev/null; then
     # Like a request that is under way: it arrives after the signal, and its client does not wait for the service.
     trap '' TERM
     sleep 1.5
-    set -- "${@/--wait/--quiet}"
     "${@/#--rm/--detach}"
     # The service has time to tell the observer that it runs.
     exec sleep 0.5

@@ -3,11 +3,10 @@
 ADDRESS = "keva-address"
 ADDRESS_6 = "keva-address-ipv6"
 PREFERRED = "keva-preferred"
-SCRIPT = "floating-address-script"
+COPIED = "floating-address"
 KEEPALIVED = "keepalived"
 WORKER = "keva-worker"
 CONTAINER = "keva-container"
-PACKAGED = "packaged"
 # As a subject, it is the group's address.
 GROUP = "keva-mqtt"
 DISK = "disk"
@@ -27,7 +26,7 @@ ADDRESSES = {
     ADDRESS: "192.0.2.100",
     ADDRESS_6: "2001:db8::100",
     PREFERRED: "192.0.2.101",
-    SCRIPT: "192.0.2.102",
+    COPIED: "192.0.2.102",
     GROUP: "192.0.2.103",
     STACK_ADDRESS: "192.0.2.104",
     KEEPALIVED: "192.0.2.200",
@@ -36,10 +35,9 @@ ADDRESSES = {
 KEYS = {
     ADDRESS: "address/lock",
     PREFERRED: "address/preferred",
-    SCRIPT: "address/script",
+    COPIED: "address/copied",
     WORKER: "worker/lock",
     CONTAINER: "container/lock",
-    PACKAGED: "packaged/lock",
     GROUP: "mqtt/lock",
 }
 # What Keva keeps on one host.

@@ -12,8 +12,8 @@ from subjects import ADDRESS, EXCLUSIVE, KEYS, WORKER
 
 UNITS = [*KEYS, *(configuration.unit for configuration in CONFIGURATIONS)]
 INSTALLED_UNITS = [unit for unit in UNITS if unit.startswith("keva-")]
-# The tokens of the units and the crontab line that are copied from the package's examples.
-COPIED_TOKENS = ("address", "packaged", "report")
+# The tokens of the unit and the crontab line that are copied from the examples of release 0.8.0.
+COPIED_TOKENS = ("address", "report")
 
 
 def invocations(hosts: list[Host], units: list[str]) -> set[tuple[str, str, str]]:

@@ -6,12 +6,12 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from observer import Event, clock_time
-from subjects import BROKER, CONTAINER, DISK, PACKAGED
+from subjects import BROKER, CONTAINER, DISK
 
 # How long a host that was frozen may keep what another host has taken meanwhile.
 WAKE_SECONDS_MAX = 1.0
 # The same where a stop command must run first, which has a third of the TTL.
-STOP_SECONDS_MAX = {CONTAINER: 4.0, PACKAGED: 4.0, BROKER: 4.0, DISK: 4.0}
+STOP_SECONDS_MAX = {CONTAINER: 4.0, BROKER: 4.0, DISK: 4.0}
 # A job must run if no fault is in effect for this long after it is due. That is the whole short period.
 DUE_SECONDS = 10
 
