@@ -6,7 +6,7 @@ use crate::config::Config;
 use crate::config::check::Source;
 use crate::config::file::File;
 use crate::util::files::read_small;
-use crate::util::text::decode;
+use crate::util::text::decode_lines;
 
 /// A validated configuration file, or the defaults if there is none.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ impl ConfigFile {
         let bytes = read_small(path).map_err(|error| {
             format!("{file}: cannot read the configuration file: {error}; check --config-file")
         })?;
-        let text = decode(&bytes).map_err(|problem| format!("{file}{problem}"))?;
+        let text = decode_lines(&bytes).map_err(|problem| format!("{file}{problem}"))?;
         ConfigFile::parse(&text, path)
     }
 

@@ -1,4 +1,6 @@
 //! Parses and formats durations and sizes: `5s`, `0.5`, `250ms`, `1m30s`, `1MiB`.
+//!
+//! The parsers of libraries do not fit: `jiff` refuses `1.5d`, and `bytesize` reads `0.5` as 0 without an error.
 
 /// Why a text is not a valid duration or size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]

@@ -11,9 +11,9 @@ use crate::secrets::curl_config::{CurlLine, TokenOption};
 use crate::secrets::keyring::write_private;
 use crate::secrets::pin::Pin;
 use crate::secrets::token::Token;
-use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
+use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, find_generated_token, is_content};
 use crate::util::files::read_small;
-use crate::util::text::decode;
+use crate::util::text::{check_line_ends, check_zero_bytes, decode, decode_lossy};
 
 const BEARER: &str = "Authorization: Bearer ";
 /// Skips curl's checks of names and dates. curl still checks the pinned key.
@@ -21,6 +21,8 @@ const INSECURE: &str = "insecure\n";
 /// The line that makes HTTPS curl's default. Without it, curl would send the token unencrypted to an address that lacks
 /// `https://`.
 const HTTPS_BY_DEFAULT: &str = "proto-default = https\n";
+const UNSUPPORTED_LINE: &str = "this line may name a token or a pinned key, in a form that keva does not read; give \
+     each option its own line and its full name, and copy the lines header and pinnedpubkey from a file of keva access add";
 
 /// The scheme that curl uses with an access file, for an address that has none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -76,10 +78,14 @@ impl AccessFile {
 
     /// Like [`AccessFile::content_for`], for a caller that knows whether the nodes have TLS.
     pub(crate) fn content_with(&self, path: &Path, scheme: DefaultScheme) -> Vec<u8> {
-        let bytes = read_text(path).unwrap_or_default();
-        match AccessFile::parse(&String::from_utf8_lossy(&bytes)) {
-            Ok(old) => self.update(&old, &bytes, scheme),
-            Err(_) => self.to_text(path, scheme).into_bytes(),
+        let bytes = read_small(path).unwrap_or_default();
+        let Ok(old) = AccessFile::parse(&decode_lossy(&bytes)) else {
+            return self.to_text(path, scheme).into_bytes();
+        };
+        match decode(&bytes) {
+            Ok(text) => self.update(&old, text.as_bytes(), scheme),
+            // The user's comments in another encoding stay as they are.
+            Err(_) => self.update(&old, &bytes, scheme),
         }
     }
 
@@ -123,14 +129,13 @@ impl AccessFile {
                 CurlLine::Token(..) => {
                     Some(substitute(&text, old.token.as_str(), self.token.as_str(), self.token_line()))
                 }
-                // Without a pinned key, curl must verify the certificate. A group of letters, such as -sk,
-                // goes as a whole.
+                // Without a pinned key, curl must verify the certificate.
                 CurlLine::Pins(_) | CurlLine::Insecure if must_verify => Some(String::new()),
                 CurlLine::Pins(pins) => {
                     Some(substitute(&text, &pins, &pins_value(&self.pins), pins_line(&self.pins)))
                 }
                 CurlLine::Other if has_new_notes && is_generated(&text) => Some(String::new()),
-                CurlLine::Insecure | CurlLine::Other => None,
+                CurlLine::Insecure | CurlLine::Unsupported | CurlLine::Other => None,
             };
             match replacement {
                 Some(replacement) => updated.extend(replacement.bytes()),
@@ -183,7 +188,7 @@ impl AccessFile {
     /// A message for the user.
     pub fn read(path: &Path) -> Result<AccessFile, String> {
         let shown = path.display();
-        let bytes = read_text(path).map_err(|error| {
+        let bytes = read_small(path).map_err(|error| {
             if is_content(path) {
                 return format!("--access-file or KEVA_ACCESS_FILE {CONTENT_INSTEAD_OF_PATH}");
             }
@@ -196,39 +201,54 @@ impl AccessFile {
             format!("{shown}: cannot read the access file: {error}{advice}")
         })?;
 
-        let text = String::from_utf8_lossy(&bytes);
-        AccessFile::parse(&text).map_err(|problem| format!("{shown}: {problem}"))
+        AccessFile::parse(&decode_lossy(&bytes)).map_err(|problem| format!("{shown}{problem}"))
     }
 
     /// Parses the content of the file.
     ///
     /// # Errors
     /// A message that is meant to follow the file name.
-    pub fn parse(text: &str) -> Result<AccessFile, &'static str> {
+    pub fn parse(text: &str) -> Result<AccessFile, String> {
+        check_zero_bytes(text).map_err(|error| error.to_string())?;
+        check_line_ends(text).map_err(|error| error.to_string())?;
+
         let mut header = None;
         let mut bearer = None;
         let mut password = None;
         let mut pins = None;
         // In curl, a repeated option replaces the earlier one. Only headers add up.
-        for line in text.lines() {
+        for (number, line) in (1..).zip(text.lines()) {
             match CurlLine::parse(line) {
+                CurlLine::Unsupported => return Err(format!(":{number}: {UNSUPPORTED_LINE}")),
                 CurlLine::Token(TokenOption::Header, token) if header.is_none() => header = Some(token),
                 CurlLine::Token(TokenOption::Bearer, token) => bearer = Some(token),
                 CurlLine::Token(TokenOption::User, token) => password = Some(token),
-                CurlLine::Pins(value) => pins = Some(value),
+                CurlLine::Pins(value) => pins = Some((number, value)),
                 CurlLine::Token(TokenOption::Header, _) | CurlLine::Insecure | CurlLine::Other => {}
             }
         }
 
-        let missing = "there is no token in it; create the file with keva access add or keva token. keva \
-                       does not read other files that it names";
+        let missing = ": there is no token in it; create the file with keva access add or keva token";
         let token = header.or(bearer).or(password).ok_or(missing)?;
         let notes = AccessNotes::parse(text);
-        let Some(pins) = pins else { return Ok(AccessFile { token, pins: Vec::new(), notes }) };
+        let Some((number, pins)) = pins else { return Ok(AccessFile { token, pins: Vec::new(), notes }) };
 
         let pins: Option<Vec<Pin>> = pins.split(';').map(Pin::parse).collect();
-        let pins = pins.ok_or("its pinnedpubkey is not a list of public keys")?;
+        let pins = pins.ok_or_else(|| format!(":{number}: its pinnedpubkey is not a list of public keys"))?;
         Ok(AccessFile { token, pins, notes })
+    }
+
+    /// The token that curl could take from this text. Unlike [`AccessFile::parse`], this accepts a file with
+    /// mistakes, whose token must stay secret too.
+    pub(crate) fn find_token(text: &str) -> Option<Token> {
+        if let Ok(file) = AccessFile::parse(text) {
+            return Some(file.token);
+        }
+        text.split(['\n', '\r']).find_map(|line| match CurlLine::parse(line) {
+            CurlLine::Token(_, token) => Some(token),
+            CurlLine::Unsupported => Token::parse(find_generated_token(line)?),
+            CurlLine::Pins(_) | CurlLine::Insecure | CurlLine::Other => None,
+        })
     }
 }
 
@@ -258,22 +278,13 @@ fn pins_value(pins: &[Pin]) -> String {
     pins.iter().map(Pin::to_string).collect::<Vec<String>>().join(";")
 }
 
-/// Reads a file as UTF-8. Bytes of another encoding stay as they are: curl accepts them, for example in
-/// comments.
-fn read_text(path: &Path) -> std::io::Result<Vec<u8>> {
-    let bytes = read_small(path)?;
-    let decoded = decode(&bytes).map(|text| text.as_bytes().to_vec());
-    Ok(decoded.unwrap_or(bytes))
-}
-
 /// Whether the file tells curl which protocol to use for an address without a scheme.
 fn has_default_protocol(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     text.lines().any(|line| line.trim_start().trim_start_matches('-').starts_with("proto-default"))
 }
 
-/// Replaces `old` with `new` in the line. Returns `fallback` unless `old` occurs exactly once, for example if the line
-/// has it only in an escaped or encoded form.
+/// Replaces `old` with `new` in the line. Returns `fallback` unless `old` occurs exactly once.
 fn substitute(line: &str, old: &str, new: &str, fallback: String) -> String {
     if line.matches(old).count() == 1 { line.replace(old, new) } else { fallback }
 }
@@ -387,11 +398,32 @@ mod tests {
     }
 
     #[test]
+    fn a_pin_is_not_hidden_by_the_encoding_or_the_line_ends() {
+        let pin = Pin::of(b"key");
+        for (separator, cause) in [("\r", "carriage return"), ("\n\0", "zero byte")] {
+            let text = format!("oauth2-bearer = \"x\"{separator}pinnedpubkey = {pin}\n");
+            assert!(AccessFile::parse(&text).is_err_and(|problem| problem.contains(cause)), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn the_token_of_a_refused_file_is_found() {
+        let token = Token::random();
+        for form in ["-sH \"Authorization: Bearer TOKEN\"", "-uweb:TOKEN", "# mine\roauth2-bearer TOKEN\r-sk"]
+        {
+            let text = form.replace("TOKEN", token.as_str());
+            assert!(AccessFile::parse(&text).is_err(), "{form}");
+            assert_eq!(AccessFile::find_token(&text).as_ref(), Some(&token), "{form}");
+        }
+        assert_eq!(AccessFile::find_token("user = keva_shop"), None);
+    }
+
+    #[test]
     fn a_file_that_cannot_be_used_says_why() {
         let header = |token: &str| format!("  header = \"{BEARER}{token}\"\r\n");
         assert!(AccessFile::parse(&header("x")).is_ok_and(|file| file.token.as_str() == "x"));
         for token in ["", "a b", "\u{7f}", "\u{e9}"] {
-            assert!(AccessFile::parse(&header(token)).is_err_and(|problem| problem.contains("no token")));
+            assert!(AccessFile::parse(&header(token)).is_err_and(|problem| problem.starts_with(":1: ")));
         }
         assert!(AccessFile::parse(&format!("proxy-header = \"{BEARER}x\"")).is_err(), "it is not for nodes");
         let pin = Pin::of(b"key").to_string();

@@ -1,10 +1,16 @@
 //! One line of a curl configuration file, as far as it concerns tokens and pinned keys. See `--config` in
 //! curl(1).
-
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+//!
+//! This reads the forms that the packages for Python and Node.js read too. curl has more forms. Those are reported,
+//! because a client that skips a pinned key would trust servers that curl refuses.
 
 use crate::secrets::token::Token;
+
+/// The options of curl that name a token, a pinned key, or a file with more options. `insecure` is among them, because
+/// it must be removed together with the pinned keys.
+const SENSITIVE_NAMES: [&str; 6] = ["header", "oauth2-bearer", "user", "pinnedpubkey", "insecure", "config"];
+/// The short forms of [`SENSITIVE_NAMES`].
+const SENSITIVE_LETTERS: [char; 4] = ['H', 'u', 'k', 'K'];
 
 /// What a line means to Keva.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -13,6 +19,8 @@ pub(super) enum CurlLine {
     /// The value of `pinnedpubkey`.
     Pins(String),
     Insecure,
+    /// A line that may name a token or a pinned key, in a form that Keva does not read.
+    Unsupported,
     /// A comment, or an option that only curl needs.
     Other,
 }
@@ -29,123 +37,142 @@ pub(super) enum TokenOption {
 impl CurlLine {
     /// Parses one line. Dashes, `=`, `:` and quotes are optional.
     pub(super) fn parse(line: &str) -> CurlLine {
+        let line = line.trim_start_matches('\u{feff}').trim();
+        if line.is_empty() || line.starts_with(['#', '/', '*']) {
+            return CurlLine::Other;
+        }
         let is_separator = |character: char| character.is_whitespace() || matches!(character, '=' | ':');
-        let line = line.trim();
         let (name, rest) = line.split_once(is_separator).unwrap_or((line, ""));
         let value = parse_value(rest.trim_start_matches(is_separator));
 
-        match long_name(name) {
-            Some("header") => CurlLine::of_token(TokenOption::Header, token_of_header(&value)),
-            Some("oauth2-bearer") => CurlLine::of_token(TokenOption::Bearer, Token::parse(&value)),
-            Some("user") => CurlLine::of_token(TokenOption::User, password(&value)),
-            Some("pinnedpubkey") => CurlLine::Pins(value),
-            Some("insecure") => CurlLine::Insecure,
-            _ => CurlLine::Other,
-        }
-    }
-
-    /// Classifies an option that can carry a token. If its value has none, the line concerns only curl.
-    fn of_token(option: TokenOption, token: Option<Token>) -> CurlLine {
-        match token {
-            Some(token) => CurlLine::Token(option, token),
-            None => CurlLine::Other,
-        }
+        let parsed = match name.trim_start_matches('-') {
+            "header" | "H" => value.and_then(parse_header),
+            "oauth2-bearer" => value.and_then(|token| token_line(TokenOption::Bearer, token)),
+            "user" | "u" => value.and_then(parse_user),
+            "pinnedpubkey" => value.map(|pins| CurlLine::Pins(pins.to_owned())),
+            "insecure" | "k" => Some(CurlLine::Insecure),
+            "proxy-pinnedpubkey" => Some(CurlLine::Other),
+            _ if may_be_sensitive(name) || line.contains("sha256//") => None,
+            _ => Some(CurlLine::Other),
+        };
+        parsed.unwrap_or(CurlLine::Unsupported)
     }
 }
 
-/// The options that matter, each with its letter and with the shortest abbreviation that curl accepts.
-const OPTIONS: [(&str, Option<char>, &str); 5] = [
-    ("header", Some('H'), "heade"),
-    ("oauth2-bearer", None, "oa"),
-    ("user", Some('u'), "user"),
-    ("pinnedpubkey", None, "pin"),
-    ("insecure", Some('k'), "ins"),
-];
-
-fn long_name(name: &str) -> Option<&'static str> {
+/// Whether curl may take this name for a sensitive option. curl accepts abbreviations, any case, and joined letters.
+fn may_be_sensitive(name: &str) -> bool {
     let bare = name.trim_start_matches('-');
-    let lower = bare.to_ascii_lowercase();
-    for (long, _, shortest) in OPTIONS {
-        if long.starts_with(&lower) && lower.starts_with(shortest) {
-            return Some(long);
-        }
-    }
-
-    // In a group of letters, such as -sH, the value belongs to the last one.
     let has_one_dash = name.len() == bare.len() + 1;
-    let is_letters = bare.len() == 1 || has_one_dash;
-    if !is_letters {
-        return None;
+    if has_one_dash {
+        return bare.contains(SENSITIVE_LETTERS);
     }
-    let last = bare.chars().next_back()?;
-    let (long, ..) = OPTIONS.iter().find(|(_, letter, _)| *letter == Some(last))?;
-    Some(long)
+
+    let lowercase = bare.to_ascii_lowercase();
+    let beginning = lowercase.trim_start_matches("expand-");
+    !beginning.is_empty() && SENSITIVE_NAMES.iter().any(|sensitive| sensitive.starts_with(beginning))
 }
 
-fn parse_value(text: &str) -> String {
-    match text.strip_prefix('"') {
-        Some(quoted) => parse_quoted(quoted),
-        None => parse_unquoted(text),
+/// The text between quotes, or else the text before a comment. `None` if a quote has no partner.
+fn parse_value(text: &str) -> Option<&str> {
+    if let Some(quoted) = text.strip_prefix('"') {
+        let (value, _) = quoted.split_once('"')?;
+        return Some(value);
     }
-}
 
-/// Parses a value without quotes, which ends at a comment.
-fn parse_unquoted(text: &str) -> String {
     let mut marks = text.match_indices('#').map(|(position, _)| position);
     let comment = marks.find(|position| text[..*position].ends_with(char::is_whitespace));
-    let end = comment.unwrap_or(text.len());
-    text[..end].trim_end().trim_end_matches('"').to_owned()
+    let value = text[..comment.unwrap_or(text.len())].trim_end();
+    if value.contains('"') { None } else { Some(value) }
 }
 
-/// Parses a value in quotes. `quoted` follows the opening quote. The value ends at the closing one, and may have
-/// escapes.
-fn parse_quoted(quoted: &str) -> String {
-    let mut value = String::new();
-    let mut characters = quoted.chars();
-    while let Some(character) = characters.next() {
-        match character {
-            '"' => break,
-            '\\' => match characters.next() {
-                Some(escaped) => value.push(unescape(escaped)),
-                None => break,
-            },
-            _ => value.push(character),
-        }
-    }
-    value
-}
-
-fn unescape(character: char) -> char {
-    match character {
-        't' => '\t',
-        'n' => '\n',
-        'r' => '\r',
-        'v' => '\x0b',
-        _ => character,
-    }
-}
-
-/// The token in an `Authorization` header. The name of the header and the scheme are case-insensitive (RFC 9110,
-/// sections 5.1 and 11.1).
-fn token_of_header(header: &str) -> Option<Token> {
-    let (name, value) = header.split_once(':')?;
-    if !name.eq_ignore_ascii_case("authorization") {
+/// Parses the value of `header`. The name of a header and its scheme are case-insensitive (RFC 9110, sections 5.1 and
+/// 11.1).
+fn parse_header(header: &str) -> Option<CurlLine> {
+    // With @, curl reads the headers from another file.
+    if header.starts_with('@') {
         return None;
     }
-
-    let (scheme, credentials) = value.trim().split_once(char::is_whitespace)?;
-    if scheme.eq_ignore_ascii_case("bearer") {
-        Token::parse(credentials.trim())
-    } else if scheme.eq_ignore_ascii_case("basic") {
-        let decoded = BASE64.decode(credentials.trim()).ok()?;
-        let user_and_password = str::from_utf8(&decoded).ok()?;
-        password(user_and_password)
-    } else {
-        None
+    let (name, value) = header.split_once(':').unwrap_or((header, ""));
+    if !name.eq_ignore_ascii_case("authorization") {
+        return Some(CurlLine::Other);
     }
+
+    let (scheme, token) = value.trim().split_once(char::is_whitespace)?;
+    if !scheme.eq_ignore_ascii_case("bearer") {
+        return None;
+    }
+    token_line(TokenOption::Header, token.trim())
 }
 
-fn password(user_and_password: &str) -> Option<Token> {
+fn parse_user(user_and_password: &str) -> Option<CurlLine> {
     let (_user, password) = user_and_password.split_once(':')?;
-    Token::parse(password)
+    token_line(TokenOption::User, password)
+}
+
+fn token_line(option: TokenOption, token: &str) -> Option<CurlLine> {
+    // To curl, a backslash may begin an escape.
+    if token.contains('\\') {
+        return None;
+    }
+    Some(CurlLine::Token(option, Token::parse(token)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_forms_of_the_packages_give_the_token() {
+        let token = Token::parse("keva_a").expect("a token");
+        for (line, option) in [
+            ("header = \"Authorization: Bearer keva_a\" # \"web\"", TokenOption::Header),
+            (" -H authorization:bearer  keva_a\r", TokenOption::Header),
+            ("--oauth2-bearer keva_a # web", TokenOption::Bearer),
+            ("\u{feff}user: \"web:keva_a\"", TokenOption::User),
+            ("-u \":keva_a\"", TokenOption::User),
+        ] {
+            assert_eq!(CurlLine::parse(line), CurlLine::Token(option, token.clone()), "{line}");
+        }
+    }
+
+    #[test]
+    fn other_forms_of_tokens_and_pins_are_reported() {
+        for line in [
+            "heade = \"Authorization: Bearer keva_a\"",
+            "Header = \"Authorization: Bearer keva_a\"",
+            "-sH \"Authorization: Bearer keva_a\"",
+            "header = \"Authorization:\\tBearer keva_a\"",
+            "header = \"Authorization: Basic d2ViOmtldmFfYQ==\"",
+            "header = \"Authorization: Bearer keva_a",
+            "header = @headers.txt",
+            "oa = keva_a",
+            "oauth2-bearer = \"keva\\_a\"",
+            "-uweb:keva_a",
+            "user = web",
+            "--pin key.pem",
+            "expand-pinnedpubkey = {{pin}}",
+            "pinedpubkey = sha256//a",
+            "-sk",
+            "config = other.access",
+            "-K other.access",
+        ] {
+            assert_eq!(CurlLine::parse(line), CurlLine::Unsupported, "{line}");
+        }
+    }
+
+    #[test]
+    fn comments_and_other_options_concern_only_curl() {
+        for line in [
+            "",
+            "# pinnedpubkey = sha256//a",
+            "header = \"Accept: application/json\"",
+            "user-agent = keva_shop",
+            "connect-timeout = 3",
+            "proxy-pinnedpubkey = sha256//a",
+            "-fsS",
+            "-m 5",
+        ] {
+            assert_eq!(CurlLine::parse(line), CurlLine::Other, "{line}");
+        }
+    }
 }

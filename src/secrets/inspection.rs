@@ -9,7 +9,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, Error};
 
-use crate::secrets::pem_file::{CERTIFICATE, read_pem};
+use crate::secrets::pem_file::read_certificates;
 use crate::secrets::tls::client_stream;
 use crate::secrets::validity::CertificateState;
 use crate::secrets::x509::Certificate;
@@ -63,7 +63,7 @@ fn state_of_accepted(chain: &[CertificateDer<'_>]) -> CertificateState {
 /// The host names that the first certificate in a file is valid for, with one example for each wildcard. `None`
 /// if the file cannot be read.
 pub(crate) fn certified_names(file: &Path) -> Option<Vec<String>> {
-    let pem = read_pem(file, &CERTIFICATE).ok()?;
+    let pem = read_certificates(file).ok()?;
     let bytes = CertificateDer::from_pem_slice(&pem).ok()?;
     if let Some(name) = Certificate::parse(&bytes)?.legacy_host_name() {
         return Some(vec![String::from_utf8_lossy(name).into_owned()]);

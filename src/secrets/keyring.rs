@@ -13,7 +13,7 @@ use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 use crate::util::files::{
     create_private, inherit_permissions, overwrite, read_small, replace, sync, sync_name, with_suffix,
 };
-use crate::util::text::decode;
+use crate::util::text::decode_lines;
 
 /// The maximum number of secrets of a cluster: the new one, the old one, and one more for a second rotation before the
 /// first is complete.
@@ -44,7 +44,7 @@ impl Keyring {
             };
             format!("{shown}: cannot read the secret: {error}; {advice}")
         })?;
-        let text = decode(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
+        let text = decode_lines(&bytes).map_err(|problem| format!("{shown}{problem}"))?;
         Keyring::parse(&text).map_err(|problem| format!("{shown}{problem}"))
     }
 

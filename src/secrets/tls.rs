@@ -23,7 +23,7 @@ pub use rustls::{ServerConfig, ServerConnection};
 
 use crate::os::files::AUTHORITIES_FILES;
 use crate::secrets::certificate::NODE_NAME;
-use crate::secrets::pem_file::{CERTIFICATE, KEY, read_pem};
+use crate::secrets::pem_file::{read_certificates, read_key};
 use crate::secrets::pin::Pin;
 use crate::secrets::validity::Validity;
 use crate::secrets::x509::Certificate;
@@ -69,8 +69,8 @@ const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy 
 /// # Errors
 /// The name of the unusable file, and what to do.
 pub fn server_from_files(certificate: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Validity), String> {
-    let chain_pem = read_pem(certificate, &CERTIFICATE)?;
-    let key_pem = read_pem(key, &KEY)?;
+    let chain_pem = read_certificates(certificate)?;
+    let key_pem = read_key(key)?;
     let server = server(&chain_pem, &key_pem).map_err(|problem| {
         format!("certificate_file {} and key_file {}: {problem}", certificate.display(), key.display())
     })?;
@@ -201,7 +201,7 @@ fn advice_without_pins(reason: &CertificateError) -> &'static str {
 /// The CA certificates from `SSL_CERT_FILE`, or those of the system.
 fn trusted_certificates() -> io::Result<Vec<CertificateDer<'static>>> {
     let file = std::env::var_os("SSL_CERT_FILE").unwrap_or_else(|| system_authorities_file().into());
-    let text = read_pem(Path::new(&file), &CERTIFICATE);
+    let text = read_certificates(Path::new(&file));
     let text = text.map_err(|problem| io::Error::other(format!("{problem}; or {NAME_AUTHORITY}")))?;
     Ok(CertificateDer::pem_slice_iter(&text).filter_map(Result::ok).collect())
 }

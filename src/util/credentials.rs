@@ -46,6 +46,13 @@ pub(crate) fn is_content(path: &Path) -> bool {
     has_lines || name.len() > FILE_NAME_BYTES_MAX || hide_credentials(&name) != name
 }
 
+/// The first token in the text that has the form of those which Keva generates.
+pub(crate) fn find_generated_token(text: &str) -> Option<&str> {
+    let rest = &text[text.find(TOKEN_PREFIX)?..];
+    let length = credential_length("", rest)?;
+    Some(&rest[..length])
+}
+
 /// The length of the credential at the beginning of `rest`, if there is one.
 fn credential_length(before: &str, rest: &str) -> Option<usize> {
     if before.ends_with(BEARER) {

@@ -50,6 +50,16 @@ pub fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
+/// The metadata that a private file gets if this user creates it beside `path`. A file system may ignore the mode, or
+/// map the user to another one.
+///
+/// # Errors
+/// No file can be created there.
+pub(crate) fn probe_new_file(path: &Path) -> io::Result<Metadata> {
+    let probe = tempfile::Builder::new().prefix("keva-").suffix(".tmp").tempfile_in(directory_of(path))?;
+    probe.as_file().metadata()
+}
+
 /// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed or removed
 /// the file before it released the lock. On a file system without locks, the lock counts as taken successfully.
 #[must_use]

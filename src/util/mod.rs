@@ -13,6 +13,7 @@ pub mod files;
 pub mod hash;
 pub mod histogram;
 pub(crate) mod holder_name;
+pub(crate) mod json_syntax;
 #[doc(hidden)]
 pub mod lookup;
 pub mod loopback;

@@ -1,5 +1,16 @@
 //! Percent-encoding of keys (RFC 3986, section 2.1).
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+
+/// The bytes to encode in a name that consists of dots: all but the unreserved characters, and the dot too.
+const IN_DOTS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'~');
+/// The bytes to encode in one component of a URL: all but the unreserved characters.
+const IN_COMPONENT: &AsciiSet = &IN_DOTS.remove(b'.');
+/// The bytes to encode in a path, whose slashes stay.
+const IN_PATH: &AsciiSet = &IN_COMPONENT.remove(b'/');
+/// The bytes to encode in a value.
+const IN_VALUE: &AsciiSet = &IN_PATH.remove(b':').add(b'~');
+
 /// Appends `text` with all bytes except unreserved characters and slashes encoded as `%XX`. The result is
 /// safe in the path or query of a URL.
 ///
@@ -7,37 +18,22 @@
 /// slashes. So if the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its
 /// dots are encoded.
 pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
-    let plain: &[u8; 5] = match text {
-        "." | ".." => b"-_~~~",
-        _ if has_odd_segment(text) => b"-_~~.",
-        _ => b"-_~./",
+    let encoded = match text {
+        "." | ".." => IN_DOTS,
+        _ if has_odd_segment(text) => IN_COMPONENT,
+        _ => IN_PATH,
     };
-    encode_except(plain, text.as_bytes(), out);
+    append(text.as_bytes(), encoded, out);
 }
 
 /// Appends a value that may have any bytes, as one word. Colons stay, because they are common in addresses.
 pub fn percent_encode_value(value: &[u8], out: &mut Vec<u8>) {
-    encode_except(b"-_:./", value, out);
+    append(value, IN_VALUE, out);
 }
 
-/// Encodes all bytes except letters, digits and those in `plain`.
-fn encode_except(plain: &[u8; 5], bytes: &[u8], out: &mut Vec<u8>) {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || plain.contains(byte);
-
-    let mut rest = bytes;
-    while let Some((first, others)) = rest.split_first() {
-        if is_plain(first) {
-            // Most keys need no encoding, so copy each plain run in one piece.
-            let len = rest.iter().position(|byte| !is_plain(byte)).unwrap_or(rest.len());
-            out.extend_from_slice(&rest[..len]);
-            rest = &rest[len..];
-        } else {
-            let high = DIGITS[usize::from(first >> 4)];
-            let low = DIGITS[usize::from(first & 15)];
-            out.extend([b'%', high, low]);
-            rest = others;
-        }
+fn append(bytes: &[u8], encoded: &'static AsciiSet, out: &mut Vec<u8>) {
+    for part in percent_encoding::percent_encode(bytes, encoded) {
+        out.extend_from_slice(part.as_bytes());
     }
 }
 
@@ -51,9 +47,7 @@ pub fn percent_encoded(text: &str) -> String {
 
 /// Encodes slashes too, so the result fits any part of a URL.
 pub(crate) fn percent_encoded_component(text: &str) -> String {
-    let mut out = Vec::with_capacity(text.len());
-    encode_except(b"-_~~.", text.as_bytes(), &mut out);
-    String::from_utf8(out).expect("percent-encoded text is ASCII")
+    percent_encoding::utf8_percent_encode(text, IN_COMPONENT).to_string()
 }
 
 /// Whether a segment is empty, `.` or `..`. An empty last segment is harmless.

@@ -1,27 +1,104 @@
-//! Decodes text files in the encodings that editors use, and makes text safe for a terminal.
+//! Decodes text files, and makes text safe for a terminal.
+//!
+//! A file is UTF-8, unless its byte-order mark says UTF-16. No encoding is guessed. The decoders are those of the
+//! standard library, because `encoding_rs` would link its tables for Chinese, Japanese and Korean.
 
 use std::borrow::Cow;
 
-/// The text has an unsupported encoding.
+/// Why the content of a file is not text that Keva reads. The message is meant to follow the file name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error(
-    ":{line}: cannot read this line: it is not UTF-8; save the file as UTF-8, for example with iconv -f \
-     LATIN1 -t UTF-8"
-)]
-pub struct EncodingError {
-    /// The first line that is not UTF-8, from 1.
-    pub line: usize,
+#[error(":{line}: cannot read this line: {defect}; {}", defect.advice())]
+pub(crate) struct TextError {
+    /// The first line that has the defect, from 1.
+    pub(crate) line: usize,
+    pub(crate) defect: TextDefect,
 }
 
-/// Decodes UTF-8 or UTF-16 and removes the byte-order mark. If all lines end with a lone carriage return,
-/// converts them to line feeds.
+/// What is wrong with a line of a text file.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum TextDefect {
+    #[error("it is not UTF-8")]
+    NotUtf8,
+    #[error("it has an incomplete character of UTF-16")]
+    NotUtf16,
+    #[error(
+        "it has a zero byte, so the file is binary, damaged, UTF-32, or UTF-16 without a byte-order mark"
+    )]
+    ZeroByte,
+    #[error("it has a carriage return without a line feed")]
+    LoneCarriageReturn,
+}
+
+impl TextDefect {
+    /// What to do about the defect.
+    pub(crate) fn advice(self) -> &'static str {
+        match self {
+            TextDefect::NotUtf8 => "save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8",
+            TextDefect::NotUtf16 | TextDefect::ZeroByte => "save the file as text in UTF-8",
+            TextDefect::LoneCarriageReturn => "save the file with the line ends of Unix or Windows",
+        }
+    }
+}
+
+impl TextError {
+    /// The error for a defect that follows the text `before`.
+    fn after(before: &str, defect: TextDefect) -> TextError {
+        TextError { line: before.matches('\n').count() + 1, defect }
+    }
+}
+
+/// Decodes a text without its byte-order mark.
 ///
 /// # Errors
-/// The text has another encoding. The message is meant to follow the file name.
-pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
-    let text = decode_characters(bytes)?;
-    let has_foreign_ends = text.contains('\r') && !text.contains('\n');
-    Ok(if has_foreign_ends { text.replace('\r', "\n").into() } else { text })
+/// The text has another encoding, or a zero byte.
+pub(crate) fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let (text, defect) = decode_characters(bytes);
+    check_zero_bytes(&text)?;
+    if let Some(defect) = defect {
+        let (before, _) = text.split_once(char::REPLACEMENT_CHARACTER).unwrap_or_default();
+        return Err(TextError::after(before, defect));
+    }
+    Ok(text)
+}
+
+/// Like [`decode`], for a reader that splits the text at line feeds.
+///
+/// # Errors
+/// Those of [`decode`] and of [`check_line_ends`].
+pub(crate) fn decode_lines(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
+    let text = decode(bytes)?;
+    check_line_ends(&text)?;
+    Ok(text)
+}
+
+/// Like [`decode`], but invalid bytes become U+FFFD. This is for formats of ASCII, whose comments may have any encoding.
+pub(crate) fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
+    let (text, _) = decode_characters(bytes);
+    text
+}
+
+/// Whether the bytes begin with the byte-order mark of UTF-8 or UTF-16.
+pub(crate) fn has_byte_order_mark(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+}
+
+/// Refuses a zero byte. No editor writes one, and many programs take it for the end of the text.
+pub(crate) fn check_zero_bytes(text: &str) -> Result<(), TextError> {
+    match text.split_once('\0') {
+        Some((before, _)) => Err(TextError::after(before, TextDefect::ZeroByte)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a carriage return without a line feed: an editor shows two lines there, and a reader would see one.
+/// The end of the text may have one, because a shell removes the last line feed from the output of a command.
+pub(crate) fn check_line_ends(text: &str) -> Result<(), TextError> {
+    for (line, content) in (1..).zip(text.trim_end().lines()) {
+        if content.contains('\r') {
+            return Err(TextError { line, defect: TextDefect::LoneCarriageReturn });
+        }
+    }
+    Ok(())
 }
 
 /// Escapes the characters that could control a terminal. Tabs and line ends stay.
@@ -38,77 +115,68 @@ pub fn for_terminal(text: &str) -> String {
     shown
 }
 
-fn decode_characters(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
+/// Decodes the bytes as their byte-order mark says. Invalid bytes become U+FFFD, and are reported as a defect.
+fn decode_characters(bytes: &[u8]) -> (Cow<'_, str>, Option<TextDefect>) {
     match bytes {
-        [0xff, 0xfe, rest @ ..] if !rest.is_empty() => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] if !rest.is_empty() => decode_utf16(rest, u16::from_be_bytes),
-        // Text files contain no NUL, so a zero byte is half of an ASCII character in UTF-16.
-        [1..=u8::MAX, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
-        [0, 1..=u8::MAX, ..] => decode_utf16(bytes, u16::from_be_bytes),
-        _ => decode_utf8(bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match str::from_utf8(rest) {
+            Ok(text) => (text.into(), None),
+            Err(_) => (String::from_utf8_lossy(rest), Some(TextDefect::NotUtf8)),
+        },
     }
 }
 
 /// Decodes UTF-16. `unit` reads a code unit in the text's byte order.
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'_, str>, EncodingError> {
-    let units = bytes.chunks(2).map(|pair| {
-        let second = pair.get(1).copied().unwrap_or_default();
-        unit([pair[0], second])
-    });
-    let mut text = String::with_capacity(bytes.len() / 2);
-    for character in char::decode_utf16(units) {
-        let Ok(character) = character else {
-            return Err(EncodingError { line: line_after(text.as_bytes()) });
-        };
-        text.push(character);
+fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (Cow<'_, str>, Option<TextDefect>) {
+    let (pairs, odd_byte) = bytes.as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    match String::from_utf16(&units) {
+        Ok(text) if odd_byte.is_empty() => (text.into(), None),
+        Ok(text) => (format!("{text}\u{fffd}").into(), Some(TextDefect::NotUtf16)),
+        Err(_) => (String::from_utf16_lossy(&units).into(), Some(TextDefect::NotUtf16)),
     }
-    Ok(Cow::Owned(text))
-}
-
-fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, EncodingError> {
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(Cow::Borrowed(text)),
-        Err(error) => {
-            let valid = &bytes[..error.valid_up_to()];
-            Err(EncodingError { line: line_after(valid) })
-        }
-    }
-}
-
-fn line_after(text: &[u8]) -> usize {
-    text.iter().filter(|byte| **byte == b'\n').count() + 1
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn utf16(text: &str, bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    }
+
     #[test]
-    fn encodings() {
-        let text = "a = 'ü'\n# \u{1f980}\n";
-        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let little = utf16(u16::to_le_bytes);
-        let big = utf16(u16::to_be_bytes);
-        for bytes in [
-            text.as_bytes(),
-            &[b"\xef\xbb\xbf", text.as_bytes()].concat(),
-            &little,
-            &big,
-            &[b"\xff\xfe", &little[..]].concat(),
-            &[b"\xfe\xff", &big[..]].concat(),
-        ] {
-            assert_eq!(decode(bytes).as_deref(), Ok(text), "{bytes:?}");
+    fn the_byte_order_mark_chooses_the_encoding() {
+        let text = "a = 'ü'\r\n# \u{1f980} \u{fffd}\n";
+        let marked = format!("\u{feff}{text}");
+        let little = utf16(&marked, u16::to_le_bytes);
+        let big = utf16(&marked, u16::to_be_bytes);
+        for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+            assert_eq!(decode_lines(bytes).as_deref(), Ok(text), "{bytes:?}");
         }
+    }
 
-        for (bytes, line) in
-            [(&b"a\nb\n\xfc\n"[..], 3), (b"\xff", 1), (b"\xff\xfe", 1), (b"a\0\n\0\0\xdc", 2)]
-        {
-            assert_eq!(decode(bytes), Err(EncodingError { line }), "{bytes:?}");
+    #[test]
+    fn each_defect_is_named_with_its_line() {
+        let without_mark = utf16("ü\n", u16::to_le_bytes);
+        let rows: [(&[u8], usize, TextDefect); 8] = [
+            (b"a\nb\n\xfc\n", 3, TextDefect::NotUtf8),
+            (b"\xff\xfea\0\n\0\0\xdc", 2, TextDefect::NotUtf16),
+            (b"\xff\xfea\0\n\0b", 2, TextDefect::NotUtf16),
+            (b"a\nb\0", 2, TextDefect::ZeroByte),
+            (&without_mark, 1, TextDefect::ZeroByte),
+            (b"\xff\xfe\0\0a\0\0\0", 1, TextDefect::ZeroByte),
+            (b"a\rb\r", 1, TextDefect::LoneCarriageReturn),
+            (b"a\r\nb\rc\n", 2, TextDefect::LoneCarriageReturn),
+        ];
+        for (bytes, line, defect) in rows {
+            assert_eq!(decode_lines(bytes), Err(TextError { line, defect }), "{bytes:?}");
         }
+    }
 
-        for (bytes, text) in [(&b""[..], ""), (b"a\rb\r", "a\nb\n"), (b"a\r\nb", "a\r\nb")] {
-            assert_eq!(decode(bytes).as_deref(), Ok(text));
-        }
+    #[test]
+    fn the_last_line_may_have_lost_its_line_feed() {
+        assert_eq!(check_line_ends("a\r\nb\r"), Ok(()));
     }
 }

@@ -64,45 +64,22 @@ fn a_node_table_in_single_brackets_is_explained() {
     assert!(error.contains("keva.toml:2:") && error.contains("[[node]], with two brackets"), "{error}");
 }
 
-/// For a common mistake, the message shows the correct line where it can.
 #[test]
 fn common_mistakes_are_explained() {
     let address = "address = '10.0.0.1'";
     let cases: &[(&str, &str, &str)] = &[
-        (address, "address = 10.0.0.1", ":4: write address = '10.0.0.1'"),
-        (address, "address = 10.0.0.1 # the first", ":4: write address = '10.0.0.1'"),
-        (address, "address = fd00::1", ":4: write address = 'fd00::1'"),
-        (address, "address = box.example", ":4: write address = 'box.example'"),
-        (address, "address = '10.0.0.1", ":4: write address = '10.0.0.1'"),
-        (address, "address = \u{201c}10.0.0.1\u{201d}", ":4: write address = '10.0.0.1'"),
-        (address, "address = '10.0.0.1',", ":4: write address = '10.0.0.1'"),
-        (address, "address: '10.0.0.1'", ":4: write address = '10.0.0.1'"),
-        ("identity = 'host1'", "identity = host1", ":3: write identity = 'host1'"),
-        ("wait_time = 3", "wait_time = 3s", ":7: write wait_time = '3s'"),
-        ("keva_port = 8370", "keva_port = 0370", ":5: write keva_port = '0370'"),
-        ("cluster = 'test'", "cluster = home", ":1: write cluster = 'home'"),
-        ("wait_time = 3", "votes = no", ":7: write votes = false"),
+        (address, "address = box.example", "keva.toml:4: string values must be quoted"),
+        (address, "address = \u{201c}10.0.0.1\u{201d}", "this line has the typographic quote \u{201c}"),
+        (address, "address =\u{a0}'10.0.0.1'", "this line has the invisible character U+00A0"),
+        (address, "addr\u{200b}ess = '10.0.0.1'", "this line has the invisible character U+200B"),
         ("[[node]]", "[node]", "two brackets on each side"),
         ("[[node]]", "[[node]", "two brackets on each side"),
-        ("[[node]]", "[[node.host1]]", "two brackets on each side"),
+        ("cluster = 'test'", "[token]", "each token begins with [[token]]"),
         (address, "cluster = 'test'", ":4: cluster belongs at the top of the file, before the first table"),
         (address, "max_value_size = 1", ":4: max_value_size belongs below [limits]"),
         ("cluster = 'test'", "wait_time = 3", ":1: wait_time belongs below [[node]]"),
         ("cluster = 'test'", "[limits]\nsegment_size = 1", ":2: segment_size belongs below [storage]"),
-        ("cluster = 'test'", "[[limits]]\nidle_timeout = 1", ":1: write [limits], with one bracket"),
-        ("cluster = 'test'", "[anonymous]\nread = ['a/',\n[limits]", ":2: the list that begins in this line"),
-        ("cluster = 'test'", "[anonymous]\nread = [\n'a=/' # ]\nwrite = []", ":2: the list that begins"),
-        ("cluster = 'test'", "anonymous = { read = []", ":1: the table that begins in this line"),
-        ("cluster = 'test'", "cluster = \"\"\"test\"", ":1: the text that begins in this line"),
-        ("cluster = 'test'", "[limits]\n[storage]\n[limits]", "a table [limits] above"),
-        (
-            "cluster = 'test'",
-            "[access]\nhost_names = [keva.lan, kv]",
-            "write host_names = ['keva.lan', 'kv']",
-        ),
-        ("cluster = 'test'", "[access]\nhost_names = 'keva.lan'", "write host_names = ['keva.lan']"),
         ("cluster = 'test'", "host_names = ['keva.lan']", ":1: host_names belongs below [access]"),
-        ("cluster = 'test'", "[[access]]\nhost_names = ['a']", ":1: write [access], with one bracket"),
     ];
     for (from, to, part) in cases {
         let message = spoiled(from, to);

@@ -161,9 +161,7 @@ fn what_is_wrong_is_named() {
     assert!(answer.member("detail").contains("at most 1000 conditions and as many operations"));
     assert!(client.calls.is_empty() && !client.is_closing(), "the connection goes on");
     let latin = refusal(b"{\"then\":[{\"get\":\"\xff\"}]}");
-    assert!(
-        latin.contains("then[0]: invalid unicode code point") && latin.contains("save the text as UTF-8")
-    );
+    assert!(latin.contains("line 1: it is not UTF-8; save the text as UTF-8"), "{latin}");
     for (body, hint) in [
         ("// all\n{\"then\":[]}", "line 1 column 1; JSON has no comments"),
         ("{\"then\":[]\n# all\n}", "line 2 column 1; JSON has no comments"),

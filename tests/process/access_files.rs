@@ -51,7 +51,6 @@ fn an_edited_file_is_read_as_curl_reads_it_and_keeps_its_lines() {
     for line in [
         "header = \"Authorization: Bearer TOKEN\" # for the shop",
         "-H \"authorization:bearer  TOKEN\"",
-        "-sH \"Authorization:\\tBearer TOKEN\"",
         "--oauth2-bearer TOKEN",
         "user: \"web:TOKEN\"",
     ] {

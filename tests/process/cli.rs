@@ -256,7 +256,7 @@ fn wrong_configuration_is_one_line_and_exit_code_2() {
     let path = directory.path();
     write(path.join("bad.toml"), CONFIG.replace("28381", "0"));
     write(path.join("long.toml"), "#".repeat((1 << 20) + 1));
-    write(path.join("binary.toml"), [0xff, 0xfe]);
+    write(path.join("binary.toml"), [0xff, 0xd8]);
     for (file, parts) in [
         ("missing.toml", &["missing.toml: cannot read", "No such file", "check --config-file"][..]),
         (".", &["cannot read", "directory"]),

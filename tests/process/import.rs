@@ -273,12 +273,24 @@ fn a_named_format_gives_the_keys_of_the_detected_one() {
 }
 
 #[test]
-fn properties_are_decoded_as_java_does() {
+fn properties_in_latin_1_need_their_encoding() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "caller");
-    let (code, _, errors) = import(&caller, b"menu=caf\xe9\\n\\r\\f\n", "--format properties");
-    assert!(code == 0 && errors.contains("ISO 8859-1"), "{errors}");
+    let content = b"menu=caf\xe9\\n\\r\\f\r";
+    let (code, _, errors) = import(&caller, content, "--format properties");
+    assert!(code == 2 && errors.contains("--encoding latin1"), "{errors}");
+
+    let imported = import(&caller, content, "--format properties --encoding latin1");
+    assert_eq!(imported, (0, "1\n".into(), String::new()));
     assert_eq!(keys(&caller, ""), [(String::from("menu"), json!("caf\u{e9}\n\r\u{c}"), false)]);
+}
+
+#[test]
+fn a_byte_order_mark_overrules_the_named_encoding() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    assert_eq!(import(&caller, "\u{feff}MENU=caf\u{e9}", "--encoding latin1").0, 0);
+    assert_eq!(keys(&caller, ""), [(String::from("MENU"), json!("caf\u{e9}"), false)]);
 }
 
 #[test]

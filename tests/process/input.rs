@@ -131,28 +131,8 @@ fn advice_for_a_line_works() {
     let scratch = scratch();
     let path = scratch.path().join("keva.toml");
     for (line, slip, better) in [
-        (5, "keva_port = 8370 // internal", "keva_port = 8370"),
-        (5, "keva_port = 8370 ; internal", "keva_port = 8370"),
-        (5, "keva_port: 8370 /* internal */", "keva_port = 8370"),
-        (5, "keva_port 8370", "keva_port = 8370"),
-        (5, "keva_\u{200b}port = 8370", "keva_port = 8370"),
         (7, "[limits]\nclient_connections = 1.000\n[access]", "client_connections = 1000"),
         (7, "[limits]\nmax_value_size = 64.000\n[access]", "max_value_size = 64000"),
-        (5, "export keva_port=8370", "keva_port = 8370"),
-        (5, "\"keva_port\": 8370,", "keva_port = 8370"),
-        (5, "keva_port = 8370\nvotes = 0", "votes = false"),
-        (5, "keva_port = 8370\nvotes = 'yes'", "votes = true"),
-        (5, "keva_port = 8370\nwait_time = 3s -- slow", "wait_time = '3s'"),
-        (1, "// of the cluster", "# of the cluster"),
-        (1, "; secret_file = 'x'", "# secret_file = 'x'"),
-        (1, "-- of the cluster", "# of the cluster"),
-        (7, "[anonymous]\nread = true\n[access]", "read = ['']"),
-        (7, "[anonymous]\nwrite = no\n[access]", "write = []"),
-        (7, "[anonymous]\nread = app/\n[access]", "read = ['app/']"),
-        (7, "[anonymous]\nread = 'app/*'\n[access]", "read = ['app/']"),
-        (7, "[access] // for browsers", "[access]"),
-        (7, "access:", "[access]"),
-        (2, "[[node]]; first", "[[node]]"),
     ] {
         let mut lines: Vec<String> = CONFIG.lines().map(str::to_owned).collect();
         lines.splice(line - 1..line, slip.split('\n').map(str::to_owned));
@@ -163,15 +143,31 @@ fn advice_for_a_line_works() {
         assert_eq!(advice, better, "{message}");
         let number: usize = origin.split(':').nth(2).and_then(|text| text.parse().ok()).expect("a line");
         advice.clone_into(&mut lines[number - 1]);
-        if line == 1 {
-            lines.insert(0, "secret_file = 'keva.secret'".to_owned());
-        }
         write(&path, lines.join("\n"));
         assert!(keva(scratch.path(), CHECK_CONFIG).is_ok(), "{message}");
     }
-    write(&path, b"secret_file = 'keva.secret'\n# f\xfcr alle\n");
-    let message = keva(scratch.path(), CHECK_CONFIG).expect_err("it is no UTF-8");
-    assert!(message.contains("keva.toml:2: cannot read this line: it is not UTF-8"), "{message}");
+}
+
+#[test]
+fn a_file_that_is_no_text_is_refused_with_the_cause() {
+    let scratch = scratch();
+    let rows: [(&str, &[u8], &str); 7] = [
+        ("keva.toml", b"\n# f\xfcr alle\n", "keva.toml:2: cannot read this line: it is not UTF-8"),
+        ("keva.toml", b"\n#\0\n", "keva.toml:2: cannot read this line: it has a zero byte"),
+        ("keva.toml", b"# all\r", "keva.toml:1: cannot read this line: it has a carriage return"),
+        ("keva.secret", b"\0", "keva.secret:1: cannot read this line: it has a zero byte"),
+        ("keva.secret", b"\r", "keva.secret:1: cannot read this line: it has a carriage return"),
+        ("own.pem", b"\n\0\n", "own.pem:2: it has a zero byte"),
+        ("own.key", b"\n\0\n", "own.key:2: it has a zero byte"),
+    ];
+    for (name, beginning, problem) in rows {
+        let path = scratch.path().join(name);
+        let clean = read(&path);
+        write(&path, [beginning, clean.as_bytes()].concat());
+        let message = keva(scratch.path(), CHECK_CONFIG).expect_err(problem);
+        assert!(message.contains(problem), "{message}");
+        write(&path, clean);
+    }
 }
 
 /// `check-config` finds everything that would stop the node from starting.
@@ -189,22 +185,15 @@ fn certificates_and_keys_are_checked_before_the_start() {
     };
     let (_, other_key) = server_certificate(&Secret::random(), vec!["host1".into()]);
     let protected = key.replace("BEGIN PRIVATE", "BEGIN ENCRYPTED PRIVATE");
-    let request = certificate.replace("CERTIFICATE", "CERTIFICATE REQUEST");
-    let ssh = key.replace("PRIVATE", "OPENSSH PRIVATE");
-    let [trusted, pkcs7] = ["TRUSTED CERTIFICATE", "PKCS7"].map(|it| certificate.replace("CERTIFICATE", it));
     let rows: &[(&str, &[u8], &str)] = &[
-        ("own.pem", trusted.as_bytes(), "is in a form that only OpenSSL reads"),
-        ("own.pem", pkcs7.as_bytes(), "is in a PKCS #7 file"),
-        ("own.pem", b"", "there is no certificate in it; name a file in PEM"),
-        ("own.pem", key.as_bytes(), "are certificate_file and key_file swapped?"),
-        ("own.pem", request.as_bytes(), "it is a certificate request"),
-        ("own.pem", &der(&certificate), "the certificate is binary"),
-        ("own.key", b"", "there is no private key in it"),
-        ("own.key", certificate.as_bytes(), "are certificate_file and key_file swapped?"),
-        ("own.key", protected.as_bytes(), "is protected by a password"),
-        ("own.key", ssh.as_bytes(), "it is a key for SSH"),
+        ("own.pem", b"", "it must have a certificate in PEM format"),
+        ("own.pem", key.as_bytes(), "it must have a certificate in PEM format"),
+        ("own.pem", &der(&certificate), "the file is binary"),
+        ("own.key", b"", "it must have a private key in PEM format"),
+        ("own.key", certificate.as_bytes(), "it must have a private key in PEM format"),
+        ("own.key", protected.as_bytes(), "without a password"),
         ("own.key", other_key.as_bytes(), "the key does not belong to the first certificate"),
-        ("own.key", &der(&key), "the private key is binary"),
+        ("own.key", &der(&key), "the file is binary"),
     ];
     let has_openssl = Command::new("openssl").arg("version").output().is_ok();
     if !has_openssl {
@@ -217,18 +206,13 @@ fn certificates_and_keys_are_checked_before_the_start() {
         assert!(message.contains(name) && message.contains(problem), "{message}lacks {problem}");
         assert_eq!(keva(directory, NODE), Err(message.clone()), "the node says the same");
         if message.contains("binary") && has_openssl {
-            let command = advised(&message, "run ").expect("it names a command");
-            run(launch::command("sh").args(["-c", command]), directory).expect("the advice can be followed");
-            fs::rename(directory.join(format!("{name}.pem")), directory.join(name)).expect("it was made");
+            let command = advised(&message, "convert other formats with ").expect("it names a command");
+            let command = format!("{command} -in {name} -out converted && mv converted {name}");
+            run(launch::command("sh").args(["-c", &command]), directory).expect("the advice can be followed");
             keva(directory, CHECK_CONFIG).expect("the advice works");
         }
         write(directory.join(name), good);
     }
-    // The first bytes of a PKCS #12 file.
-    write(directory.join("own.pem"), b"\x30\x82\x04\x00\x02\x01\x03");
-    let message = keva(directory, CHECK_CONFIG).expect_err("it is not PEM");
-    assert!(message.contains("run openssl pkcs12"), "{message}");
-    write(directory.join("own.pem"), &certificate);
     fs::create_dir(directory.join("other")).expect("there is space");
     write(directory.join("other/keva.id"), "format_version = 2\nidentity = 'host2'\n");
     for (words, problem) in [

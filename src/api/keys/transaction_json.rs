@@ -19,7 +19,8 @@ use crate::http::status::Status;
 use crate::kv::command::{Command, CommandError, Operation, Requirement, Transaction, check_key};
 use crate::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::raft::types::Index;
-use crate::util::text::decode;
+use crate::util::json_syntax::{rest_of_line, syntax_advice};
+use crate::util::text::{TextError, decode};
 
 /// The whole body.
 #[derive(Deserialize)]
@@ -159,13 +160,11 @@ const ERROR_CHARS_MAX: usize = 300;
 /// # Errors
 /// 400 if the body is not a transaction, 413 if it or one of its values is too long.
 pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transaction, Problem> {
-    let text = decode(body);
-    let body = match &text {
-        Ok(text) => text.as_bytes(),
-        Err(_) => body,
-    };
-    let Object(json) = serde_json::from_slice::<Object<TransactionJson>>(body)
-        .map_err(|error| not_a_transaction(text.as_deref().ok(), &error))?;
+    let text = decode(body).map_err(|TextError { line, defect }| {
+        not_a_transaction(&format!("line {line}: {defect}; save the text as UTF-8"))
+    })?;
+    let Object(json) = serde_json::from_str::<Object<TransactionJson>>(&text)
+        .map_err(|error| not_a_transaction(&describe_syntax(&text, &error)))?;
 
     let conditions = convert(json.conditions, "if", |json| condition(json, value_bytes_max))?;
     let then = convert(json.then, "then", |json| operation(json, value_bytes_max))?;
@@ -176,29 +175,20 @@ pub fn parse_transaction(body: &[u8], value_bytes_max: usize) -> Result<Transact
     Ok(Transaction { conditions, then, otherwise })
 }
 
-/// The error for a body that the parser has refused. `text`: the body, if it can be decoded.
-fn not_a_transaction(text: Option<&str>, error: &serde_json::Error) -> Problem {
-    let hint = match text {
-        Some(text) => foreign_syntax(text, error).unwrap_or_default(),
-        None => "; save the text as UTF-8",
-    };
-    let reason = without_middle(&error.to_string());
-    bad(Status::BAD_REQUEST, format!("the body is not a valid transaction: {reason}{hint}"))
+fn not_a_transaction(reason: &str) -> Problem {
+    bad(Status::BAD_REQUEST, format!("the body is not a valid transaction: {reason}"))
 }
 
-/// A hint if the parser stopped at syntax from a similar language, such as a comment or single quotes.
-fn foreign_syntax(text: &str, error: &serde_json::Error) -> Option<&'static str> {
-    let lines_before = error.line().checked_sub(1)?;
-    let bytes_before = error.column().checked_sub(1)?;
-    let line = text.lines().nth(lines_before)?;
-    let rest = line.get(bytes_before..)?;
-    match rest.chars().next()? {
-        '`' if rest.starts_with("```") => Some("; remove the lines with ```"),
-        '/' | '#' => Some("; JSON has no comments: remove this one"),
-        '-' => Some("; with curl, use --data-binary @FILE instead of -F"),
-        '\'' | '`' | '\u{2018}' | '\u{201c}' => Some("; JSON strings and names need \"double quotes\""),
-        _ => None,
-    }
+/// The parser's message, with advice.
+fn describe_syntax(text: &str, error: &serde_json::Error) -> String {
+    // A form begins with the dashes of its boundary.
+    let is_form = rest_of_line(text, error).is_some_and(|rest| rest.starts_with('-'));
+    let advice = if is_form {
+        "; with curl, use --data-binary @FILE instead of -F"
+    } else {
+        syntax_advice(text, error)
+    };
+    without_middle(&error.to_string()) + advice
 }
 
 /// Checks the limits on the transaction as a whole.

@@ -1,12 +1,12 @@
 //! `keva bench`: measures writes, then reads. Each connection sends one request at a time, without retries or
 //! idempotency keys, so the results are what curl would get.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use hdrhistogram::Histogram;
 
 use crate::cli::effects::WRITES;
 use crate::cli::failure::Failure;
@@ -31,6 +31,8 @@ const KEYS_LINGER: Duration = Duration::from_secs(60);
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 /// How long a node may take for its first request.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+/// The significant decimal digits of a percentile.
+const LATENCY_DIGITS: u8 = 2;
 
 /// The arguments of `keva bench`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -52,27 +54,32 @@ pub struct Bench {
 }
 
 /// Latencies and errors of one kind of request.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Tally {
-    /// Number of replies by latency in microseconds. Latencies are rounded, so the table stays small.
-    answered: BTreeMap<u64, u64>,
+    /// The latencies of the replies, in microseconds.
+    latencies: Histogram<u64>,
     /// The highest latency, in microseconds.
     slowest: u64,
     errors: u64,
     last_error: Option<Error>,
 }
 
+impl Default for Tally {
+    fn default() -> Tally {
+        let latencies = Histogram::new(LATENCY_DIGITS).expect("up to five digits are allowed");
+        Tally { latencies, slowest: 0, errors: 0, last_error: None }
+    }
+}
+
 impl Tally {
     fn add(&mut self, latency: Duration) {
         let micros = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
-        *self.answered.entry(rounded_up(micros)).or_default() += 1;
+        self.latencies += micros;
         self.slowest = self.slowest.max(micros);
     }
 
     fn merge(&mut self, other: Tally) {
-        for (micros, count) in other.answered {
-            *self.answered.entry(micros).or_default() += count;
-        }
+        self.latencies += other.latencies;
         self.slowest = self.slowest.max(other.slowest);
         self.errors += other.errors;
         if other.errors > 0 {
@@ -82,27 +89,14 @@ impl Tally {
 
     /// Number of successful requests.
     fn count(&self) -> u64 {
-        self.answered.values().sum()
+        self.latencies.len()
     }
 
     /// The latency at this percentile, in microseconds.
-    fn percentile(&self, percent: u64) -> u64 {
-        let wanted = (self.count() * percent).div_ceil(100);
-        let mut seen = 0;
-        for (&micros, &count) in &self.answered {
-            seen += count;
-            if seen >= wanted {
-                return micros.min(self.slowest);
-            }
-        }
-        0
+    fn percentile(&self, percent: u8) -> u64 {
+        // The histogram rounds up.
+        self.latencies.value_at_percentile(f64::from(percent)).min(self.slowest)
     }
-}
-
-/// Rounds up to five significant bits, which adds at most a sixteenth.
-fn rounded_up(micros: u64) -> u64 {
-    let low_bits = (u64::BITS - micros.leading_zeros()).saturating_sub(5);
-    micros | ((1 << low_bits) - 1)
 }
 
 impl Bench {
@@ -299,15 +293,6 @@ fn millis(micros: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_are_rounded_up_a_little() {
-        for micros in (0..5_000).chain([1 << 40, (1 << 40) + 1, u64::MAX - 1, u64::MAX]) {
-            let rounded = rounded_up(micros);
-            assert!(rounded >= micros && rounded - micros <= micros / 16, "{micros} becomes {rounded}");
-            assert_eq!(rounded_up(rounded), rounded);
-        }
-    }
 
     #[test]
     fn percentiles() {

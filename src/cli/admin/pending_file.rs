@@ -16,9 +16,9 @@ use rustix::process::geteuid;
 use crate::cli::failure::Failure;
 use crate::cli::process::leftover::open_leftover;
 use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, Pin, Token};
-use crate::util::entropy::random_name;
 use crate::util::files::{
-    claim, create_private, inherit_permissions, overwrite, replace, sync, sync_name, with_suffix,
+    claim, create_private, inherit_permissions, overwrite, probe_new_file, replace, sync, sync_name,
+    with_suffix,
 };
 
 /// The open and locked file that holds a new token until the cluster has confirmed it. Dropping it deletes the file,
@@ -199,7 +199,8 @@ fn is_trusted_owner(owner: u32, path: &Path, existing: Option<&Metadata>) -> boo
     if is_this_user || owns_access_file {
         return true;
     }
-    owner_of_new_files(path) == Some(owner)
+    // A network file system may map this user to another one.
+    probe_new_file(path).is_ok_and(|new_file| new_file.uid() == owner)
 }
 
 /// Opens the file for writing. The flag says that it was created.
@@ -212,15 +213,6 @@ fn open_or_create(path: &Path) -> io::Result<(File, bool)> {
         }
         Err(error) => Err(error),
     }
-}
-
-/// Finds out which owner a file gets that this user creates beside `path`. A network file system may map the user to
-/// another one.
-fn owner_of_new_files(path: &Path) -> Option<u32> {
-    let probe = path.with_file_name(format!("keva-{}.tmp", random_name()));
-    let metadata = create_private(&probe).ok()?.metadata();
-    let _ = fs::remove_file(&probe);
-    Some(metadata.ok()?.uid())
 }
 
 impl Drop for PendingFile {

@@ -6,13 +6,14 @@
 
 use crate::cli::import::entry::{Doubt, Entry, check_count};
 use crate::cli::import::expand::{Expanded, Expander, Names};
+use crate::util::text::TextDefect;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The quotes that word processors and chat programs put in.
 const TYPOGRAPHIC_QUOTES: [char; 5] = ['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{201e}'];
 
-const NO_ASSIGNMENT: &str = "expected NAME=value, a comment or an empty line; if the file is from \
-                             etcdctl get, run that with -w json";
+const NO_ASSIGNMENT: &str = "expected NAME=value, a comment with # or an empty line; convert YAML, INI or XML to \
+                             JSON, run etcdctl get with -w json, or name the format with --format";
 const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # before a line to skip it";
 
 /// Parses a `.env` file, and returns its variables in order. An error begins with the line number.
@@ -28,24 +29,34 @@ pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
         if rest.is_empty() {
             return Ok(entries);
         }
-        if rest.starts_with('#') {
-            (_, rest) = split_line(rest);
-            continue;
-        }
 
-        let (entry, after) = assignment(rest, &mut expander).map_err(|problem| {
+        let at_line = |problem: String| {
             let before = &text[..text.len() - rest.len()];
             format!("line {}: {problem}", before.matches('\n').count() + 1)
-        })?;
-        entries.push(entry);
-        check_count(entries.len())?;
+        };
+        let after = if rest.starts_with('#') {
+            let (_, after) = split_line(rest);
+            after
+        } else {
+            let (entry, after) = assignment(rest, &mut expander).map_err(at_line)?;
+            entries.push(entry);
+            check_count(entries.len())?;
+            after
+        };
+
+        // Shells keep such a character in the value, and the dotenv libraries end the line there.
+        if after.starts_with('\r') && !after.trim().is_empty() {
+            let defect = TextDefect::LoneCarriageReturn;
+            return Err(at_line(format!("{defect}; {}", defect.advice())));
+        }
         rest = after;
     }
 }
 
-/// The first line without its end, and the text after it.
+/// The first line, and the text from its end on.
 fn split_line(text: &str) -> (&str, &str) {
-    text.split_once(['\n', '\r']).unwrap_or((text, ""))
+    let end = text.find(['\n', '\r']).unwrap_or(text.len());
+    text.split_at(end)
 }
 
 fn is_blank(character: char) -> bool {
@@ -217,7 +228,7 @@ fn is_java_escape(text: &str) -> bool {
     }
 }
 
-pub(super) fn is_windows_path(text: &str) -> bool {
+fn is_windows_path(text: &str) -> bool {
     matches!(text.as_bytes(), [drive, b':', b'\\', ..] if drive.is_ascii_alphabetic())
 }
 
@@ -259,6 +270,7 @@ mod tests {
             (r#"A='it'"'"'s'"#, "it's"),
             ("A=\"b\n# c\n\nD=e\"", "b\n# c\n\nD=e"),
             ("A='\u{fc}\n'", "\u{fc}\n"),
+            ("A='b\rc'", "b\rc"),
         ];
         for (line, value) in rows {
             let expected = [("A", value), ("export", "z")].map(|(key, value)| (key.into(), value.into()));
@@ -287,7 +299,10 @@ mod tests {
             ("A=secret \\\n  b=c", "continue in the next line"),
             (r#"A="C:\secret\temp""#, "Windows path"),
             ("A=\u{201c}secret\u{201d}", "typographic quote"),
-            ("A=secret\0", "control character"),
+            ("A=secret\x1b", "control character"),
+            ("A=secret\rB=c", "carriage return"),
+            ("A='secret'\rB=c", "carriage return"),
+            ("# secret\rB=c", "carriage return"),
             ("export A=secret B=c", "another variable"),
         ];
         for (line, reason) in rows {

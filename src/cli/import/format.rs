@@ -1,4 +1,4 @@
-//! Chooses the reader for a file, and names the formats that have none.
+//! Decodes a file, and chooses its reader: by `--format`, then by the name of the file, then by its content.
 
 use std::borrow::Cow;
 use std::path::Path;
@@ -10,7 +10,7 @@ use crate::cli::import::json::Source;
 use crate::cli::import::{dotenv, etcd_v2, json, json_object, properties};
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::NameList;
-use crate::util::text::decode;
+use crate::util::text::{TextDefect, TextError, check_zero_bytes, decode, has_byte_order_mark};
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 enum Format {
@@ -22,15 +22,24 @@ enum Format {
     Json,
 }
 
-/// The bytes by which a binary file is recognized. No encoding of text has so many zeros in a row.
-const BINARY_MARK: [u8; 8] = [0; 8];
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+enum Encoding {
+    #[value(name = "utf-8")]
+    Utf8,
+    #[value(alias = "iso-8859-1")]
+    Latin1,
+}
 
 /// The options that change how the file is read.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReadOptions {
-    /// The format of the file [default: recognized by the content, and .properties by the name]
+    /// The format of the file [default: .env and .properties by the name, others by the content]
     #[arg(long)]
     format: Option<Format>,
+
+    /// The encoding of a file that has no byte-order mark; older .properties files need latin1
+    #[arg(long, default_value = "utf-8", ignore_case = true)]
+    encoding: Encoding,
 
     /// In a .env or .properties file, replace $NAME, ${NAME} and ${NAME:-default} with earlier values
     #[arg(long)]
@@ -39,7 +48,7 @@ pub(super) struct ReadOptions {
 
 impl ReadOptions {
     /// Parses the file in the given or detected format, and returns its keys in order. Signs that the file lacks
-    /// keys, or has another format, are added to `suspicions`.
+    /// keys are added to `suspicions`.
     pub(super) fn read(
         &self,
         path: &Path,
@@ -47,11 +56,8 @@ impl ReadOptions {
         overwrites: bool,
         suspicions: &mut Vec<String>,
     ) -> Result<Vec<Entry>, String> {
-        let is_properties = match self.format {
-            Some(format) => format == Format::Properties,
-            None => path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("properties")),
-        };
-        let text = decode_file(bytes, is_properties)?;
+        let text = self.decode(bytes).map_err(describe_text_error)?;
+        let name = path.to_string_lossy().to_ascii_lowercase();
 
         match self.format {
             Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
@@ -61,38 +67,25 @@ impl ReadOptions {
             Some(Format::Env) => self.read_env(&text, overwrites),
             Some(Format::Properties) => properties::read(&text, self.expand),
             Some(Format::Json) => json_object::read(&text),
-            None => self
-                .read_any(&text, is_properties, overwrites, suspicions)
-                .map_err(|problem| name_other_format(&text).unwrap_or(problem)),
+            None if name.ends_with(".env") => self.read_env(&text, overwrites),
+            None if name.ends_with(".properties") => {
+                properties::read(&properties::trim_line_ends(&text), self.expand)
+            }
+            None if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions),
+            None if json_object::is_settings(&text) => json_object::read(&text),
+            None if text.trim_start().starts_with(['{', '[']) => json::read(&text, None),
+            None => self.read_env(&text, overwrites),
         }
     }
 
-    fn read_any(
-        &self,
-        text: &str,
-        is_properties: bool,
-        overwrites: bool,
-        suspicions: &mut Vec<String>,
-    ) -> Result<Vec<Entry>, String> {
-        if etcd_v2::is_listing(text) {
-            etcd_v2::read(text, suspicions)
-        } else if json_object::is_settings(text) {
-            json_object::read(text)
-        } else if text.trim_start().starts_with(['{', '[']) {
-            json::read(text, None)
-        } else if !is_properties {
-            self.read_env(text, overwrites)
-        } else if text.lines().any(is_for_shell)
-            && let Ok(entries) = dotenv::read(text, self.expand)
-        {
-            suspicions.push(String::from(
-                "the file has quotes, export or a Windows path, so it would be read as a .env file; choose with \
-                 --format env or --format properties",
-            ));
-            Ok(entries)
-        } else {
-            properties::read(&properties::trim_line_ends(text), self.expand)
+    fn decode<'a>(&self, bytes: &'a [u8]) -> Result<Cow<'a, str>, TextError> {
+        if self.encoding == Encoding::Utf8 || has_byte_order_mark(bytes) {
+            return decode(bytes);
         }
+        // The characters of Latin-1 are the first 256 of Unicode.
+        let text: String = bytes.iter().copied().map(char::from).collect();
+        check_zero_bytes(&text)?;
+        Ok(text.into())
     }
 
     fn read_env(&self, text: &str, overwrites: bool) -> Result<Vec<Entry>, String> {
@@ -116,66 +109,13 @@ impl ReadOptions {
     }
 }
 
-fn decode_file(bytes: &[u8], is_properties: bool) -> Result<Cow<'_, str>, String> {
-    match decode(bytes) {
-        Ok(text) => Ok(text),
-        Err(error) if is_properties && !bytes.contains(&0) => {
-            warn(&format!(
-                "line {} is not UTF-8, so the file is read as ISO 8859-1, as Java does",
-                error.line
-            ));
-            Ok(bytes.iter().copied().map(char::from).collect())
+fn describe_text_error(TextError { line, defect }: TextError) -> String {
+    let alternative = match defect {
+        TextDefect::NotUtf8 => ", or add --encoding latin1",
+        TextDefect::ZeroByte => {
+            "; instead of a snapshot of etcd, import the output of etcdctl get '' --prefix -w json"
         }
-        Err(_) if bytes.windows(BINARY_MARK.len()).any(|window| window == BINARY_MARK) => Err(String::from(
-            "it is not text; instead of a snapshot of etcd, import the output of etcdctl get '' --prefix -w json",
-        )),
-        Err(error) => {
-            let advice = "save the file as UTF-8, for example with iconv -f LATIN1 -t UTF-8";
-            Err(format!("line {}: it is not UTF-8; {advice}", error.line))
-        }
-    }
-}
-
-/// Whether the line looks like a shell assignment, and not like a Java property. Build scripts keep their variables in
-/// files that are named `.properties` too.
-fn is_for_shell(line: &str) -> bool {
-    let Some((name, value)) = line.trim_start().split_once('=') else { return false };
-    let value = value.trim_start();
-    let is_unescaped_path = dotenv::is_windows_path(value) && !value.contains("\\\\");
-    !name.starts_with('#')
-        && (name.trim_end().starts_with("export ") || value.starts_with(['"', '\'']) || is_unescaped_path)
-}
-
-/// The error for a file that no reader has accepted, if it has a well-known format.
-fn name_other_format(text: &str) -> Option<String> {
-    let mut lines =
-        text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', ';']));
-    let first = lines.clone().next()?;
-    if let Some(mark) = ["```", "//", "/*"].iter().find(|mark| first.starts_with(**mark)) {
-        return Some(format!(
-            "a line begins with {mark}, which is neither JSON nor NAME=value; delete such lines"
-        ));
-    }
-
-    let first_word = first.split_whitespace().next()?;
-    let is_mapping = first_word.ends_with(':') && !first_word.contains(['=', '{', '[']);
-
-    let (name, advice) = if first.starts_with('<') {
-        ("XML or HTML", "convert it to a JSON object")
-    } else if is_mapping || matches!(first_word, "---" | "-" | "%YAML") {
-        ("YAML", "convert it to a JSON object, for example with yq")
-    } else if !first.starts_with('{') && lines.any(is_section) {
-        ("INI or TOML", "give each section a file without its [header], and a --prefix")
-    } else {
-        return None;
+        TextDefect::NotUtf16 | TextDefect::LoneCarriageReturn => "",
     };
-    Some(format!(
-        "it looks like {name}, which keva does not read; {advice}, or store it whole with keva put --file"
-    ))
-}
-
-fn is_section(line: &str) -> bool {
-    line.starts_with('[')
-        && line.ends_with(']')
-        && line.trim_start_matches('[').starts_with(char::is_alphabetic)
+    format!("line {line}: {defect}; {}{alternative}", defect.advice())
 }

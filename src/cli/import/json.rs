@@ -20,13 +20,14 @@ use serde::{Deserialize, Deserializer};
 use crate::cli::import::entry::{ENTRIES_MAX, Entry, Expiry, check_count};
 use crate::cli::terminal::table::{counted, quoted};
 use crate::client::value_json::decode_value;
+use crate::util::json_syntax::syntax_advice;
 
 /// The flags by which `consul lock` and Consul's client library mark a lock and a semaphore. An export does
 /// not show the session itself.
 const CONSUL_LOCK_FLAGS: [u64; 2] = [0x2ddc_cbc0_58a5_0c18, 0xe0f6_9a2b_aa41_4de0];
 
 const EXPECTED: &str = "the output of keva get --prefix, consul kv export or etcdctl get -w json, or \
-                        one JSON object of settings (--format json)";
+                        one JSON object of settings (--format json); convert INI or TOML to JSON";
 
 /// The program that has exported a JSON object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -121,7 +122,7 @@ pub(super) fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, Str
     loop {
         let start = documents.byte_offset();
         let Some(document) = documents.next() else { return Ok(entries) };
-        let objects = document.map_err(|error| describe_syntax(&error))?.into_objects()?;
+        let objects = document.map_err(|error| describe_syntax(text, &error))?.into_objects()?;
 
         let is_one_object = text[start..].trim_start().starts_with('{');
         for object in objects {
@@ -131,11 +132,14 @@ pub(super) fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, Str
     }
 }
 
-fn describe_syntax(error: &serde_json::Error) -> String {
+fn describe_syntax(text: &str, error: &serde_json::Error) -> String {
     if error.is_eof() {
         return format!("it ends in the middle of line {}; export the keys again", error.line());
     }
-    format!("{error}; it must be {EXPECTED}")
+    match syntax_advice(text, error) {
+        "" => format!("{error}; it must be {EXPECTED}"),
+        advice => format!("{error}{advice}"),
+    }
 }
 
 /// Prefixes `problem` with the line number of the object after the offset `start`. An object at the very beginning gets
@@ -205,7 +209,8 @@ impl ObjectJson {
             return Ok((self.kvs.unwrap_or_default().into_objects()?, Source::Etcd));
         }
         if let Some(keys) = self.keys {
-            let objects = serde_json::from_value(keys).map_err(|error| describe_syntax(&error))?;
+            let objects =
+                serde_json::from_value(keys).map_err(|error| format!("{error}; it must be {EXPECTED}"))?;
             return Ok((objects, Source::Keva));
         }
         match self.count.and_then(|count| count.as_u64()) {

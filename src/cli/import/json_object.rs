@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use crate::cli::import::entry::{Doubt, ENTRIES_MAX, Entry, check_count};
 use crate::cli::terminal::table::quoted;
 use crate::limits::KEY_BYTES_MAX;
+use crate::util::json_syntax::syntax_advice;
 
 /// The maximum depth of nested objects.
 const DEPTH_MAX: usize = 32;
@@ -62,9 +63,10 @@ impl<'de> Visitor<'de> for FieldsVisitor {
     }
 }
 
-/// Whether the text is one object that does not look like an export.
+/// Whether the text begins with an object that does not look like an export.
 pub(super) fn is_settings(text: &str) -> bool {
-    let Ok(Fields(fields)) = serde_json::from_str(text) else { return false };
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let Ok(Fields(fields)) = Fields::deserialize(&mut parser) else { return false };
     let has = |wanted: &&str| fields.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
     // This is all that etcd sends if it has no keys, and what is left of a page of Keva without its revision.
     let is_bare_listing =
@@ -83,8 +85,8 @@ fn add_object(text: &str, folder: &str, depth: usize, entries: &mut Vec<Entry>) 
     if depth > DEPTH_MAX || folder.len() > KEY_BYTES_MAX {
         return Err("its objects are nested too deeply for keys; store the file with keva put --file".into());
     }
-    let Fields(fields) =
-        serde_json::from_str(text).map_err(|error| format!("{error}; it must be one JSON object"))?;
+    let Fields(fields) = serde_json::from_str(text)
+        .map_err(|error| format!("{error}{}; it must be one JSON object", syntax_advice(text, &error)))?;
     check_count(fields.len())?;
 
     for (name, json) in fields {
@@ -107,7 +109,7 @@ fn add_object(text: &str, folder: &str, depth: usize, entries: &mut Vec<Entry>) 
             entry.doubt = Some(Doubt::Null);
         } else {
             // A list may have several lines. Inside a string, a line end is always escaped.
-            entry.value = json.lines().flat_map(|line| line.trim_ascii().bytes()).collect();
+            entry.value = json.split(['\n', '\r']).flat_map(|line| line.trim_ascii().bytes()).collect();
         }
         entries.push(entry);
         check_count(entries.len())?;

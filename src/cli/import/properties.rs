@@ -40,7 +40,7 @@ pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
 /// they are invisible and seldom meant.
 pub(super) fn trim_line_ends(text: &str) -> String {
     let mut result = String::new();
-    for line in text.lines() {
+    for line in text.replace("\r\n", "\n").split(['\n', '\r']) {
         let trimmed = line.trim_end_matches(BLANKS);
         result += if ends_in_escape(trimmed) { line } else { trimmed };
         result.push('\n');

@@ -9,9 +9,8 @@ use crate::config::Config;
 use crate::os::files::{HOME_FOLDERS, ROOT_HOME, SYSTEM_DIRECTORIES};
 use crate::secrets::{AccessFile, Keyring, Secret, Token};
 use crate::storage::names::is_node_file;
-use crate::util::entropy::random_name;
-use crate::util::files::{create_private, read_small};
-use crate::util::text::decode;
+use crate::util::files::{probe_new_file, read_small};
+use crate::util::text::decode_lossy;
 
 /// The maximum size of a file that is examined for being a secret or an access file.
 pub(crate) const CREDENTIAL_BYTES_MAX: usize = 64 << 10;
@@ -47,10 +46,10 @@ pub(crate) fn describe_needed_file(path: &Path) -> Option<&'static str> {
     }
 
     let bytes = read_small(path).ok()?;
-    let text = decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    let text = decode_lossy(&bytes);
     if Keyring::parse(&text).is_ok() {
         Some("a secret")
-    } else if AccessFile::parse(&text).is_ok() {
+    } else if AccessFile::find_token(&text).is_some() {
         Some("an access file")
     } else if path.ends_with(CONFIG_NAME) || Config::lists_nodes(&text) {
         Some("the configuration of a node")
@@ -71,10 +70,8 @@ pub(crate) fn exposure(path: &Path) -> Option<String> {
     }
 
     // Some file systems ignore modes. If no file can be created, the command's own write says why.
-    let probe = path.with_file_name(format!("keva-{}.tmp", random_name()));
-    let metadata = create_private(&probe).ok()?.metadata();
-    let _ = fs::remove_file(&probe);
-    if metadata.ok()?.mode() & (READ_BY_GROUP | READ_BY_OTHERS) == 0 {
+    let new_file = probe_new_file(path).ok()?;
+    if new_file.mode() & (READ_BY_GROUP | READ_BY_OTHERS) == 0 {
         return None;
     }
     Some(format!(
@@ -114,7 +111,7 @@ impl CredentialFinder {
         if content.len() > CREDENTIAL_BYTES_MAX {
             return None;
         }
-        let text = decode(content).unwrap_or_else(|_| String::from_utf8_lossy(content));
+        let text = decode_lossy(content);
 
         // A checksum and the secrets of many programs have 64 hexadecimal digits too.
         if let Ok(keyring) = Keyring::parse(&text)
@@ -123,7 +120,7 @@ impl CredentialFinder {
             return Some(Credential::Secret);
         }
 
-        let token = AccessFile::parse(&text).ok()?.token;
+        let token = AccessFile::find_token(&text)?;
         if self.access.as_ref().is_some_and(|own| own.token == token) {
             Some(Credential::OwnAccessFile)
         } else if token.is_of_keva() {
@@ -159,7 +156,7 @@ fn secret_path_of(config: &Path) -> Option<PathBuf> {
         return None;
     }
     let bytes = read_small(config).ok()?;
-    let name = Config::secret_file_in(&decode(&bytes).ok()?)?;
+    let name = Config::secret_file_in(&decode_lossy(&bytes))?;
     config.with_file_name(name).canonicalize().ok()
 }
 

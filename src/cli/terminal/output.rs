@@ -6,8 +6,9 @@ use std::io::{self, ErrorKind, IsTerminal as _, Write};
 use std::marker::PhantomData;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::{env, process};
+use std::process;
 
+use anstream::{AutoStream, ColorChoice};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use rustix::io::retry_on_intr;
@@ -76,12 +77,10 @@ pub(crate) fn escape_json(json: &[u8]) -> Vec<u8> {
     escaped.into_bytes()
 }
 
-/// Whether standard output is a terminal that shows colours, and the user has not turned them off
-/// (<https://no-color.org>).
+/// Whether standard output gets colours. It follows the same rules as the colours of `--help`: the terminal,
+/// `NO_COLOR` and `CLICOLOR_FORCE`.
 pub(crate) fn has_colours() -> bool {
-    let is_turned_off = env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let is_dumb = env::var_os("TERM").is_some_and(|name| name == "dumb");
-    io::stdout().is_terminal() && !is_turned_off && !is_dumb
+    AutoStream::choice(&io::stdout()) != ColorChoice::Never
 }
 
 /// Exits as soon as the reader closes standard output, even while there is nothing to print. Otherwise

@@ -4,11 +4,11 @@
 //! which empties it. So a node syncs only with these two, and stops on a file system that refuses them.
 
 use std::ffi::OsStr;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::num::NonZeroU64;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::{FileExt, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use rustix::fs::{Mode, fsync};
@@ -107,13 +107,9 @@ impl FileExt for MemoryFile {
     }
 }
 
-/// A file that no other user can open, and that ends with its last descriptor. It has a name only while it is empty.
-pub(crate) fn create_scratch(name: &str) -> io::Result<File> {
-    let number = getrandom::u64().expect("the system has random bytes");
-    let path = std::env::temp_dir().join(format!("keva-{name}-{number:016x}"));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    fs::remove_file(path)?;
-    Ok(file)
+/// A file that no other user can open, and that ends with its last descriptor. It has a name at most while it is empty.
+pub(crate) fn create_scratch(_name: &str) -> io::Result<File> {
+    tempfile::tempfile()
 }
 
 pub(crate) fn create_unnamed(_folder: &File, _mode: Mode) -> io::Result<File> {

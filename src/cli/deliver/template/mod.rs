@@ -35,7 +35,7 @@ use crate::cli::process::worker::with_stack;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::quoted;
 use crate::secrets::sha256_base64;
-use crate::util::text::decode;
+use crate::util::text::decode_lines;
 
 const EXTENSIONS: [&str; 3] = [".j2", ".jinja", ".jinja2"];
 /// The largest template file. This also bounds how deeply its expressions and lists nest.
@@ -200,7 +200,7 @@ fn read_source(path: &Path, shown: &str) -> Result<String, Failure> {
         )));
     }
 
-    let text = decode(&bytes).map_err(|error| Failure::usage(format!("{shown}{error}")))?;
+    let text = decode_lines(&bytes).map_err(|error| Failure::usage(format!("{shown}{error}")))?;
     Ok(text.replace("\r\n", "\n"))
 }
 

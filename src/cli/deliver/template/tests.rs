@@ -86,6 +86,12 @@ fn all_editors_give_the_same_result() {
 }
 
 #[test]
+fn a_zero_byte_or_a_lone_carriage_return_is_refused() {
+    assert!(refusal("a.j2", b"a\nb\0\n").contains("a.j2:2: cannot read this line: it has a zero byte"));
+    assert!(refusal("a.j2", b"a\rb\r").contains("a.j2:1: cannot read this line: it has a carriage return"));
+}
+
+#[test]
 fn keys_are_in_order_and_other_text_stays() {
     let source =
         "{% for name in keys %}{{ name }} {% endfor %}https://$host$request_uri ${a} {{ keys['a/b'] }}\n";

@@ -13,7 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::services::install::request::InstallRequest;
 use crate::secrets::AccessFile;
 use crate::util::files::{SMALL_FILE_BYTES_MAX, read_small};
-use crate::util::text::decode;
+use crate::util::text::decode_lossy;
 
 /// An access file that was read once, so that the checked bytes are the installed ones.
 pub(super) struct AccessSource {
@@ -55,9 +55,8 @@ impl AccessSource {
     }
 
     pub(super) fn parse(&self) -> Result<AccessFile, Failure> {
-        let text = decode(&self.content).unwrap_or_else(|_| String::from_utf8_lossy(&self.content));
-        AccessFile::parse(&text)
-            .map_err(|problem| Failure::usage(format!("{}: {problem}", self.path.display())))
+        AccessFile::parse(&decode_lossy(&self.content))
+            .map_err(|problem| Failure::usage(format!("{}{problem}", self.path.display())))
     }
 }
 
