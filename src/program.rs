@@ -1,9 +1,11 @@
 //! The `keva` program: it parses the command line, and runs a node or a command. [`start`] leads to the poll loop.
 
 use std::env;
+use std::path::Path;
 use std::process::ExitCode;
 
-use crate::cli::{self, AnyCommand, Command, Failure, Invocation, Signals};
+use crate::cli::{self, Failure, Invocation, NodeCommands, Signals};
+use crate::config::NodeArguments;
 use crate::{logging, os, start, stopped};
 
 /// Runs the program, and prints the reason for a failure to standard error. Printing must not panic if standard error
@@ -27,28 +29,23 @@ fn run() -> Result<(), Failure> {
     logging::set_panic_hook();
     match Invocation::read(env::args_os())? {
         Invocation::Node(arguments) => start::run_node(&arguments),
-        Invocation::Command(command) => run_command(&command, &Signals::take_over()?),
+        Invocation::Command(command) => command.run(&Signals::take_over()?, &stopped::Files, &LocalNode),
     }
 }
 
-fn run_command(command: &AnyCommand, signals: &Signals) -> Result<(), Failure> {
-    match command {
-        AnyCommand::Later(command) => command.run(signals),
-        AnyCommand::Group(words) => cli::lock::group::command::run(words, signals),
-        AnyCommand::Released(command) => match &**command {
-            Command::Client(command) => command.run(signals, &stopped::Files),
-            Command::Check { node, verbose } => stopped::check_files(&node.working_directory, *verbose),
-            Command::Recover { node, yes, force } => {
-                stopped::recover::recover_data(&node.working_directory, *yes, *force)
-            }
-            Command::CheckConfig(arguments) => start::check_configuration(arguments),
-            Command::Help { topic } => cli::print_help(topic.as_deref()),
-            Command::Manual { command } => cli::print_manual(command.as_deref()),
-            Command::Completions { shell } => cli::print_completions(*shell),
-            Command::Secret { file, rotate, force } => cli::write_secret(file, *rotate, *force),
-            Command::Token(arguments) => arguments.run(),
-            #[cfg(feature = "tls")]
-            Command::Ca(files) => files.print_authority(),
-        },
+/// Runs the commands that work on the settings or the files of a node on this host.
+struct LocalNode;
+
+impl NodeCommands for LocalNode {
+    fn check(&self, working_directory: &Path, verbose: bool) -> Result<(), Failure> {
+        stopped::check_files(working_directory, verbose)
+    }
+
+    fn check_config(&self, arguments: &NodeArguments) -> Result<(), Failure> {
+        start::check_configuration(arguments)
+    }
+
+    fn recover(&self, working_directory: &Path, yes: bool, force: bool) -> Result<(), Failure> {
+        stopped::recover::recover_data(working_directory, yes, force)
     }
 }

@@ -2,23 +2,19 @@
 
 use std::env;
 use std::ffi::{OsStr, OsString};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, CommandFactory as _, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser};
 
-#[cfg(feature = "tls")]
-use crate::cli::admin::token::ClusterFiles;
-use crate::cli::admin::token::TokenArguments;
-use crate::cli::command::{ClientCommand, LaterCommand};
+use crate::cli::command::Command;
 use crate::cli::command_groups::help_template;
 use crate::cli::failure::Failure;
 use crate::cli::lock::group;
-use crate::cli::mistakes::force::Force;
 use crate::cli::options::ACCESS_OPTIONS;
 use crate::cli::usage_errors::{asks_for_help, parser_exit};
-use crate::config::{NodeArguments, ShellSyntax, WORKING_DIRECTORY_DEFAULT};
+use crate::config::{NodeArguments, ShellSyntax};
 use crate::util::credentials::{CONTENT_INSTEAD_OF_PATH, is_content};
 
 const EXAMPLES: &str = "\
@@ -73,216 +69,70 @@ Exit codes:
 #[derive(Parser, Clone, PartialEq, Eq, Debug)]
 #[command(name = "keva", version = env!("KEVA_VERSION"), after_help = EXAMPLES, max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, disable_help_subcommand = true)]
-pub struct Arguments {
+struct Arguments {
     /// The subcommand. Without one, the program runs a node.
     #[command(subcommand)]
-    pub command: Option<Command>,
+    command: Option<Command>,
 
     #[command(flatten)]
-    #[allow(missing_docs, reason = "the type is documented")]
-    pub node: NodeArguments,
-}
-
-/// The subcommands.
-#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "flattened types have their own documentation")]
-pub enum Command {
-    /// Check all files of a stopped node for damage, without changing them
-    Check {
-        #[command(flatten)]
-        node: StoppedNode,
-
-        /// List every log entry
-        #[arg(long)]
-        verbose: bool,
-    },
-
-    /// Check the configuration and show which node would start, without starting it
-    CheckConfig(NodeArguments),
-
-    /// Create a new cluster from a stopped node's data, after a majority of nodes is permanently lost
-    Recover {
-        #[command(flatten)]
-        node: StoppedNode,
-
-        /// Really do it; without this option, only show what data the node has
-        #[arg(long)]
-        yes: bool,
-
-        /// Go on even if the new cluster deletes files that the node has set aside
-        #[arg(long, requires = "yes")]
-        force: bool,
-    },
-
-    /// Show a page of the manual, or search it
-    Help {
-        /// A page, a command, or words to search for [default: list all pages]
-        topic: Option<String>,
-    },
-
-    /// Print the man page of keva or of one of its commands
-    #[command(after_help = "\
-Example:
-  keva manual put | man -l -")]
-    Manual {
-        /// The command [default: the page of keva itself]
-        command: Option<String>,
-    },
-
-    /// Print a shell completion script
-    #[command(after_help = "\
-Examples (they take effect in new shells):
-  echo 'source <(keva completions bash)' >> ~/.bashrc
-  echo 'keva completions fish | source' >> ~/.config/fish/config.fish
-  echo 'source <(keva completions zsh)' >> ~/.zshrc    (after the line with compinit)")]
-    Completions {
-        /// The shell
-        shell: Shell,
-    },
-
-    /// Create the secret file that all nodes of a cluster share
-    Secret {
-        /// The file to create; copy it to every node, and set secret_file in keva.toml
-        #[arg(value_name = "FILE")]
-        file: PathBuf,
-
-        /// Add a new secret to the top of the file; nodes with the old and the new file still work together
-        #[arg(long)]
-        rotate: bool,
-
-        #[command(flatten)]
-        force: Force,
-    },
-
-    /// Create an access file without a running cluster: for root, or for a token in keva.toml
-    ///
-    /// For an application's token, use keva access add NAME --read PREFIX --write PREFIX instead. That needs
-    /// no keva.toml and no restart. For a read-only token, give only --read.
-    Token(TokenArguments),
-
-    /// Print the cluster's CA certificate, for browsers and other clients that use https://
-    #[cfg(feature = "tls")]
-    Ca(ClusterFiles),
-
-    #[command(flatten)]
-    Client(ClientCommand),
-}
-
-/// The shells for which there is a completion script.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names are clear")]
-pub enum Shell {
-    Bash,
-    Zsh,
-    Fish,
-}
-
-/// The option that selects a stopped node.
-#[derive(Args, Clone, PartialEq, Eq, Debug)]
-pub struct StoppedNode {
-    /// The node's data directory
-    #[arg(long, value_name = "DIRECTORY", default_value = WORKING_DIRECTORY_DEFAULT)]
-    #[arg(env = "KEVA_WORKING_DIRECTORY", hide_env_values = true)]
-    pub working_directory: PathBuf,
+    node: NodeArguments,
 }
 
 /// The parser with all commands.
-#[doc(hidden)]
 #[must_use]
 pub fn command_line() -> clap::Command {
-    let released = Arguments::command();
-    let later = LaterCommand::augment_subcommands(clap::Command::default());
-    released.subcommands(later.get_subcommands().cloned())
+    Arguments::command()
 }
 
 /// What the user has asked the program to do.
-pub(crate) enum Invocation {
+#[derive(Debug)]
+pub enum Invocation {
+    /// Run a node.
     Node(Box<NodeArguments>),
-    Command(AnyCommand),
+    /// Run a command.
+    Command(Box<Command>),
 }
 
-/// A command of any kind.
-pub(crate) enum AnyCommand {
-    /// A command of the public enum `Command`.
-    Released(Box<Command>),
-    /// A command that was added after the public enums were frozen.
-    Later(LaterCommand),
-    /// The hidden command that runs a group of units, with its arguments.
-    Group(Vec<OsString>),
-}
-
-impl Arguments {
+impl Invocation {
     /// Parses the command line (starting with the program name) and the environment. Prints help or the
     /// version on request.
     ///
     /// # Errors
     /// The program should exit now. After help or the version, the exit code is 0.
-    pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Arguments, Failure> {
-        let line = ParsedLine::parse(words.into_iter().collect())?;
-        if line.has_later_command() {
-            return Err(Failure::usage("only the program keva has this command"));
-        }
-        line.convert()
-    }
-}
-
-impl Invocation {
-    /// Parses the command line and the environment. Unlike [`Arguments::read`], it accepts all commands.
-    pub(crate) fn read(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Failure> {
+    pub fn read(words: impl IntoIterator<Item = OsString>) -> Result<Invocation, Failure> {
         let words: Vec<OsString> = words.into_iter().collect();
         if let [_, name, arguments @ ..] = &words[..]
             && name == group::command::COMMAND_NAME
         {
-            return Ok(Invocation::Command(AnyCommand::Group(arguments.to_vec())));
+            return Ok(Invocation::Command(Box::new(Command::UnitGroup(arguments.to_vec()))));
         }
 
-        let line = ParsedLine::parse(words)?;
-        if line.has_later_command() {
-            return Ok(Invocation::Command(AnyCommand::Later(line.convert()?)));
+        let Arguments { command, node } = parse(words)?;
+        match command {
+            Some(command) => Ok(Invocation::Command(Box::new(command))),
+            None => Ok(Invocation::Node(Box::new(node))),
         }
-        let Arguments { command, node } = line.convert()?;
-        Ok(match command {
-            Some(command) => Invocation::Command(AnyCommand::Released(Box::new(command))),
-            None => Invocation::Node(Box::new(node)),
-        })
     }
 }
 
-/// A command line that the parser has accepted.
-struct ParsedLine {
-    words: Vec<OsString>,
-    matches: ArgMatches,
-}
-
-impl ParsedLine {
-    fn parse(words: Vec<OsString>) -> Result<ParsedLine, Failure> {
-        let words = with_one_help_topic(with_command_first(words));
-        let mut parser = without_empty_variables(command_line());
-        if asks_for_help(&words) {
-            let template = help_template(&parser);
-            parser = parser.help_template(template);
-        }
-        let matches = parser
-            .try_get_matches_from(&words)
-            .map_err(|error| parser_exit(&error, &words, &command_line()))?;
-
-        if let Some(problem) = access_conflict(&matches) {
-            return Err(Failure::usage(problem));
-        }
-        if let Some(problem) = shell_error(&matches) {
-            return Err(Failure::usage(problem));
-        }
-
-        Ok(ParsedLine { words, matches })
+/// Runs the parser, and then the checks that it cannot express.
+fn parse(words: Vec<OsString>) -> Result<Arguments, Failure> {
+    let words = with_one_help_topic(with_command_first(words));
+    let mut parser = without_empty_variables(command_line());
+    if asks_for_help(&words) {
+        let template = help_template(&parser);
+        parser = parser.help_template(template);
     }
+    let explain = |error: clap::Error| parser_exit(&error, &words, &command_line());
+    let matches = parser.try_get_matches_from(&words).map_err(explain)?;
 
-    fn has_later_command(&self) -> bool {
-        self.matches.subcommand_name().is_some_and(LaterCommand::has_subcommand)
+    if let Some(problem) = access_conflict(&matches) {
+        return Err(Failure::usage(problem));
     }
-
-    fn convert<T: FromArgMatches>(&self) -> Result<T, Failure> {
-        T::from_arg_matches(&self.matches).map_err(|error| parser_exit(&error, &self.words, &command_line()))
+    if let Some(problem) = shell_error(&matches) {
+        return Err(Failure::usage(problem));
     }
+    Arguments::from_arg_matches(&matches).map_err(explain)
 }
 
 /// Refuses an option for a running cluster, such as `--endpoint`, together with `--working-directory`. Environment

@@ -1,21 +1,25 @@
-//! The list of client commands, and their dispatch.
+//! The list of all commands. `dispatch` runs them.
 
-use clap::{Args, Subcommand};
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
 
 use crate::cli::admin::access::Access;
 use crate::cli::admin::bench::Bench;
 use crate::cli::admin::init::Init;
 use crate::cli::admin::remove::Remove;
 use crate::cli::admin::status::Status;
+#[cfg(feature = "tls")]
+use crate::cli::admin::token::ClusterFiles;
+use crate::cli::admin::token::TokenArguments;
 use crate::cli::admin::upgrade::Upgrade;
 use crate::cli::backup::Backup;
 use crate::cli::backup::restore::Restore;
-use crate::cli::backup::stopped_node::StoppedNodes;
 use crate::cli::deliver::env::Env;
 use crate::cli::deliver::pull::Pull;
 use crate::cli::deliver::push::Push;
 use crate::cli::deliver::rollout::AwaitRollout;
-use crate::cli::failure::Failure;
 use crate::cli::history::list::History;
 use crate::cli::history::undo::Undo;
 use crate::cli::import::Import;
@@ -30,16 +34,94 @@ use crate::cli::keys::watch::Watch;
 use crate::cli::lock::Lock;
 use crate::cli::lock::hold::Hold;
 use crate::cli::lock::once::Once;
+use crate::cli::mistakes::force::Force;
 use crate::cli::options::ClientOptions;
-use crate::cli::process::signals::Signals;
 use crate::cli::services::Services;
 use crate::cli::services::command::Service;
 use crate::cli::services::placement::{Drain, Undrain};
-use crate::client::Client;
+use crate::config::{NodeArguments, WORKING_DIRECTORY_DEFAULT};
 
-/// The commands that talk to a cluster, or create one.
+/// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-pub enum ClientCommand {
+#[allow(missing_docs, reason = "flattened types have their own documentation")]
+pub enum Command {
+    /// Check all files of a stopped node for damage, without changing them
+    Check {
+        #[command(flatten)]
+        node: StoppedNode,
+
+        /// List every log entry
+        #[arg(long)]
+        verbose: bool,
+    },
+
+    /// Check the configuration and show which node would start, without starting it
+    CheckConfig(NodeArguments),
+
+    /// Create a new cluster from a stopped node's data, after a majority of nodes is permanently lost
+    Recover {
+        #[command(flatten)]
+        node: StoppedNode,
+
+        /// Really do it; without this option, only show what data the node has
+        #[arg(long)]
+        yes: bool,
+
+        /// Go on even if the new cluster deletes files that the node has set aside
+        #[arg(long, requires = "yes")]
+        force: bool,
+    },
+
+    /// Show a page of the manual, or search it
+    Help {
+        /// A page, a command, or words to search for [default: list all pages]
+        topic: Option<String>,
+    },
+
+    /// Print the man page of keva or of one of its commands
+    #[command(after_help = "\
+Example:
+  keva manual put | man -l -")]
+    Manual {
+        /// The command [default: the page of keva itself]
+        command: Option<String>,
+    },
+
+    /// Print a shell completion script
+    #[command(after_help = "\
+Examples (they take effect in new shells):
+  echo 'source <(keva completions bash)' >> ~/.bashrc
+  echo 'keva completions fish | source' >> ~/.config/fish/config.fish
+  echo 'source <(keva completions zsh)' >> ~/.zshrc    (after the line with compinit)")]
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+
+    /// Create the secret file that all nodes of a cluster share
+    Secret {
+        /// The file to create; copy it to every node, and set secret_file in keva.toml
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+
+        /// Add a new secret to the top of the file; nodes with the old and the new file still work together
+        #[arg(long)]
+        rotate: bool,
+
+        #[command(flatten)]
+        force: Force,
+    },
+
+    /// Create an access file without a running cluster: for root, or for a token in keva.toml
+    ///
+    /// For an application's token, use keva access add NAME --read PREFIX --write PREFIX instead. That needs
+    /// no keva.toml and no restart. For a read-only token, give only --read.
+    Token(TokenArguments),
+
+    /// Print the cluster's CA certificate, for browsers and other clients that use https://
+    #[cfg(feature = "tls")]
+    Ca(ClusterFiles),
+
     /// Print the value of a key, or all keys with a prefix and their values
     Get(WithOptions<Get>),
     /// Set the value of a key
@@ -102,11 +184,6 @@ pub enum ClientCommand {
     Once(WithOptions<Once>),
     /// Measure the speed of the cluster from this host
     Bench(WithOptions<Bench>),
-}
-
-/// The client commands of later releases. [`ClientCommand`] is public, so it cannot grow.
-#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-pub(crate) enum LaterCommand {
     /// Wait until all hosts have a change of configuration, or show why one has refused it
     Rollout(WithOptions<AwaitRollout>),
     /// Show what runs where, why it last moved, and whether it would survive the loss of its host
@@ -117,91 +194,36 @@ pub(crate) enum LaterCommand {
     Drain(WithOptions<Drain>),
     /// Let a drained host take services again
     Undrain(WithOptions<Undrain>),
+
+    /// The internal command that runs or stops a group of units, with its arguments. The parser skips it, because
+    /// completions and suggestions would offer even a hidden command.
+    #[command(skip)]
+    UnitGroup(Vec<OsString>),
 }
 
-impl LaterCommand {
-    pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
-        match self {
-            LaterCommand::Drain(arguments) => arguments.run(Drain::run),
-            LaterCommand::Undrain(arguments) => arguments.run(Undrain::run),
-            LaterCommand::Rollout(arguments) => arguments.run_with(signals, AwaitRollout::run),
-            LaterCommand::Services(arguments) => arguments.run(Services::run),
-            LaterCommand::Service(arguments) => arguments.run(signals),
-        }
-    }
+/// The shells for which there is a completion script.
+#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the names are clear")]
+pub enum Shell {
+    Bash,
+    Zsh,
+    Fish,
+}
+
+/// The option that selects a stopped node.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub struct StoppedNode {
+    /// The node's data directory
+    #[arg(long, value_name = "DIRECTORY", default_value = WORKING_DIRECTORY_DEFAULT)]
+    #[arg(env = "KEVA_WORKING_DIRECTORY", hide_env_values = true)]
+    pub working_directory: PathBuf,
 }
 
 /// A command's own arguments, and the options that all client commands share.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct WithOptions<C: Args> {
     #[command(flatten)]
-    command: C,
+    pub(super) command: C,
     #[command(flatten)]
-    access: ClientOptions,
-}
-
-/// The `run` method of a command that needs the signal handler.
-type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
-
-impl<C: Args> WithOptions<C> {
-    fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
-        self.access.run(|| run(&self.command, self.access.client()?))
-    }
-
-    /// Runs a command that needs the signal handler as well as a client.
-    fn run_with(&self, signals: &Signals, run: RunWithSignals<C>) -> Result<(), Failure> {
-        self.run(|command, client| run(command, client, signals))
-    }
-}
-
-impl ClientCommand {
-    /// Runs the command. The signal handlers must be installed already.
-    ///
-    /// # Errors
-    /// The command failed, or found nothing.
-    pub fn run(&self, signals: &Signals, stopped: &impl StoppedNodes) -> Result<(), Failure> {
-        match self {
-            ClientCommand::Get(arguments) => arguments.run(Get::run),
-            ClientCommand::Put(arguments) => arguments.run(Put::run),
-            ClientCommand::Delete(arguments) => arguments.run(Delete::run),
-            ClientCommand::Renew(arguments) => arguments.run(Renew::run),
-            ClientCommand::Keys(arguments) => arguments.run(Keys::run),
-            ClientCommand::Edit(arguments) => arguments.run_with(signals, Edit::run),
-            ClientCommand::Watch(arguments) => arguments.run_with(signals, Watch::run),
-            ClientCommand::Env(arguments) => {
-                arguments.run_with(signals, Env::run).map_err(Failure::of_wrapper)
-            }
-            ClientCommand::Push(arguments) => arguments.run(Push::run),
-            ClientCommand::Pull(arguments) => arguments.run_with(signals, Pull::run),
-            ClientCommand::Txn(arguments) => arguments.run(Txn::run),
-            ClientCommand::History(arguments) => arguments.run(History::run),
-            ClientCommand::Undo(arguments) => arguments.run(Undo::run),
-            ClientCommand::Status(arguments) => arguments.run(Status::run),
-            ClientCommand::Init(arguments) => arguments.run(stopped),
-            ClientCommand::Remove(arguments) => arguments.run(Remove::run),
-            ClientCommand::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
-            ClientCommand::Access(arguments) => arguments.options.run(|| arguments.run()),
-            ClientCommand::Backup(arguments) => match &arguments.command.working_directory {
-                Some(directory) => {
-                    arguments.access.run(|| arguments.command.save_stopped(directory, stopped, signals))
-                }
-                None => arguments.run_with(signals, Backup::run),
-            },
-            ClientCommand::Restore(arguments) => match &arguments.command.working_directory {
-                Some(directory) => arguments.access.run(|| arguments.command.bootstrap(directory, stopped)),
-                None => arguments.run(Restore::run),
-            },
-            ClientCommand::Import(arguments) => arguments.run(Import::run),
-            ClientCommand::Lock(arguments) => {
-                arguments.run_with(signals, Lock::run).map_err(Failure::of_wrapper)
-            }
-            ClientCommand::Hold(arguments) => {
-                arguments.run_with(signals, Hold::run).map_err(Failure::of_wrapper)
-            }
-            ClientCommand::Once(arguments) => {
-                arguments.run_with(signals, Once::run).map_err(Failure::of_wrapper)
-            }
-            ClientCommand::Bench(arguments) => arguments.run(Bench::run),
-        }
-    }
+    pub(super) access: ClientOptions,
 }

@@ -4,7 +4,8 @@ use clap::Command;
 use clap_complete::{generate, shells};
 use clap_mangen::Man;
 
-use crate::cli::arguments::{Shell, command_line};
+use crate::cli::arguments::command_line;
+use crate::cli::command::Shell;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::output::print;
 
@@ -12,7 +13,7 @@ use crate::cli::terminal::output::print;
 ///
 /// # Errors
 /// The command does not exist, or the output is closed.
-pub fn print_manual(name: Option<&str>) -> Result<(), Failure> {
+pub(super) fn print_manual(name: Option<&str>) -> Result<(), Failure> {
     let mut program = command_line();
     program.build();
     let page = match name {
@@ -58,7 +59,7 @@ fn options_section(command: &Command) -> Result<String, Failure> {
 ///
 /// # Errors
 /// The output is closed.
-pub fn print_completions(shell: Shell) -> Result<(), Failure> {
+pub(super) fn print_completions(shell: Shell) -> Result<(), Failure> {
     let mut program = command_line();
     let mut text = Vec::new();
     match shell {

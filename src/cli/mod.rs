@@ -17,8 +17,8 @@
 //! | `systemd` | runs `systemctl`, and reads the properties of units |
 //! | `terminal` | input, output, warnings and tables |
 //!
-//! `arguments` parses the command line, `usage_errors` explains its mistakes, and `command` passes it to one of these
-//! commands. No two folders import each other, not even through a third.
+//! `command` lists the commands, `arguments` parses the command line, and `usage_errors` explains its mistakes.
+//! `dispatch` runs the chosen command. No two folders import each other, not even through a third.
 //!
 //! Each command has a file with its `clap` arguments and a `run` method. That method talks to the cluster
 //! through `client` and prints to standard output. The [`Failure`] that it returns gives the error message
@@ -35,6 +35,7 @@ mod command;
 mod command_groups;
 mod deliver;
 mod diff;
+mod dispatch;
 pub(crate) mod duration;
 mod effects;
 mod failure;
@@ -56,11 +57,7 @@ pub(crate) mod terminal;
 mod usage_errors;
 mod wait_notice;
 
-pub use self::admin::token::{ClusterFiles, write_secret};
-#[doc(hidden)]
-pub use self::arguments::command_line;
-pub(crate) use self::arguments::{AnyCommand, Invocation};
-pub use self::arguments::{Arguments, Command};
+pub use self::arguments::{Invocation, command_line};
 pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{
     EarlierCluster, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys,
@@ -69,9 +66,8 @@ pub use self::backup::stopped_node::{
 pub use self::command_groups::COMMAND_GROUPS;
 #[doc(hidden)]
 pub use self::deliver::pull::undo::UndoList;
+pub(crate) use self::dispatch::NodeCommands;
 pub use self::failure::Failure;
-pub(crate) use self::help::print_help;
-pub use self::manual::{print_completions, print_manual};
 pub use self::process::signals::Signals;
 pub(crate) use self::terminal::log_file::flush_warnings;
 pub use crate::client::transport::reply::RetryClass;

@@ -6,7 +6,7 @@ mod units;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
-use keva::cli::Arguments;
+use keva::cli::Invocation;
 use keva::config::{Config, ConfigFile, LimitSettings, NodeArguments, Settings, StorageSettings};
 use keva::limits;
 use keva::secrets::Keyring;
@@ -437,12 +437,20 @@ fn open_nodes_need_a_secret() {
     assert!(guards(&open));
 }
 
+/// The arguments of a command line that starts a node.
+fn node_arguments(words: &[&str]) -> NodeArguments {
+    match Invocation::read(words.iter().map(Into::into)).expect("it is valid") {
+        Invocation::Node(arguments) => *arguments,
+        Invocation::Command(command) => panic!("{command:?} starts no node"),
+    }
+}
+
 #[test]
 fn a_single_node_uses_the_secret_that_it_is_given() {
     let scratch = tempfile::tempdir().expect("there is space");
     let secret = scratch.path().join("keva.secret");
     Keyring::write_new(&secret, false).expect("there is space");
-    let Arguments { node: alone, .. } = Arguments::read(["keva".into()]).expect("nothing is asked for");
+    let alone = node_arguments(&["keva"]);
     let arguments = NodeArguments { secret_file: Some(secret), ..alone };
     assert!(Settings::from_arguments(&arguments, None).expect("it is valid").config.checks_tokens());
 }
@@ -468,7 +476,7 @@ fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
 /// A node that tried to join, and found no cluster yet, keeps its name when it starts alone.
 #[test]
 fn a_single_node_takes_the_name_in_its_directory() {
-    let Arguments { node: alone, .. } = Arguments::read(["keva".into()]).expect("nothing is asked for");
+    let alone = node_arguments(&["keva"]);
     let name = |owner: Option<&str>| {
         Settings::from_arguments(&alone, owner.map(Into::into)).map(|it| it.node.identity)
     };
@@ -516,8 +524,7 @@ fn a_node_that_joins() {
     assert!(slip[0].contains("no [[node]] table for 'host1'"), "{slip:?}");
     let open = started(&["cluster = 'x'"], &hosts).expect_err("no secret");
     assert!(open.contains("add --secret-file keva.secret"), "{open}");
-    let Arguments { node: bare, .. } =
-        Arguments::read(["keva", "--join", "host1"].map(Into::into)).expect("valid");
+    let bare = node_arguments(&["keva", "--join", "host1"]);
     let open = Settings::from_arguments(&bare, None).expect_err("no secret");
     assert!(open.starts_with("--join needs the cluster's secret"), "{open}");
     for bad in ["", "host1:x", "host1:0", "a b", "[::1"] {

@@ -123,7 +123,7 @@ pub(crate) fn is_derived_root(token: &Token, secrets: &Keyring) -> bool {
 ///
 /// # Errors
 /// Other users could read the file; or see [`Keyring::write_new`].
-pub fn write_secret(file: &Path, rotate: bool, force: Force) -> Result<(), Failure> {
+pub(in crate::cli) fn write_secret(file: &Path, rotate: bool, force: Force) -> Result<(), Failure> {
     // In the other cases, the write fails and says why.
     let is_written = if rotate { Keyring::read(file).is_ok() } else { !file.exists() };
     if is_written {

@@ -11,7 +11,7 @@ use crate::cli::services::placement::Move;
 /// The arguments of `keva service`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(arg_required_else_help = false)]
-pub(crate) struct Service {
+pub struct Service {
     #[command(subcommand)]
     command: ServiceCommand,
 }

@@ -47,7 +47,7 @@ The token needs --read _services/. For the states, see keva help monitoring-deta
 Exit codes:
   0  the cluster has answered; with --strict: all services are ok
   1  it has not; with --strict: a service is not ok, or there are none")]
-pub(crate) struct Services {
+pub struct Services {
     /// Show only these services; one that has never reported is unknown [default: all that have reported]
     #[arg(value_name = "NAME", value_parser = service_name)]
     names: Vec<String>,

@@ -50,7 +50,7 @@ and HOST keeps a service until another host can take it.
 
 HOST stays drained until keva undrain, even after a reboot. It still takes a service that no other host can run, and \
 it still starts jobs. The token needs --write _services/. See keva help moving.")]
-pub(crate) struct Drain {
+pub struct Drain {
     #[command(flatten)]
     target: HostArguments,
 }
@@ -60,7 +60,7 @@ pub(crate) struct Drain {
 #[command(after_help = "\
 Succeeds when HOST is ready or active in each service of keva lock. Only services that prefer HOST move back. The \
 token needs --write _services/. See keva help moving.")]
-pub(crate) struct Undrain {
+pub struct Undrain {
     #[command(flatten)]
     target: HostArguments,
 }

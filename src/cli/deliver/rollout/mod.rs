@@ -41,7 +41,7 @@ sees only those that run: give their number with --hosts.
   keva push conf.d nginx/ --delete && keva rollout nginx/
 
 Exit codes: 0 if all hosts have the keys, 1 if the rollout has failed, and 124 after --wait.")]
-pub(crate) struct AwaitRollout {
+pub struct AwaitRollout {
     /// The prefix that the hosts follow
     #[arg(value_parser = Prefix::parse)]
     prefix: Prefix,
