@@ -2,7 +2,6 @@
 //!
 //! This folder may import any module. Other modules only re-export its items.
 
-mod config;
 pub(crate) mod help;
 mod kv;
 pub(crate) mod limits;

@@ -280,6 +280,7 @@ impl Source<'_> {
             keva_port,
             user_port,
             wait_time_ms: self.number(wait_time, &node.wait_time, ELECTION_TIMEOUT_MS_DEFAULT)?,
+            may_suspect: node.wait_time.is_none(),
             votes: node.votes.unwrap_or(true),
             leads: node.leads.unwrap_or(true),
         })

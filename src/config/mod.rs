@@ -26,8 +26,6 @@ use self::check::check_host_name;
 pub use self::check::check_identity;
 pub(crate) use self::clients::put_names_first;
 pub use self::clients::{Trust, member_address, nodes_for_clients};
-#[doc(hidden)]
-pub use self::config_file::ConfigFile;
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub use self::path::ShellSyntax;
 pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
@@ -121,9 +119,12 @@ impl Settings {
     /// Builds the settings from the command line, the environment and the configuration file. `owner` is the
     /// identity stored in the working directory. It takes precedence over the host name, which may have
     /// changed.
-    pub(crate) fn from_file(
+    ///
+    /// # Errors
+    /// The file has no node with this identity, or the settings are invalid or unsafe.
+    pub fn from_file(
         arguments: &NodeArguments,
-        file: &ConfigFile,
+        file: &Config,
         owner: Option<String>,
     ) -> Result<Settings, String> {
         let identity = arguments.node_identity.clone().or_else(|| owner.clone());
@@ -131,7 +132,7 @@ impl Settings {
         let (mut config, node) = if !arguments.join.is_empty() {
             to_join(arguments, file, identity)?
         } else if let Some(path) = &arguments.config_file {
-            let config = file.config.clone().with_secret(arguments.secret_file.as_deref())?;
+            let config = file.clone().with_secret(arguments.secret_file.as_deref())?;
             let node = config.founder(identity.as_deref());
             let node = node.map_err(|problem| format!("{}: {problem}", path.display()))?;
             (config, node)
@@ -187,10 +188,10 @@ fn single_node(arguments: &NodeArguments, owner: Option<&str>) -> Result<(Config
 /// The configuration of a node that is started with `--join`. An optional file supplies the other settings.
 fn to_join(
     arguments: &NodeArguments,
-    file: &ConfigFile,
+    file: &Config,
     identity: Option<String>,
 ) -> Result<(Config, NodeConfig), String> {
-    let mut config = file.config.clone().with_secret(arguments.secret_file.as_deref())?;
+    let mut config = file.clone().with_secret(arguments.secret_file.as_deref())?;
     let identity = identity.unwrap_or_else(host_name);
     check_identity(&identity).map_err(|problem| format!("{problem} (--node-identity)"))?;
     let node = match config.nodes.iter().find(|node| node.identity == identity) {
@@ -227,7 +228,7 @@ impl Config {
     /// # Errors
     /// A file is unreadable or invalid.
     pub fn from_files(config_file: Option<&Path>, secret_file: Option<&Path>) -> Result<Config, String> {
-        ConfigFile::read(config_file)?.config.with_secret(secret_file)
+        Config::read(config_file)?.with_secret(secret_file)
     }
 
     fn with_secret(mut self, secret_file: Option<&Path>) -> Result<Config, String> {

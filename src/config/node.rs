@@ -27,6 +27,8 @@ pub struct NodeConfig {
     /// The base of its election timeout, in milliseconds, between `ELECTION_TIMEOUT_MS_MIN` and
     /// `ELECTION_TIMEOUT_MS_MAX`.
     pub wait_time_ms: u64,
+    /// Whether it takes part in early elections. Any `wait_time` in its table turns those off, even the default value.
+    pub may_suspect: bool,
     /// Whether it is a voter. Otherwise it is a read-only node, which replicates the data but is not part of
     /// any quorum.
     pub votes: bool,
@@ -48,6 +50,7 @@ impl NodeConfig {
             keva_port: KEVA_PORT_DEFAULT,
             user_port: USER_PORT_DEFAULT,
             wait_time_ms: ELECTION_TIMEOUT_MS_DEFAULT,
+            may_suspect: true,
             votes: true,
             leads: true,
         }

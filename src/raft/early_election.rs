@@ -23,12 +23,6 @@ use crate::raft::types::{EntryId, NodeId, Patience, Term};
 use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
-    /// Lets this node take part in early elections, which replace a silent leader before the election timeout.
-    #[doc(hidden)]
-    pub fn enable_suspicion(&mut self) {
-        self.detector = Some(FailureDetector::new(self.config.election_timeout_ms));
-    }
-
     /// Tells the next [`handle_deadline`](Raft::handle_deadline) whether a request waits for the leader.
     #[doc(hidden)]
     pub fn set_demand(&mut self, has_demand: bool) {

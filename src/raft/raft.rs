@@ -47,6 +47,8 @@ pub struct Config {
     pub founders: Option<Configuration>,
     /// Whether the first leader needs the votes of all founders, not only of a majority.
     pub is_founding_unanimous: bool,
+    /// Whether this node takes part in early elections, which replace a silent leader before the election timeout.
+    pub may_suspect: bool,
 }
 
 /// Why a proposal failed. In every case, nothing was appended.
@@ -161,10 +163,12 @@ impl<S: Storage> Raft<S> {
             )));
         }
 
+        let detector =
+            if config.may_suspect { Some(FailureDetector::new(config.election_timeout_ms)) } else { None };
         let mut raft = Raft {
             in_flight_bytes_max: usize::MAX,
             timer: ElectionTimer::new(config.election_timeout_ms, config.seed, now),
-            detector: None,
+            detector,
             has_demand: false,
             entry_buffer: Vec::new(),
             config,

@@ -210,12 +210,6 @@ impl<S: NodeStorage> Replica<S> {
         Ok(replica)
     }
 
-    /// Lets this node take part in early elections: see [`Raft::enable_suspicion`].
-    #[doc(hidden)]
-    pub fn enable_suspicion(&mut self) {
-        self.raft.enable_suspicion();
-    }
-
     /// Handles a message from a peer. The link's handshake has verified the sender.
     ///
     /// # Errors

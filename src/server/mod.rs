@@ -34,7 +34,6 @@ pub use self::system::listeners::Listeners;
 pub use self::system::signals;
 #[cfg(feature = "tls")]
 pub use self::system::tls_acceptor;
-pub use crate::compat::server::run;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::os;
@@ -54,17 +53,16 @@ pub const ACCEPTS_PER_TURN_MAX: usize = 64;
 pub const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs the poll loop until a signal stops the node. Returns the storage, fully synced, for the caller to close. `clock`
-/// must have just been started. With `may_suspect`, the node takes part in early elections.
+/// must have just been started.
 ///
 /// # Errors
 /// If the storage or an essential system call fails, or a second signal forces the stop. The process must
 /// then exit without using the storage again.
-pub(crate) fn run_with<S: NodeStorage>(
+pub(crate) fn run<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,
     clock: Clock,
-    may_suspect: bool,
 ) -> Result<S, RunError> {
     let poll = Poll::new().map_err(cannot("watch sockets"))?;
     let registry = poll.registry().try_clone().map_err(cannot("watch sockets"))?;
@@ -84,9 +82,6 @@ pub(crate) fn run_with<S: NodeStorage>(
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };
     let mut node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
-    if may_suspect {
-        node.replica.enable_suspicion();
-    }
     listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
     // This does not wait for a leader: the first of three hosts must be able to start without the others.
     if let Err(error) = notify_ready() {

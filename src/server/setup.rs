@@ -132,6 +132,7 @@ impl<S> NodeSetup<'_, S> {
                 commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
                 is_founding_unanimous: !self.config.is_one_host(),
+                may_suspect: self.node.may_suspect,
             },
             bootstrap: self.bootstrap_config(),
             digest: self.digest(),

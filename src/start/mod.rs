@@ -40,7 +40,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
     loop {
         let signals = Signals::take_over().map_err(no_signals)?;
         let (setup, listeners) = open(&start.settings)?;
-        let stopped = server::run_with(setup, listeners, signals, Clock::start(), start.may_suspect);
+        let stopped = server::run(setup, listeners, signals, Clock::start());
         match stopped.and_then(|storage| storage.close().map_err(RunError::Storage)) {
             Ok(()) => return Ok(()),
             // The node must open its files again, and begin from scratch.
@@ -56,7 +56,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
 
 fn log_settings(start: &StartSettings) {
     log::info!(target: LOG_TARGET, "keva {}: {}", env!("KEVA_VERSION"), start.summary());
-    if !start.may_suspect {
+    if !start.settings.node.may_suspect {
         log::info!(
             target: LOG_TARGET,
             "wait_time is set, so this node always waits that long for a silent leader; delete it \

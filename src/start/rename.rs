@@ -5,14 +5,14 @@
 //!
 //! A new node with `--join` can take any name: its host name may have turned out to be that of another host.
 
-use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
+use crate::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::raft::members::ADDRESS_UNKNOWN;
 use crate::replica::recover::look;
 use crate::storage::{is_unused, open_single_node, owner};
 use crate::util::loopback::is_loopback;
 
 /// The settings under a new name, if this start renames the node.
-pub(super) fn settings_with_new_name(arguments: &NodeArguments, file: &ConfigFile) -> Option<Settings> {
+pub(super) fn settings_with_new_name(arguments: &NodeArguments, file: &Config) -> Option<Settings> {
     let directory = &arguments.working_directory;
     let stored_name = owner(directory)?;
     let is_given_other_name = arguments.node_identity.as_ref().is_some_and(|name| *name != stored_name);

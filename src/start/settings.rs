@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use crate::cli::Failure;
-use crate::config::{ConfigFile, IDENTITY_DEFAULT, NodeArguments, Settings};
+use crate::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
 use crate::logging;
 #[cfg(feature = "tls")]
 use crate::secrets::tls::server_from_files;
@@ -16,14 +16,12 @@ pub(super) struct StartSettings {
     pub(super) settings: Settings,
     /// Whether this start renames the node.
     pub(super) is_renamed: bool,
-    /// Whether the node takes part in early elections. `wait_time` turns those off.
-    pub(super) may_suspect: bool,
 }
 
 impl StartSettings {
     /// Reads keva.toml, and all files that the settings name. It changes no file.
     pub(super) fn read(arguments: &NodeArguments) -> Result<StartSettings, Failure> {
-        let file = ConfigFile::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
+        let file = Config::read(arguments.config_file.as_deref()).map_err(Failure::usage)?;
         let renamed = settings_with_new_name(arguments, &file);
         let is_renamed = renamed.is_some();
         let settings = match renamed {
@@ -36,8 +34,7 @@ impl StartSettings {
         #[cfg(feature = "tls")]
         let settings = with_checked_certificate(settings)?;
 
-        let may_suspect = !file.sets_wait_time(&settings.node.identity);
-        Ok(StartSettings { settings, is_renamed, may_suspect })
+        Ok(StartSettings { settings, is_renamed })
     }
 
     /// One line with the node's name, its address and its working directory.

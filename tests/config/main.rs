@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
 use keva::cli::Invocation;
-use keva::config::{Config, ConfigFile, LimitSettings, NodeArguments, Settings, StorageSettings};
+use keva::config::{Config, LimitSettings, NodeArguments, NodeConfig, Settings, StorageSettings};
 use keva::limits;
 use keva::secrets::Keyring;
 
@@ -212,10 +212,10 @@ fn a_wait_time_counts_as_set_even_if_it_is_the_default() {
     let scratch = tempfile::tempdir().expect("there is space");
     let path = scratch.path().join("keva.toml");
     std::fs::write(&path, GOOD.replacen("wait_time", "#wait_time", 1)).expect("there is space");
-    let file = ConfigFile::read(Some(&path)).expect("it was written");
-    assert!(!file.sets_wait_time("host1"));
-    assert!(file.sets_wait_time("host2"));
-    assert!(!file.sets_wait_time("joining"));
+    let config = Config::read(Some(&path)).expect("it was written");
+    assert!(config.nodes[0].may_suspect);
+    assert!(!config.nodes[1].may_suspect);
+    assert!(NodeConfig::anywhere("joining").may_suspect);
 }
 
 #[test]
@@ -445,6 +445,12 @@ fn node_arguments(words: &[&str]) -> NodeArguments {
     }
 }
 
+/// The settings with which a node starts. `owner` is the name in its working directory.
+fn settings_of(arguments: &NodeArguments, owner: Option<String>) -> Result<Settings, String> {
+    let file = Config::read(arguments.config_file.as_deref())?;
+    Settings::from_file(arguments, &file, owner)
+}
+
 #[test]
 fn a_single_node_uses_the_secret_that_it_is_given() {
     let scratch = tempfile::tempdir().expect("there is space");
@@ -452,7 +458,7 @@ fn a_single_node_uses_the_secret_that_it_is_given() {
     Keyring::write_new(&secret, false).expect("there is space");
     let alone = node_arguments(&["keva"]);
     let arguments = NodeArguments { secret_file: Some(secret), ..alone };
-    assert!(Settings::from_arguments(&arguments, None).expect("it is valid").config.checks_tokens());
+    assert!(settings_of(&arguments, None).expect("it is valid").config.checks_tokens());
 }
 
 /// The settings of host1: from a file, if there is one, with keva.secret beside it, and with these hosts to join.
@@ -470,16 +476,14 @@ fn started(file: &[&str], join: &[&str]) -> Result<Settings, String> {
         working_directory: "w".into(),
         log_level: "info".into(),
     };
-    Settings::from_arguments(&arguments, None)
+    settings_of(&arguments, None)
 }
 
 /// A node that tried to join, and found no cluster yet, keeps its name when it starts alone.
 #[test]
 fn a_single_node_takes_the_name_in_its_directory() {
     let alone = node_arguments(&["keva"]);
-    let name = |owner: Option<&str>| {
-        Settings::from_arguments(&alone, owner.map(Into::into)).map(|it| it.node.identity)
-    };
+    let name = |owner: Option<&str>| settings_of(&alone, owner.map(Into::into)).map(|it| it.node.identity);
     assert_eq!([name(None), name(Some("pi1"))], [Ok("host1".into()), Ok("pi1".into())]);
 }
 
@@ -525,7 +529,7 @@ fn a_node_that_joins() {
     let open = started(&["cluster = 'x'"], &hosts).expect_err("no secret");
     assert!(open.contains("add --secret-file keva.secret"), "{open}");
     let bare = node_arguments(&["keva", "--join", "host1"]);
-    let open = Settings::from_arguments(&bare, None).expect_err("no secret");
+    let open = settings_of(&bare, None).expect_err("no secret");
     assert!(open.starts_with("--join needs the cluster's secret"), "{open}");
     for bad in ["", "host1:x", "host1:0", "a b", "[::1"] {
         let problem = started(&[], &["host2", bad]).expect_err(bad);

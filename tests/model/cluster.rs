@@ -302,12 +302,9 @@ impl Model for Cluster {
         let start = |(id, disk): (u64, &Disk)| {
             let founders = self.founders.get(NodeId(id)).map(|_| self.founders.clone());
             let is_unanimous = !self.hosts.is_empty();
-            let mut node =
-                Node::start(NodeId(id), founders, is_unanimous, disk.clone(), keva::util::time::Millis(1));
-            if self.has_early_elections() {
-                node.raft.enable_suspicion();
-            }
-            Arc::new(node)
+            let may_suspect = self.has_early_elections();
+            let clock = keva::util::time::Millis(1);
+            Arc::new(Node::start(NodeId(id), founders, is_unanimous, may_suspect, disk.clone(), clock))
         };
         let nodes: Vec<Arc<Node>> = (1..).zip(&self.disks).map(start).collect();
         let mut observer = Observer::default();

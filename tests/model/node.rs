@@ -53,6 +53,7 @@ impl Node {
         id: NodeId,
         founders: Option<Configuration>,
         is_founding_unanimous: bool,
+        may_suspect: bool,
         disk: Disk,
         clock: Millis,
     ) -> Node {
@@ -63,6 +64,7 @@ impl Node {
             seed: id.0,
             founders: founders.clone(),
             is_founding_unanimous,
+            may_suspect,
         };
         let raft = Raft::new(config, disk, clock).expect("the disk is sound");
         Node { raft, clock, founders, is_founding_unanimous, hash: OnceLock::new() }
@@ -153,13 +155,20 @@ impl Node {
     /// Power off and on.
     pub(crate) fn restart(&mut self) {
         let disk = self.raft.storage().clone().crash();
-        *self =
-            Node::start(self.raft.id(), self.founders.clone(), self.is_founding_unanimous, disk, self.clock);
+        *self = Node::start(
+            self.raft.id(),
+            self.founders.clone(),
+            self.is_founding_unanimous,
+            false,
+            disk,
+            self.clock,
+        );
     }
 
     /// The disk is lost. Nothing of the node remains, so that states do not differ by what it held.
     pub(crate) fn erase(&mut self) {
-        *self = Node::start(self.raft.id(), None, self.is_founding_unanimous, Disk::default(), self.clock);
+        *self =
+            Node::start(self.raft.id(), None, self.is_founding_unanimous, false, Disk::default(), self.clock);
     }
 
     /// These founders last until the next restart.
@@ -192,7 +201,7 @@ impl Node {
             return;
         }
         let durable = self.raft.storage().clone().crash();
-        let new = Node::start(self.raft.id(), None, self.is_founding_unanimous, durable, self.clock);
+        let new = Node::start(self.raft.id(), None, self.is_founding_unanimous, false, durable, self.clock);
         let members = |raft: &Raft<Disk>| (raft.configuration_index(), raft.configuration().clone());
         assert_eq!(members(&self.raft), members(&new.raft), "the storage has other members");
         *self = new;

@@ -42,6 +42,7 @@ pub(crate) fn start(node: Node, count: usize, storage: MemoryStorage, now: Milli
         commit_delay_ms: 0,
         founders: Some(voters(count as u64, WAIT_TIME_MS)),
         is_founding_unanimous: false,
+        may_suspect: false,
     };
     Raft::new(config, storage, now).expect("the disk is sound")
 }

@@ -62,6 +62,7 @@ fn timeouts_differ() {
                 commit_delay_ms: 0,
                 founders: Some(voters(6, timeout)),
                 is_founding_unanimous: false,
+                may_suspect: false,
             };
             Raft::new(config, MemoryStorage::default(), Millis(0)).expect("an empty disk is sound")
         })

@@ -212,10 +212,7 @@ fn a_replaced_root_cannot_write_through_a_node_that_was_away() {
 #[test]
 fn a_replaced_root_cannot_write_through_a_follower_of_a_replaced_leader() {
     let setup = Setup { fourth_may_vote: Some(false), election_timeout_ms: 3_000, ..Setup::default() };
-    let mut world = World::new(setup);
-    for node in &mut world.nodes {
-        node.replica.enable_suspicion();
-    }
+    let mut world = World::new(Setup { may_suspect: true, ..setup });
     let learner = 3;
     assert_eq!(world.connect_as_root(learner, "PUT /v1/storage/key/b", "").statuses(), [200]);
 

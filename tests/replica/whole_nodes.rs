@@ -30,6 +30,8 @@ pub(crate) struct Setup {
     /// The format level at which the cluster begins.
     pub(crate) level: u16,
     pub(crate) election_timeout_ms: u64,
+    /// The nodes take part in early elections.
+    pub(crate) may_suspect: bool,
     pub(crate) keys_per_turn: usize,
 }
 
@@ -40,6 +42,7 @@ impl Default for Setup {
             fourth_may_vote: None,
             level: LEVEL,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
+            may_suspect: false,
             keys_per_turn: 1,
         }
     }
@@ -65,6 +68,7 @@ pub(crate) struct World {
     /// `None`: the nodes check no tokens.
     secret: Option<Secret>,
     founders: Configuration,
+    may_suspect: bool,
     keys_per_turn: usize,
 }
 
@@ -102,6 +106,7 @@ impl World {
             delay: |_| false,
             minority: Vec::new(),
             barriers: 0,
+            may_suspect: setup.may_suspect,
             keys_per_turn: setup.keys_per_turn,
             troubled: 0,
             troubled_turn_ms: TURN_MS,
@@ -122,6 +127,7 @@ impl World {
     fn config_of(&self, id: NodeId) -> ReplicaConfig {
         let mut config = config_among(id, self.founders.clone());
         config.keys_per_turn = self.keys_per_turn;
+        config.raft.may_suspect = self.may_suspect;
         config.raft.seed = id.0 + self.now.0;
         config
     }

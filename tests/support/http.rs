@@ -101,6 +101,7 @@ fn start_node(
             seed: 1,
             founders: Some(founders),
             is_founding_unanimous: false,
+            may_suspect: false,
         },
         digest: 0,
         snapshot_log_bytes,

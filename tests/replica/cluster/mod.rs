@@ -234,14 +234,11 @@ impl Cluster {
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config_among(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
+        config.raft.may_suspect = self.suspecting.contains(&id);
         config.bootstrap.own.leads = !self.tiebreakers.contains(&id);
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
-        let mut replica = Replica::new(config, storage, Millis(0)).expect("a good disk");
-        if self.suspecting.contains(&id) {
-            replica.enable_suspicion();
-        }
-        node.replica = Some(replica);
+        node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));
 
         for other in self.others(id) {
             self.connect(id, other);
@@ -471,6 +468,7 @@ pub(crate) fn config_among(id: NodeId, founders: Configuration) -> ReplicaConfig
             seed: 1,
             founders: Some(founders),
             is_founding_unanimous: false,
+            may_suspect: false,
         },
         digest: 0,
         snapshot_log_bytes: u64::MAX,

@@ -68,10 +68,10 @@ fn one_stall_leaves_the_next_failover_quick() {
 
 #[test]
 fn a_follower_shows_its_patience() {
-    let mut world =
-        World::new(Setup { is_open: true, election_timeout_ms: WAIT_TIME_MS, ..Setup::default() });
+    let setup =
+        Setup { is_open: true, election_timeout_ms: WAIT_TIME_MS, may_suspect: true, ..Setup::default() };
+    let mut world = World::new(setup);
     let follower = world.troubled;
-    world.nodes[follower].replica.enable_suspicion();
     world.run(1_000);
 
     for (seconds, has_note) in [("0.425", false), ("0.8", true), ("1.925", true), ("3", true)] {

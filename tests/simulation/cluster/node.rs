@@ -291,9 +291,6 @@ impl Node {
         if let Some((records_max, memory_bytes_max)) = plan.outcome_limits() {
             node.replica.limit_outcomes(records_max, memory_bytes_max);
         }
-        if plan.may_suspect(self.index) {
-            node.replica.enable_suspicion();
-        }
         self.process = Some(Process {
             node,
             process_id,
@@ -423,6 +420,7 @@ fn table(plan: &Plan, node: usize, address: IpAddr) -> NodeConfig {
         keva_port: KEVA_PORT,
         user_port: 2,
         wait_time_ms: plan.election_ms,
+        may_suspect: plan.may_suspect(node),
         votes: plan.read_only != Some(node),
         leads: !plan.tiebreakers.contains(&node),
     }

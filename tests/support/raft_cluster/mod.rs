@@ -68,6 +68,7 @@ pub fn config(id: u64, count: u64) -> Config {
         // Nodes after `count` are new, and have to join.
         founders: (id <= count).then(|| voters(count, ELECTION_TIMEOUT_MS)),
         is_founding_unanimous: false,
+        may_suspect: false,
     }
 }
 
