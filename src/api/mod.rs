@@ -77,7 +77,7 @@ pub use request::hosts::HostNames;
 pub use request::{HttpRequest, query, target};
 pub use responder::{Answer, NodeState, Responder, render};
 pub use status::cluster::{no_such_node, render_remove, render_transfer};
-pub use status::health::{health_text, render_ready};
+pub use status::health::render_ready;
 pub use status::problems::given_up;
 pub use status::routes::{StatusPage, describe};
 pub use status::view::{Member, NodeView};

@@ -6,4 +6,3 @@ pub(crate) mod help;
 mod kv;
 pub(crate) mod limits;
 pub(crate) mod pack;
-pub(crate) mod server;

@@ -184,7 +184,7 @@ impl<S: NodeStorage> Node<S> {
         }
         if denial.problem.status == Status::UNAUTHORIZED {
             let address = self.clients.waiting.get(&ticket).map(|pending| &*pending.address);
-            self.context.warn_of_token_from(self.now, address, &denial.problem.detail);
+            self.context.warn_of_token(self.now, address, &denial.problem.detail);
         }
         self.refuse(ticket, denial.problem.clone());
     }

@@ -6,10 +6,10 @@ use keva::api::Answer;
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
 use keva::limits::{LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS, UNSENT_BYTES_MAX};
-use keva::server::client::{Call, ClientConnection};
+use keva::server::client::Call;
 use keva::util::time::Millis;
 
-use support::http::{VALUE_BYTES_MAX, context, get, put, request};
+use support::http::{Client, VALUE_BYTES_MAX, get, put, request};
 use support::http_connection::BareConnection;
 
 const K: &str = "/v1/storage/key/k";
@@ -476,34 +476,33 @@ fn shutdown() {
     assert!(client.calls.is_empty() && client.is_closing());
 }
 
-/// The 503 is sent after the request, because the client would take an earlier one for a broken connection. Health checks
-/// and metrics still work.
+/// A connection beyond the limit gets one response, and cannot wait or stream. The 503 is sent after the request, because
+/// the client would take an earlier one for a broken connection.
 #[test]
 fn too_many_connections() {
     let probe = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n");
     for (request, status) in [
-        (get("k"), 503),
-        (put("k", "v"), 503),
+        (get("k"), 404),
+        (put("k", "v"), 200),
         (probe("/v1/storage/key/k?watch"), 503),
-        (probe("/v1/storage/keys"), 503),
+        (probe("/v1/storage/keys?limit=all"), 503),
         (probe("/nowhere"), 404),
         (probe("/livez"), 200),
         (probe("/readyz"), 200),
         (probe("/metrics"), 200),
         (probe("/v1/cluster"), 200),
     ] {
-        let mut client = BareConnection::new();
-        client.connection = ClientConnection::surplus(client.now, context());
-        assert!(client.connection.output().is_empty(), "there is no request yet");
+        let mut client = Client::new();
+        client.exceed_connection_limit();
         let (first, rest) = request.split_at(10);
         client.feed(first);
-        assert!(client.sent.is_empty() && client.connection.wants_input());
+        assert!(client.sent.is_empty() && !client.is_closing(), "there is no request yet");
         client.feed(rest.to_owned() + &get("k"));
         let answers = client.responses();
         assert_eq!((answers.len(), answers[0].status), (1, status), "{request}");
         assert_eq!(answers[0].header("connection"), Some("close"));
         assert_eq!(answers[0].header("retry-after").is_some(), status == 503);
-        assert!(client.connection.wants_shutdown_write());
+        assert!(client.is_closing());
     }
 }
 

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use keva::server::client::ClientConnection;
 use serde_json::Value;
 
 use crate::rights;
 use support::http::{self, Client, FreshClients, request};
-use support::http_connection::BareConnection;
 
 /// The document.
 struct Document(Value);
@@ -243,9 +241,10 @@ fn every_response_forbids_caching() {
         client.pass(60_000);
         check(&client.sent, bytes);
     }
-    let mut client = BareConnection::new();
-    client.connection = ClientConnection::surplus(client.now, http::context());
-    client.feed(http::get("k"));
+    let mut client = Client::new();
+    client.exceed_connection_limit();
+    client.feed(http::get("k?watch"));
+    assert_eq!(client.statuses(), [503]);
     check(&client.sent, "one connection too many");
 }
 

@@ -1,7 +1,7 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
 use keva::api::{
-    Action, Member, NodeView, StatusPage, describe, health_text, no_such_node, render_ready, render_remove,
+    Action, Member, NodeView, StatusPage, describe, no_such_node, render_ready, render_remove,
     render_transfer,
 };
 use keva::http::response::Response;
@@ -217,6 +217,14 @@ fn cluster_status() {
 }
 
 /// What an operator sees of the vote, the disk and the snapshot.
+/// The lines that `/readyz?verbose` has about a node that is ready, after the first line.
+fn health_text(status: &ReplicaStatus) -> String {
+    let nodes = [node(1, "a")];
+    let response = render_ready(true, &reply(0, Outcome::Reached), &view_of(status, &nodes, LINK));
+    let (_, health) = text(&response).split_once('\n').expect("it has several lines");
+    health.to_owned()
+}
+
 #[test]
 fn health_is_reported() {
     let healthy = ReplicaStatus {

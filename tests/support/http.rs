@@ -204,6 +204,16 @@ impl Client {
         pipe
     }
 
+    /// Takes all regular connections with watches, and continues on a connection beyond the limit.
+    pub fn exceed_connection_limit(&mut self) {
+        self.feed(request("GET", "/v1/storage/key/k?watch", "", ""));
+        while self.node.clients.count() < memory_node::CONNECTIONS_MAX {
+            self.open(&request("GET", "/v1/storage/key/k?watch", "", ""));
+        }
+        self.sent.clear();
+        self.reconnect();
+    }
+
     /// Closes the writing half of a connection from [`Client::open`].
     pub fn hang_up(&mut self, pipe: &Pipe) {
         pipe.state().is_input_ended = true;

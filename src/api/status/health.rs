@@ -10,22 +10,12 @@ use crate::http::status::Status;
 use crate::replica::bootstrap::describe;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
-/// The health of a node, as lines for people. Each line ends with a newline.
-#[must_use]
-pub fn health_text(status: &ReplicaStatus) -> String {
-    health_lines(status, disk_text(status)).join("\n") + "\n"
-}
-
-fn health_lines_of(view: &NodeView<'_>) -> Vec<String> {
+/// The health of a node, as lines for people.
+fn health_lines(view: &NodeView<'_>) -> Vec<String> {
     let status = &view.status;
     let has_lost_files = view.without_files().any(|member| member.number == status.id);
-    health_lines(
-        status,
-        if has_lost_files { "files were deleted; see keva status" } else { disk_text(status) },
-    )
-}
+    let disk = if has_lost_files { "files were deleted; see keva status" } else { disk_text(status) };
 
-fn health_lines(status: &ReplicaStatus, disk: &str) -> Vec<String> {
     let mut lines = Vec::new();
     lines.push(format!("votes: {}", vote_text(status.member_status)));
     lines.push(format!("disk: {disk}"));
@@ -89,7 +79,7 @@ pub fn render_ready(verbose: bool, reply: &Reply, view: &NodeView<'_>) -> Respon
     }
 
     let text = if verbose && let Some(leader) = view.leader() {
-        format!("ok\nleader: {leader}\nlinearizable read: works\n{}\n", health_lines_of(view).join("\n"))
+        format!("ok\nleader: {leader}\nlinearizable read: works\n{}\n", health_lines(view).join("\n"))
     } else {
         String::from("ok\n")
     };
@@ -149,7 +139,7 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         NotApplied::GivenUp => "the cluster continued without this node (keva recover)",
         NotApplied::NotReady => "this node is new, or lost its data",
     };
-    let health = health_lines_of(view).join("; ");
+    let health = health_lines(view).join("; ");
 
     let detail = format!("not ready: {leader}; {why}; {health}");
     Problem::new(Status::SERVICE_UNAVAILABLE, "not-ready", detail)

@@ -9,13 +9,14 @@ use std::rc::Rc;
 
 use crate::api::action::Action;
 use crate::http::problem::Problem;
+use crate::http::status::Status;
 use crate::limits::CLIENTS_REFUSED_MAX;
 use crate::net::slab::Key;
 use crate::net::socket::Socket;
 use crate::net::source::Source;
 use crate::replica::io::Ticket;
 use crate::server::client::clients::{CLIENT_IDLE_MS_MIN, Clients};
-use crate::server::client::connection::{ClientConnection, too_many_connections};
+use crate::server::client::connection::ClientConnection;
 use crate::server::client::socket::ClientSocket;
 use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
@@ -205,4 +206,12 @@ fn place_to_give_up<T: Ord>(newcomer: ClientId, places: impl Iterator<Item = (Cl
         return None;
     }
     most.into_iter().max()
+}
+
+fn too_many_connections() -> Problem {
+    Problem::new(
+        Status::SERVICE_UNAVAILABLE,
+        "too-many-connections",
+        "this node has too many connections; try again in a moment, or use another node",
+    )
 }

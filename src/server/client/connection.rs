@@ -62,9 +62,6 @@ pub struct ClientConnection {
     /// The connection was accepted beyond the connection limit, and gets only one response. Even a refusal is sent only
     /// after the request has arrived, because many clients treat an earlier response as a broken connection.
     pub(crate) is_surplus: bool,
-    /// The connection serves only health checks. Only the constructor [`ClientConnection::surplus`] sets this. A
-    /// running node leaves it unset, and decides for each request whether to serve it.
-    pub(crate) serves_only_probes: bool,
     /// Backpressure while memory is short: a request is read only after the previous response has been sent.
     pub(super) is_frugal: bool,
     stage: ConnectionStage,
@@ -102,7 +99,6 @@ impl ClientConnection {
             end_announced: false,
             is_surplus: false,
             is_frugal: false,
-            serves_only_probes: false,
             stage: ConnectionStage::Open,
         }
     }
@@ -190,10 +186,6 @@ impl ClientConnection {
         let id = self.outbox.open(since, form, options);
         if let Action::Answer(answer) = action {
             self.outbox.answer(id, answer, &self.context.responses);
-            return None;
-        }
-        if self.serves_only_probes && !options.is_probe {
-            self.outbox.answer(id, Err(too_many_connections()), &self.context.responses);
             return None;
         }
         Some(Call { id, action, grant })
@@ -513,12 +505,4 @@ impl ClientConnection {
             self.stage = ConnectionStage::Finished;
         }
     }
-}
-
-pub(super) fn too_many_connections() -> Problem {
-    Problem::new(
-        Status::SERVICE_UNAVAILABLE,
-        "too-many-connections",
-        "this node has too many connections; try again in a moment, or use another node",
-    )
 }

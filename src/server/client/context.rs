@@ -37,12 +37,7 @@ pub struct ClientContext {
 
 impl ClientContext {
     /// Logs a refused token, because an attacker may be guessing. The warning is throttled.
-    pub fn warn_of_token(&self, now: Millis, reason: &str) {
-        self.warn_of_token_from(now, None, reason);
-    }
-
-    /// Like [`ClientContext::warn_of_token`], with the client's IP address.
-    pub(crate) fn warn_of_token_from(&self, now: Millis, address: Option<&str>, reason: &str) {
+    pub(crate) fn warn_of_token(&self, now: Millis, address: Option<&str>, reason: &str) {
         if self.token_warnings.borrow_mut().permits(now) {
             log::warn!("refused a client's token from {}: {reason}", address.unwrap_or("an unknown address"));
         }

@@ -429,7 +429,7 @@ fn refuse_token(
     let refusal = context.access.refusal(token_of(head), problem);
     // The node logs a denial only when it has proved true.
     if let Action::Answer(Err(problem)) = &refusal {
-        context.warn_of_token_from(now, address, &problem.detail);
+        context.warn_of_token(now, address, &problem.detail);
     }
     refusal
 }
