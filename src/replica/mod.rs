@@ -49,7 +49,7 @@ mod shortage;
 mod shutdown;
 pub(crate) mod snapshots;
 mod status;
-pub(crate) mod submission;
+pub mod submission;
 mod token_log;
 mod unapplied_work;
 mod write_cache;

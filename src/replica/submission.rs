@@ -7,9 +7,9 @@ use crate::replica::replica::Replica;
 use crate::util::fair_queue::ClientId;
 use crate::util::time::Millis;
 
-/// What the replica must know of the sender of a request.
+/// What the replica must know of the sender of a request. The default is the node itself.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Caller {
+pub struct Caller {
     pub(crate) client: ClientId,
     /// Whether the caller needs only the reply and the access tokens, and reads no keys from the state afterwards.
     /// Such a read may be answered at a revision that is not applied yet: see `look_ahead.rs`.
@@ -26,12 +26,7 @@ impl<S: NodeStorage> Replica<S> {
     /// # Panics
     /// When a write breaks a rule of [`Command::check`], or the ticket is
     /// waiting already.
-    pub fn submit(&mut self, now: Millis, ticket: Ticket, request: Request, deadline: Millis) {
-        self.submit_for(Caller::default(), now, ticket, request, deadline);
-    }
-
-    /// Like [`Replica::submit`], for a known caller.
-    pub(crate) fn submit_for(
+    pub fn submit(
         &mut self,
         caller: Caller,
         now: Millis,

@@ -35,11 +35,6 @@ impl DefaultScheme {
     pub(crate) fn new(has_tls: bool) -> DefaultScheme {
         if has_tls { DefaultScheme::Https } else { DefaultScheme::Http }
     }
-
-    /// The scheme that the pins alone imply. Nodes with the operator's certificate have TLS without any pins.
-    fn of_pins(pins: &[Pin]) -> DefaultScheme {
-        DefaultScheme::new(!pins.is_empty())
-    }
 }
 
 /// The content of a credentials file.
@@ -58,24 +53,13 @@ impl AccessFile {
     ///
     /// # Errors
     /// A message for the user.
-    pub fn write(&self, path: &Path, replace: bool) -> Result<(), String> {
-        self.write_with(path, replace, DefaultScheme::of_pins(&self.pins))
-    }
-
-    /// Like [`AccessFile::write`], for a caller that knows whether the nodes have TLS.
-    pub(crate) fn write_with(&self, path: &Path, replace: bool, scheme: DefaultScheme) -> Result<(), String> {
-        let content = self.content_with(path, scheme);
+    pub(crate) fn write(&self, path: &Path, replace: bool, scheme: DefaultScheme) -> Result<(), String> {
+        let content = self.content_for(path, scheme);
         write_private(path, &content, replace, "name another file, or remove it first")
     }
 
     /// The content for the file at `path`. If that is an access file already, the user's lines stay.
-    #[must_use]
-    pub fn content_for(&self, path: &Path) -> Vec<u8> {
-        self.content_with(path, DefaultScheme::of_pins(&self.pins))
-    }
-
-    /// Like [`AccessFile::content_for`], for a caller that knows whether the nodes have TLS.
-    pub(crate) fn content_with(&self, path: &Path, scheme: DefaultScheme) -> Vec<u8> {
+    pub(crate) fn content_for(&self, path: &Path, scheme: DefaultScheme) -> Vec<u8> {
         let bytes = read_text(path).unwrap_or_default();
         match AccessFile::parse(&String::from_utf8_lossy(&bytes)) {
             Ok(old) => self.update(&old, &bytes, scheme),
@@ -91,17 +75,7 @@ impl AccessFile {
     }
 
     /// The content of a new file, which is complete once a line with a token is appended.
-    #[must_use]
-    pub fn text_without_token(pins: &[Pin], notes: &AccessNotes) -> String {
-        AccessFile::text_without_token_with(pins, notes, DefaultScheme::of_pins(pins))
-    }
-
-    /// Like [`AccessFile::text_without_token`], for a caller that knows whether the nodes have TLS.
-    pub(crate) fn text_without_token_with(
-        pins: &[Pin],
-        notes: &AccessNotes,
-        scheme: DefaultScheme,
-    ) -> String {
+    pub(crate) fn text_without_token(pins: &[Pin], notes: &AccessNotes, scheme: DefaultScheme) -> String {
         new_text("FILE", "", pins, notes, scheme)
     }
 
@@ -293,13 +267,14 @@ mod tests {
         let pins = [b"old", b"new"].map(|key| Pin::of(key)).to_vec();
         for (pins, replace) in [(pins, false), (Vec::new(), true)] {
             let file = AccessFile { token: Token::random(), pins, notes: AccessNotes::default() };
-            file.write(&path, replace).expect("there is space");
+            let scheme = DefaultScheme::new(!file.pins.is_empty());
+            file.write(&path, replace, scheme).expect("there is space");
             assert_eq!(AccessFile::read(&path), Ok(file.clone()));
             assert!(!is_public(&path).expect("it is there"));
             // Without a pinned key, curl must verify the certificate.
             let text = fs::read_to_string(&path).expect("it is there");
             assert_eq!(text.contains("\ninsecure\n"), !file.pins.is_empty(), "{text}");
-            let refused = file.write(&path, false).expect_err("it is there");
+            let refused = file.write(&path, false, scheme).expect_err("it is there");
             assert!(refused.contains("stays as it is"), "{refused}");
         }
     }

@@ -12,6 +12,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{
     ChangeKind, Consistency, Listing, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket,
 };
+use crate::replica::submission::Caller;
 use crate::server::node::Node;
 use crate::server::requests::HUB_TICKET;
 use crate::server::scans::LISTINGS_MAX;
@@ -24,7 +25,7 @@ impl<S: NodeStorage> Node<S> {
         let is_requested = self.hub.take_barrier_request(self.now);
         if is_requested {
             let deadline = self.now.after(self.read_barrier_ms);
-            self.replica.submit(self.now, HUB_TICKET, Request::OwnBarrier, deadline);
+            self.replica.submit(Caller::default(), self.now, HUB_TICKET, Request::OwnBarrier, deadline);
         }
     }
 
@@ -108,7 +109,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn follow(&mut self, subscriber: Subscriber, ticket: Ticket, subscription: Subscription) {
         let replica = &self.replica;
-        self.hub.follow_for(subscriber, self.now, ticket, subscription, replica.history(), replica.store());
+        self.hub.follow(subscriber, self.now, ticket, subscription, replica.history(), replica.store());
     }
 
     /// Records and returns the client's rights at the start of a stream. The token may have gained rights since the
@@ -219,7 +220,7 @@ impl<S: NodeStorage> Node<S> {
         let range = (*subscription.range).clone();
         let request = Request::List { range, listing, consistency: Consistency::Stale };
         self.clients.expect_reply(ticket, Delivery::Once(waiter));
-        self.replica.submit_for(self.caller(ticket, true), self.now, ticket, request, self.deadline(None, 0));
+        self.replica.submit(self.caller(ticket, true), self.now, ticket, request, self.deadline(None, 0));
     }
 
     fn current_value(&self, ticket: Ticket, key: &str) -> Reply {

@@ -81,7 +81,7 @@ impl<S: NodeStorage> Node<S> {
 
         match immediate_outcome {
             Some(outcome) => self.answer_at_once(ticket, request, outcome),
-            None => self.replica.submit_for(caller, self.now, ticket, request, deadline),
+            None => self.replica.submit(caller, self.now, ticket, request, deadline),
         }
     }
 

@@ -152,7 +152,7 @@ impl<S: NodeStorage> Node<S> {
         self.clients.set_paused(ticket, true);
         let caller = self.caller(ticket, !self.depends_on_state(&action));
         self.revocation.at_barrier.insert(ticket, RequestAtBarrier { since: self.now, action });
-        self.replica.submit_for(caller, self.now, ticket, Request::Barrier, deadline);
+        self.replica.submit(caller, self.now, ticket, Request::Barrier, deadline);
     }
 
     /// Checks a request against the rights that its token has now.
@@ -346,13 +346,7 @@ impl<S: NodeStorage> Node<S> {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
             let caller = Caller { needs_only_reply: true, ..Caller::default() };
-            self.replica.submit_for(
-                caller,
-                now,
-                TRUST_TICKET,
-                Request::OwnBarrier,
-                now.after(TOKENS_TRUSTED_MS),
-            );
+            self.replica.submit(caller, now, TRUST_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
         } else if !self.stores_tokens() {
             self.renew_trust_by_contact();
         }

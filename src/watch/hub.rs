@@ -133,18 +133,6 @@ impl Hub {
     /// If the ticket is in use, the hub is full, or the revision is not applied yet.
     pub fn follow(
         &mut self,
-        now: Millis,
-        id: Ticket,
-        subscription: Subscription,
-        history: &History,
-        store: &Store,
-    ) {
-        self.follow_for(Subscriber::default(), now, id, subscription, history, store);
-    }
-
-    /// Like [`Hub::follow`], for a known client.
-    pub(crate) fn follow_for(
-        &mut self,
         subscriber: Subscriber,
         now: Millis,
         id: Ticket,

@@ -34,5 +34,4 @@ mod watcher;
 pub use drain::DrainNotice;
 pub use event::Format;
 pub use hub::{Hub, Outlets};
-pub(crate) use watcher::Subscriber;
-pub use watcher::{Subscription, WaitFor, WaitOutcome, WatchKind};
+pub use watcher::{Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind};

@@ -108,7 +108,7 @@ impl Subscription {
 
 /// The client of a watcher.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Subscriber {
+pub struct Subscriber {
     pub(crate) client: ClientId,
     /// The revision since which the client is known to have had the right to read. An earlier change is not replayed
     /// if its key was since overwritten or deleted: the client gets all current keys instead.

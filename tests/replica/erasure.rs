@@ -7,6 +7,7 @@ use keva::raft::message::{Envelope, Message};
 use keva::raft::storage::{NodeStorage, Storage};
 use keva::replica::io::{Outcome, Request, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::replica::submission::Caller;
 use keva::util::time::Millis;
 
 use crate::cluster::{ELECTION_TIMEOUT_MS, attributed, config_among, node};
@@ -86,7 +87,13 @@ impl Host {
     }
 
     fn write(&mut self, write: Write) {
-        self.replica.submit(self.now, Ticket(1), Request::Write(write), self.now.after(1_000));
+        self.replica.submit(
+            Caller::default(),
+            self.now,
+            Ticket(1),
+            Request::Write(write),
+            self.now.after(1_000),
+        );
         let outcome = (0..100).find_map(|_| self.turn());
         assert!(matches!(outcome, Some(Outcome::Applied(_))), "{outcome:?}");
     }

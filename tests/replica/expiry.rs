@@ -9,6 +9,7 @@ use keva::limits::{EXPIRIES_IN_FLIGHT_MAX, EXPIRIES_MAX, TIME_CHECKPOINT_MS};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::Ticket;
+use keva::replica::submission::Caller;
 use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{
@@ -235,7 +236,7 @@ fn a_ttl_starts_when_the_write_is_proposed() {
     let (before, after) = (cluster.clock(only), cluster.clock(only).after(10_000));
     let request = write_of(put_with_ttl("k", "v", 500));
     let replica = cluster.replica_mut(only);
-    replica.submit(before, Ticket(1 << 40), request, after.after(1_000));
+    replica.submit(Caller::default(), before, Ticket(1 << 40), request, after.after(1_000));
     replica.handle_deadline(before).expect("memory works");
     replica.drain_immediate(after, &mut Vec::new()).expect("memory works");
     let output = replica.sync(after).expect("memory works");

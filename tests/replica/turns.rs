@@ -9,6 +9,7 @@ use keva::replica::io::{
     Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, ScanId, Ticket,
 };
 use keva::replica::replica::Replica;
+use keva::replica::submission::Caller;
 use keva::util::time::Millis;
 
 use crate::cluster::{TIMEOUT_MS, attributed, not_applied, put, read_of};
@@ -45,7 +46,7 @@ fn with_six_keys() -> Replica<MemoryStorage> {
 }
 
 fn submit(replica: &mut Replica<MemoryStorage>, ticket: u64, request: Request) {
-    replica.submit(Millis(0), Ticket(ticket), request, Millis(TIMEOUT_MS));
+    replica.submit(Caller::default(), Millis(0), Ticket(ticket), request, Millis(TIMEOUT_MS));
 }
 
 /// Large replies are spread over several turns, in the order of the requests.

@@ -8,7 +8,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMEN
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Format, Outlets, Subscription, WaitOutcome, WatchKind};
+use keva::watch::{Format, Outlets, Subscriber, Subscription, WaitOutcome, WatchKind};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World, put};
@@ -162,7 +162,7 @@ impl World {
     fn add(&mut self, range: KeyRange, format: Format) -> Ticket {
         let id = self.new_id();
         let subscription = Subscription::new(range, WatchKind::Stream(format), None, Consistency::Stale);
-        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
         id
     }
 }

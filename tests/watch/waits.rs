@@ -4,7 +4,7 @@ use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
 use keva::raft::types::Index;
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::Millis;
-use keva::watch::{Subscription, WaitFor, WaitOutcome, WatchKind};
+use keva::watch::{Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind};
 
 use crate::world::{World, put};
 use support::commands::delete;
@@ -15,7 +15,7 @@ impl World {
         let (kind, since) = (WatchKind::Wait(wait_for), since.map(Index));
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
         let subscription = Subscription { until: Millis(until), ..subscription };
-        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
         self.pump();
         id
     }
@@ -202,7 +202,14 @@ fn a_restarted_wait_is_registered_once() {
     hub.remove(id);
     let kind = WatchKind::Wait(WaitFor::Change);
     let subscription = Subscription::new(KeyRange::key("a"), kind, None, Consistency::Linearizable);
-    hub.follow(*now, id, Subscription { until: Millis(7_000), ..subscription }, history, store);
+    hub.follow(
+        Subscriber::default(),
+        *now,
+        id,
+        Subscription { until: Millis(7_000), ..subscription },
+        history,
+        store,
+    );
     hub.finish_barrier(true);
     hub.pump(*now, history, store, pipes);
     hub.remove(id);

@@ -12,7 +12,7 @@ use keva::limits::WATCH_BUFFER_BYTES_MAX;
 use keva::raft::types::{Incarnation, Index, NodeId};
 use keva::replica::io::{Consistency, KeyRange, Ticket};
 use keva::util::time::{LogicalTime, Millis};
-use keva::watch::{self, DrainNotice, Hub, Outlets, Subscription, WaitOutcome};
+use keva::watch::{self, DrainNotice, Hub, Outlets, Subscriber, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
 
@@ -208,7 +208,7 @@ impl World {
         let is_kept = since.is_none_or(|since| since.0 > 0 && self.history.number_after(since).is_some());
         let kind = watch::WatchKind::Stream(reader.format);
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
-        self.hub.follow(self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
         reader.connected(since.unwrap_or(applied).0, !is_kept);
         id
     }

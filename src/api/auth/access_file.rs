@@ -55,7 +55,7 @@ impl Responder for FileResponder {
             put_names_first(&mut notes.nodes, Vec::new(), is_member);
         }
         let text =
-            AccessFile::text_without_token_with(&trust.pins(), &notes, DefaultScheme::new(trust.offers_tls));
+            AccessFile::text_without_token(&trust.pins(), &notes, DefaultScheme::new(trust.offers_tls));
         Ok(Response { policy: Some(SANDBOX), ..Response::new(Status::OK, TEXT, text) })
     }
 }

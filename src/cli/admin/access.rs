@@ -212,7 +212,7 @@ impl Add {
                 warn_of_copied_pins(path);
             }
             let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
-            file.write_with(path, has_file, credentials.scheme).map_err(Failure::failed)?;
+            file.write(path, has_file, credentials.scheme).map_err(Failure::failed)?;
             return self.report(TokenChange::Kept, path, has_file, rights);
         }
 

@@ -99,7 +99,7 @@ impl PendingFile {
         };
         let access = AccessFile { token, pins, notes };
 
-        let content = access.content_with(&self.name, scheme);
+        let content = access.content_for(&self.name, scheme);
         self.write(&content).map_err(|error| Failure::cannot_write(&self.path, &error))?;
         Ok(access.token)
     }

@@ -283,6 +283,6 @@ impl TokenArguments {
         let has_file = old.is_some();
         let notes = notes(config, old);
         let scheme = DefaultScheme::new(has_own_certificate || !pins.is_empty());
-        AccessFile { token, pins, notes }.write_with(&self.file, has_file, scheme).map_err(Failure::failed)
+        AccessFile { token, pins, notes }.write(&self.file, has_file, scheme).map_err(Failure::failed)
     }
 }

@@ -337,7 +337,7 @@ mod tests {
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
-    use crate::watch::{Format, Hub, Outlets, Subscription, WatchKind};
+    use crate::watch::{Format, Hub, Outlets, Subscriber, Subscription, WatchKind};
 
     const NOW: Millis = Millis(1_000);
     const TICKET: Ticket = Ticket(7);
@@ -461,7 +461,7 @@ mod tests {
         let range = KeyRange::prefix("");
         let kind = WatchKind::Stream(Format::ServerSentEvents);
         let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
-        world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
+        world.hub.follow(Subscriber::default(), NOW, TICKET, subscription, &world.history, &world.store);
         world.turn(&mut socket, true);
 
         for _ in 0..2 {

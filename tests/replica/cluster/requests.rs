@@ -4,6 +4,7 @@ use keva::kv::command::{Command, Write};
 use keva::kv::outcome::Applied;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Attribution, Consistency, NotApplied, Outcome, Reply, Request, Ticket};
+use keva::replica::submission::Caller;
 
 use super::{Cluster, TIMEOUT_MS};
 pub(crate) use support::commands::{put, put_with_ttl};
@@ -46,7 +47,7 @@ impl Cluster {
         self.last_ticket += 1;
         let (now, ticket) = (self.clock(id), Ticket(self.last_ticket));
         self.asked.insert(ticket);
-        self.replica_mut(id).submit(now, ticket, request, now.after(timeout_ms));
+        self.replica_mut(id).submit(Caller::default(), now, ticket, request, now.after(timeout_ms));
         ticket
     }
 

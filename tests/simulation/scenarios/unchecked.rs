@@ -3,6 +3,7 @@
 use keva::raft::storage::StorageError;
 use keva::replica::io::{Outcome, Request, Ticket};
 use keva::replica::replica::Replica;
+use keva::replica::submission::Caller;
 use keva::server::node::{Node, Step};
 
 use crate::cluster::env::Event;
@@ -64,7 +65,13 @@ impl World {
         let host = &mut self.nodes[node];
         let now = host.clock.read(self.env.now);
         let deadline = now.after(timeout_ms);
-        host.process.as_mut().expect("it runs").node.replica.submit(now, ticket, request, deadline);
+        host.process.as_mut().expect("it runs").node.replica.submit(
+            Caller::default(),
+            now,
+            ticket,
+            request,
+            deadline,
+        );
         host.wake(&mut self.env, 0);
         ticket
     }
