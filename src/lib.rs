@@ -7,7 +7,6 @@ pub mod api;
 pub mod cli;
 #[doc(hidden)]
 pub mod client;
-mod compat;
 pub mod config;
 pub mod help;
 pub mod http;

@@ -30,12 +30,12 @@ use crate::util::text::for_terminal;
 
 /// Longest log line, in bytes with its newline. Linux writes this much to a pipe atomically (`PIPE_BUF`,
 /// pipe(7)).
-pub const LOG_LINE_BYTES_MAX: usize = 4096;
+pub(crate) const LOG_LINE_BYTES_MAX: usize = 4096;
 /// The maximum number of lines per minute from one log statement, so that a lasting problem cannot fill the disk. Debug
 /// lines are exempt.
-pub const LOG_LINES_PER_MINUTE_MAX: u32 = 20;
+pub(crate) const LOG_LINES_PER_MINUTE_MAX: u32 = 20;
 /// Milliseconds that the final error message waits for standard error to accept it.
-pub const FINAL_MESSAGE_MS_MAX: u64 = 1_000;
+pub(crate) const FINAL_MESSAGE_MS_MAX: u64 = 1_000;
 
 /// Replaces the end of a line that is too long.
 const CLIPPED_END: &[u8] = b"...\n";

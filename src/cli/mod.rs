@@ -36,7 +36,7 @@ mod command_groups;
 mod deliver;
 mod diff;
 mod dispatch;
-pub(crate) mod duration;
+pub mod duration;
 mod effects;
 mod failure;
 mod founding;

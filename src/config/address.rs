@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// Longest host name, in bytes without the trailing dot (RFC 1035 section 2.3.4).
-pub const HOST_NAME_BYTES_MAX: usize = 253;
+pub(crate) const HOST_NAME_BYTES_MAX: usize = 253;
 /// Longest label of a host name, in bytes (RFC 1035 section 2.3.4).
-pub const HOST_LABEL_BYTES_MAX: usize = 63;
+pub(crate) const HOST_LABEL_BYTES_MAX: usize = 63;
 
 /// The error for a wildcard address, to which other nodes cannot connect.
 const WILDCARD: &str =

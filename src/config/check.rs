@@ -28,11 +28,11 @@ use crate::secrets::{Keyring, TokenHash};
 /// Largest `history_size`, in bytes. The history is kept in memory.
 pub const HISTORY_BYTES_MAX: usize = 1 << 30;
 /// Smallest `memory_max`, in bytes.
-pub const MEMORY_BYTES_MIN: u64 = 16 << 20;
+pub(crate) const MEMORY_BYTES_MIN: u64 = 16 << 20;
 /// Largest `memory_max`, in bytes: 16 TiB, which only catches typing errors.
-pub const MEMORY_BYTES_MAX: u64 = 1 << 44;
+pub(crate) const MEMORY_BYTES_MAX: u64 = 1 << 44;
 /// Longest cluster name, in bytes. It is sent in every peer handshake.
-pub const CLUSTER_NAME_BYTES_MAX: usize = 64;
+pub(crate) const CLUSTER_NAME_BYTES_MAX: usize = 64;
 /// Largest `snapshot_log_size`, in bytes. The log is memory-mapped, so 32-bit systems allow less.
 pub const SNAPSHOT_LOG_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 512 << 20 } else { 64 << 30 };
 

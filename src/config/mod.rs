@@ -6,7 +6,7 @@
 
 mod access;
 pub(crate) mod address;
-pub(crate) mod check;
+pub mod check;
 mod clients;
 mod config_file;
 mod file;

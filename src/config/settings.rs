@@ -12,10 +12,10 @@ use crate::limits::{
 ///
 /// With the defaults, a working directory holds at most three times the data, plus 32 MiB, plus 64 MiB that
 /// are used only while a disk in the cluster hangs. `keva help disks` promises that sum.
-pub const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
+pub(crate) const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
 /// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in
 /// milliseconds.
-pub const STALL_TIMEOUT_MS_DEFAULT: u64 = 30_000;
+pub(crate) const STALL_TIMEOUT_MS_DEFAULT: u64 = 30_000;
 
 /// A certificate for clients, as PEM.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,7 +9,6 @@ pub(crate) mod lookup;
 pub(crate) mod search;
 mod terminal;
 
-pub use crate::compat::help::{TOPICS, Topic};
 use crate::util::compressed::{CompressedText, compressed_text};
 
 /// One help page, embedded in the program as plain text, Markdown and HTML.

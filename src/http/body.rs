@@ -6,12 +6,12 @@ use crate::http::problem::Problem;
 use crate::http::status::Status;
 
 /// Longest chunk-size line including extensions, in bytes.
-pub const CHUNK_LINE_BYTES_MAX: usize = 256;
+pub(crate) const CHUNK_LINE_BYTES_MAX: usize = 256;
 /// The maximum number of bytes of chunk extensions in one body. They do not count as body, so they need their own
 /// limit.
-pub const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
+pub(crate) const CHUNK_EXTENSION_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of bytes of trailers after one body. They do not count as body, so they need their own limit.
-pub const TRAILER_BYTES_MAX: usize = 4 << 10;
+pub(crate) const TRAILER_BYTES_MAX: usize = 4 << 10;
 
 /// The initial size of a body's buffer. It is small, so that a client cannot use up memory by announcing a large body
 /// without sending it.

@@ -9,7 +9,7 @@ use crate::limits::{REQUEST_HEAD_BYTES_MAX, REQUEST_HEADERS_MAX, REQUEST_LINE_BY
 use crate::net::buffer::Buffer;
 
 /// The maximum number of empty lines that are skipped before a request line. Some clients send one after a body.
-pub const REQUEST_BLANK_LINES_MAX: usize = 4;
+pub(crate) const REQUEST_BLANK_LINES_MAX: usize = 4;
 
 /// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 0x16;

@@ -44,4 +44,4 @@ pub mod store;
 pub mod tokens;
 pub mod version;
 pub mod versions;
-pub(crate) mod views;
+pub mod views;

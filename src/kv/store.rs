@@ -32,7 +32,7 @@ use crate::util::cache::Batch;
 use crate::util::time::LogicalTime;
 
 /// The maximum number of bytes in one page of a listing: keys, values if requested, and
-/// [`LISTED_OVERHEAD_BYTES`](crate::limits::LISTED_OVERHEAD_BYTES) for each key. A page should take about as long as a
+/// [`LISTED_OVERHEAD_BYTES`](crate::kv::page::LISTED_OVERHEAD_BYTES) for each key. A page should take about as long as a
 /// disk sync. It always has at least one key, and 1,000 keys of 100 bytes fit.
 pub const PAGE_BYTES_MAX: usize = 160 << 10;
 

@@ -10,8 +10,6 @@ pub(crate) mod levels;
 pub(crate) mod memory;
 mod relations;
 
-pub use crate::compat::limits::*;
-
 // ---- names and formats that modules share -----------------------------------------------------------------
 
 /// The name of the administrator's token.

@@ -12,7 +12,7 @@ use crate::net::throttle::Throttle;
 use crate::util::time::Millis;
 
 /// Milliseconds for which accepting pauses when no further connection can be opened. This avoids a busy loop.
-pub const ACCEPT_PAUSE_MS: u64 = 25;
+pub(crate) const ACCEPT_PAUSE_MS: u64 = 25;
 
 /// The listen backlog: Linux's default maximum. When it is full, a new connection gets no answer, and the
 /// client retries after 1, 2, 4 and more seconds.

@@ -16,9 +16,9 @@ use crate::util::time::Millis;
 
 /// Shortest pause between two lookups of a peer's host name, in milliseconds. It doubles up to the maximum,
 /// to spare the name server.
-pub const RESOLVE_PAUSE_MS_MIN: u64 = 1_000;
+pub(crate) const RESOLVE_PAUSE_MS_MIN: u64 = 1_000;
 /// Longest pause between two lookups of an unreachable peer's host name, in milliseconds.
-pub const RESOLVE_PAUSE_MS_MAX: u64 = 30_000;
+pub(crate) const RESOLVE_PAUSE_MS_MAX: u64 = 30_000;
 
 /// A name is looked up again after this many failed connection attempts in a row.
 const FAILURES_BEFORE_LOOKUP: u32 = 3;

@@ -3,9 +3,9 @@
 use crate::util::time::Millis;
 
 /// Milliseconds until a warning about a lasting problem is repeated. The pause doubles up to the maximum.
-pub const REPEATED_WARNING_PAUSE_MS_MIN: u64 = 10_000;
+pub(crate) const REPEATED_WARNING_PAUSE_MS_MIN: u64 = 10_000;
 /// Longest pause between two warnings about a lasting problem, in milliseconds.
-pub const REPEATED_WARNING_PAUSE_MS_MAX: u64 = 600_000;
+pub(crate) const REPEATED_WARNING_PAUSE_MS_MAX: u64 = 600_000;
 
 /// Permits the first message of one kind, and later ones after pauses that double.
 #[derive(Debug)]

@@ -11,15 +11,15 @@ use crate::net::source::Source;
 use crate::secrets::tls::{ServerConfig, ServerConnection};
 
 /// The maximum number of bytes of a client's TLS handshake. Normal clients need at most 2 KiB.
-pub const TLS_HANDSHAKE_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TLS_HANDSHAKE_BYTES_MAX: usize = 16 << 10;
 /// The maximum number of TLS bytes accepted from a client without any plaintext. Empty records could otherwise keep the
 /// loop busy forever. The longest record is much shorter.
-pub const TLS_OVERHEAD_BYTES_MAX: usize = 64 << 10;
+pub(crate) const TLS_OVERHEAD_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of TLS handshakes answered in one turn. They take at most 2 ms together.
-pub const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
+pub(crate) const TLS_HANDSHAKES_PER_TURN_MAX: usize = 8;
 /// The maximum number of bytes encrypted for a client at once. If its socket is full, this much is buffered in addition
 /// to the response.
-pub const TLS_WRITE_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TLS_WRITE_BYTES_MAX: usize = 16 << 10;
 
 /// Largest buffer for ciphertext that a connection keeps, in bytes. A larger buffer is freed when all is sent, because
 /// the connection may be idle then.

@@ -47,12 +47,12 @@ use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
 /// Polling interval for the result of a name lookup, in milliseconds.
-pub const RESOLVE_LOOK_MS: u64 = 10;
+pub(crate) const RESOLVE_LOOK_MS: u64 = 10;
 /// No warning is logged for a peer that is back within this many milliseconds, as after a restart.
-pub const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
+pub(crate) const PEER_OUTAGE_GRACE_MS: u64 = 2_000;
 /// A node logs a warning after this many consecutive links to a peer closed right after opening. A few do so
 /// during bootstrap, because nodes repeat the handshake when they become members.
-pub const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
+pub(crate) const BRIEF_LINKS_BEFORE_WARNING: u32 = 5;
 /// Milliseconds between two checks for configured nodes that are missing from the table of peers. The pause saves a
 /// busy node from checking in every turn.
 const COMPARISON_PAUSE_MS: u64 = 100;

@@ -24,7 +24,7 @@ pub const CONNECT_TIMEOUT_MS: u64 = 1_000;
 /// The TCP keepalive timeout of outgoing links, in milliseconds, in place of [`PEER_SILENCE_MS_MAX`]. It is long so
 /// that probes are rare: these links also have a short timeout for acknowledgements, so one lost probe would close
 /// them.
-pub const PEER_IDLE_MS_MAX: u64 = 3_600_000;
+pub(crate) const PEER_IDLE_MS_MAX: u64 = 3_600_000;
 
 /// Which side opened a link. Messages travel only from the side that dialled to the side that accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

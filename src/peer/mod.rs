@@ -26,7 +26,7 @@
 //! that can reach `keva_port` and knows the configuration can act as a member, so the port must then be
 //! reachable only from its own host.
 
-pub(crate) mod addresses;
+pub mod addresses;
 mod admission;
 mod debug_log;
 pub(crate) mod discovery;
@@ -35,10 +35,10 @@ mod foreign_callers;
 pub mod frame;
 pub mod greeting;
 mod handshake;
-pub(crate) mod link;
+pub mod link;
 #[allow(clippy::module_inception, reason = "the type Peer lives in the file named after it")]
 pub(crate) mod peer;
-pub(crate) mod peers;
+pub mod peers;
 pub(crate) mod related_clusters;
 mod reports;
 pub mod seal;

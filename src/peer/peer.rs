@@ -12,7 +12,7 @@ use crate::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use crate::util::time::Millis;
 
 /// Two link timeouts of a peer count as a series if they are less than this many milliseconds apart.
-pub const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
+pub(crate) const PEER_SILENCES_APART_MS_MAX: u64 = 20_000;
 
 /// Why this node keeps track of a peer. `discovery.rs` describes how the kind changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,7 +15,7 @@ use crate::util::time::Millis;
 
 /// A node of a related cluster (one that began with the same data, as after `keva recover`) counts as gone after this
 /// many milliseconds of silence. It is probed every [`ADDRESS_TIMEOUT_MS`].
-pub const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
+pub(crate) const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 
 /// The message that tells the operator what to do after `keva recover` has made two clusters of one. `names` lists the
 /// nodes of the other cluster.

@@ -15,7 +15,7 @@ use crate::util::time::{LogicalTime, Millis};
 /// The maximum number of messages with entries or snapshot chunks that one call of `replicate` builds for one peer. The
 /// limit keeps the poll loop responsive: a full message can take 3 ms, mostly in page faults. The rest follows soon,
 /// because `replicate` runs twice in each turn of the loop, and the peer's replies trigger more turns.
-pub const MESSAGES_AT_ONCE_MAX: usize = 2;
+pub(crate) const MESSAGES_AT_ONCE_MAX: usize = 2;
 
 /// The advice for the operator when a node's committed entries differ from the leader's.
 pub(crate) const CONFLICT_ADVICE: &str = "Most likely, the working directory of the leader or of another node was \

@@ -13,7 +13,7 @@ pub const REFUSAL_PAUSE_MS_MAX: u64 = 5_000;
 pub const REFUSED_BYTES_PER_SECOND: u64 = 64 << 10;
 /// Longest pause in sending to a peer that has refused entries or a snapshot, in milliseconds. It caps the backoff that
 /// grows with the number of refused bytes.
-pub const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
+pub(crate) const REFUSED_BYTES_PAUSE_MS_MAX: u64 = 600_000;
 
 /// The number of consecutive refusals, and the pause after the last one.
 #[derive(Clone, Copy, Debug, Default)]

@@ -6,7 +6,7 @@ use crate::util::rng::Rng;
 use crate::util::time::Millis;
 
 /// The election timeout of a learner, as a multiple of a voter's, so that voters start elections first.
-pub const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
+pub(crate) const LEARNER_ELECTION_TIMEOUT_FACTOR: u64 = 4;
 /// How many of the shortest retry timeouts a candidate skips in an early election (one that starts before the election
 /// timeout). The voters have agreed on one candidate, so missing votes more likely mean slow voters than a split vote,
 /// and a quick retry would not help.

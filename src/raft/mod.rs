@@ -85,7 +85,7 @@
 //! - Witnesses.
 
 pub(crate) mod append;
-pub(crate) mod backoff;
+pub mod backoff;
 mod durability;
 mod early_election;
 mod election;
@@ -109,7 +109,7 @@ mod read_index;
 mod read_queue;
 mod role;
 mod snapshot;
-pub(crate) mod snapshot_sender;
+pub mod snapshot_sender;
 pub mod storage;
 mod storage_error;
 mod suspicion;

@@ -29,7 +29,7 @@ use crate::raft::types::Index;
 use crate::util::time::Millis;
 
 /// The maximum number of unacknowledged AppendEntries for one peer: the window for pipelining.
-pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
+pub(crate) const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 
 /// The leader's replication state for one peer. It lasts for one term.
 #[derive(Clone, Debug, Hash)]

@@ -22,7 +22,7 @@ use crate::util::time::Millis;
 
 /// Each entry counts as at least this many bytes of [`APPLY_BYTES_PER_TURN_MAX`]. Applying a small entry takes about
 /// as long as copying that many bytes.
-pub const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
+pub(crate) const APPLY_BYTES_PER_ENTRY_MIN: usize = 4 << 10;
 
 /// The payload of a committed command. An error stops the node.
 pub(super) fn decode_committed(entry: Entry<'_>) -> Result<Payload, StorageError> {

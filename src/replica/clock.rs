@@ -37,7 +37,7 @@
 //! change of leader delays expiry by the time that the last message spent in transit, or waiting for a paused
 //! process. A restarted node knows only the time in its log and in the leader's next heartbeat. When all
 //! nodes stop, logical time stops, and the time since the newest entry is lost. See
-//! [`TIME_CHECKPOINT_MS`](crate::limits::TIME_CHECKPOINT_MS).
+//! [`TIME_CHECKPOINT_MS`](crate::replica::leader::expiry::TIME_CHECKPOINT_MS).
 
 use crate::raft::types::Term;
 use crate::util::time::{LogicalTime, Millis};

@@ -32,7 +32,7 @@ use crate::util::time::{LogicalTime, Millis};
 
 /// A process's write sequence numbers start at a random value with this many bits, so that they are not
 /// reused after a disk is rolled back.
-pub const WRITE_SEQ_START_BITS: u32 = 40;
+pub(crate) const WRITE_SEQ_START_BITS: u32 = 40;
 /// The most capacity that the list of replies keeps between turns of the poll loop.
 const REPLIES_KEPT_MAX: usize = 128;
 

@@ -8,9 +8,9 @@ use crate::raft::members::{Configuration, LEVEL_FIRST, first_entry};
 use crate::raft::storage::{SnapshotMeta, Storage, StorageError};
 
 /// Bytes of a received snapshot that are restored in one turn, to keep turns short.
-pub const RESTORE_BYTES_PER_TURN: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
+pub(crate) const RESTORE_BYTES_PER_TURN: u64 = 4 * SNAPSHOT_CHUNK_BYTES as u64;
 /// Progress is logged while restoring a snapshot of more than this many bytes.
-pub const RESTORE_REPORT_BYTES_MIN: u64 = 64 << 20;
+pub(crate) const RESTORE_REPORT_BYTES_MIN: u64 = 64 << 20;
 
 /// A snapshot that is being loaded.
 #[derive(Debug)]

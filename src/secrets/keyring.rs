@@ -17,7 +17,7 @@ use crate::util::text::decode;
 
 /// The maximum number of secrets of a cluster: the new one, the old one, and one more for a second rotation before the
 /// first is complete.
-pub const SECRETS_MAX: usize = 3;
+pub(crate) const SECRETS_MAX: usize = 3;
 
 /// The cluster's secrets, one for each line of the file. There is more than one only during a rotation. A
 /// cluster without a secret has an empty keyring.

@@ -7,7 +7,7 @@
 pub mod client;
 pub mod node;
 pub mod scans;
-pub(crate) mod system;
+pub mod system;
 
 mod following;
 mod large_writes;
@@ -16,7 +16,7 @@ mod node_state;
 mod requests;
 mod response_size;
 pub(crate) mod revocation;
-pub(crate) mod setup;
+pub mod setup;
 pub(crate) mod status_tracker;
 
 use std::io::{self, ErrorKind};
@@ -48,9 +48,9 @@ use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
 
 /// The maximum number of connections accepted from one listening socket in one turn, to keep turns short.
-pub const ACCEPTS_PER_TURN_MAX: usize = 64;
+pub(crate) const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// The maximum number of events from one poll. The next poll reports the rest.
-pub const POLL_EVENTS_MAX: usize = 1024;
+pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs the poll loop until a signal stops the node. Returns the storage, fully synced, for the caller to close. `clock`
 /// must have just been started.

@@ -32,7 +32,7 @@ use crate::watch::Hub;
 pub const WATCH_READ_BARRIER_ELECTIONS: u64 = 3;
 /// With this many waiting requests or uncommitted entries, a node yields the CPU before its next turn. With
 /// fewer, yielding only adds delay: next to a running compiler, it halved a single client's throughput.
-pub const BUSY_REQUESTS_MIN: usize = 5;
+pub(crate) const BUSY_REQUESTS_MIN: usize = 5;
 
 /// One turn of the event loop, in order.
 ///

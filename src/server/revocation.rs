@@ -46,7 +46,7 @@ use crate::watch::Outlets;
 
 /// Milliseconds between background read barriers. Each confirms that this node has missed no change to the stored
 /// tokens, so that requests need no barrier of their own.
-pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
+pub(crate) const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 /// After a client's request, background read barriers keep confirming this node's copy of the tokens for this many
 /// milliseconds.
 const TOKENS_IN_USE_MS: u64 = 5_000;

@@ -28,9 +28,9 @@ use crate::util::rng::Rng;
 pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
 /// The maximum number of keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes
 /// 1 to 2 ms.
-pub const KEYS_PER_TURN_MAX: usize = 2048;
+pub(crate) const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
-pub const DESCRIPTORS_RESERVED: u64 = 128;
+pub(crate) const DESCRIPTORS_RESERVED: u64 = 128;
 /// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only voter in its keva.toml and other
 /// hosts can reach it. The node may be a member that has lost its data, and the wait lets its former peers connect to
 /// it first.

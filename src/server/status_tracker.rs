@@ -9,7 +9,7 @@ use crate::replica::replica::Replica;
 use crate::util::time::Millis;
 
 /// Interval between progress lines at startup, in milliseconds.
-pub const RECOVERY_PROGRESS_MS: u64 = 1_000;
+pub(crate) const RECOVERY_PROGRESS_MS: u64 = 1_000;
 
 /// The replica's status as of the last update, kept so that changes can be detected and logged.
 #[derive(Debug)]

@@ -82,15 +82,15 @@ pub(crate) mod disk;
 mod hard_state;
 mod hints;
 mod identity;
-pub(crate) mod log;
+pub mod log;
 mod log_storage;
 pub(crate) mod names;
 pub(crate) mod offline;
 mod open;
 mod recovery;
-pub(crate) mod scrub;
+pub mod scrub;
 mod set_aside;
-pub(crate) mod snapshot;
+pub mod snapshot;
 
 pub use data_dir::DataDir;
 pub use disk::directory::{Directory, DiskChange, Helper};

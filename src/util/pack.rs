@@ -8,8 +8,6 @@ use rmp_serde::decode::{Error, ReadRefReader};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-pub use crate::compat::pack::unpack;
-
 /// The depth of nesting at which decoding fails. No message, command or outcome reaches it, and deeper input would only
 /// use up the stack.
 const DEPTH_MAX: usize = 32;
@@ -44,7 +42,7 @@ fn shallow_decoder(bytes: &[u8]) -> SliceDecoder<'_> {
 
 /// Whether the decoder has consumed all input. This decoder does not expose its position. Reading `()` fails with this
 /// error only at the end of the input.
-pub(crate) fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
+fn is_at_end(mut decoder: SliceDecoder<'_>) -> bool {
     matches!(<()>::deserialize(&mut decoder), Err(Error::InvalidMarkerRead(_)))
 }
 

@@ -20,7 +20,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Attribution, Change, ChangeKind, Item};
 
 /// The maximum number of bytes of encoded events that are cached for other lagging watchers.
-pub const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
+pub(crate) const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// How events are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]

@@ -11,7 +11,7 @@ use crate::watch::watcher::{Dump, WaitOutcome, WatchKind, Watcher};
 
 /// The cost of ending a wait or waking an idle stream, in bytes of a turn's budget. It takes 1 to 2
 /// microseconds.
-pub const WATCH_WAKE_BYTES: usize = 1 << 10;
+pub(crate) const WATCH_WAKE_BYTES: usize = 1 << 10;
 
 /// The result of one slice of work for a watcher.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -5,12 +5,11 @@ use std::rc::Rc;
 use keva::api::{Access, Action, Submission};
 use keva::config::Rights;
 use keva::kv::command::{Command, CommandError};
-use keva::limits::{
-    KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, UNSENT_BYTES_MAX,
-};
+use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
 use keva::replica::io::{HistoryScope, Listing, Request};
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
+use keva::server::client::outbox::UNSENT_BYTES_MAX;
 use keva::util::rng::Rng;
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces};

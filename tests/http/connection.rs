@@ -5,8 +5,10 @@ use std::sync::Arc;
 use keva::api::Answer;
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
-use keva::limits::{LINGER_MS, LINGER_MS_MAX, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS, UNSENT_BYTES_MAX};
+use keva::limits::{LINGER_MS, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS};
 use keva::server::client::Call;
+use keva::server::client::connection::LINGER_MS_MAX;
+use keva::server::client::outbox::UNSENT_BYTES_MAX;
 use keva::util::time::Millis;
 
 use support::http::{Client, VALUE_BYTES_MAX, get, put, request};

@@ -2,7 +2,8 @@
 
 use keva::api::{Action, Submission};
 use keva::kv::command::Command;
-use keva::limits::{KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
+use keva::kv::store::PAGE_BYTES_MAX;
+use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
 use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
 use keva::util::percent::percent_encoded as encoded;
 use proptest::collection::btree_set;

@@ -3,8 +3,9 @@
 use keva::api::{Action, Submission};
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
-use keva::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
+use keva::limits::PIPELINED_REQUESTS_MAX;
 use keva::replica::io::Request;
+use keva::server::client::outbox::UNSENT_BYTES_MAX;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use keva::kv::history::{Change, ChangeKind, History};
-use keva::kv::range::KeyRange;
 use keva::raft::types::Index;
 use proptest::prelude::*;
 
 use crate::writes::Machine;
-use support::commands::{delete, op_put, put, typed, when};
+use support::commands::typed;
 
 fn revisions(history: &History) -> Vec<u64> {
     let numbers = history.first_number()..history.next_number();
@@ -61,26 +60,6 @@ fn history_has_a_bound_in_bytes() {
         let mut history = History::new(Index(0), bytes() + 10);
         history.push(change(value, content_type));
         assert_eq!(revisions(&history).len(), usize::from(is_kept), "{value}");
-    }
-}
-
-#[test]
-fn forgetting_drops_whole_entries_up_to_the_last_value() {
-    let both = || when(Vec::new(), vec![op_put("a/1", ""), op_put("b", "")]);
-    for (range, floor, left) in [
-        (KeyRange::key("a"), 0, &[1, 2, 2, 3, 4, 5][..]),
-        (KeyRange::key("a/1"), 2, &[3, 4, 5]),
-        (KeyRange::prefix("a"), 3, &[4, 5]),
-        (KeyRange::prefix(""), 5, &[]),
-    ] {
-        let mut state = Machine::default();
-        let mut history = History::new(Index(0), usize::MAX);
-        for command in [put("a/1", ""), both(), put("a/2", ""), delete("a/1"), put("c", "")] {
-            let _ = state.run(command);
-            history.push(state.changes());
-        }
-        history.forget(&range);
-        assert_eq!((history.floor(), &revisions(&history)[..]), (Index(floor), left), "{range:?}");
     }
 }
 

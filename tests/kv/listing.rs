@@ -1,9 +1,8 @@
 //! Key ranges and their pages.
 
-use keva::kv::page::Listed;
+use keva::kv::page::{LISTED_OVERHEAD_BYTES, Listed};
 use keva::kv::range::KeyRange;
-use keva::kv::store::Store;
-use keva::limits::{LISTED_OVERHEAD_BYTES, PAGE_BYTES_MAX};
+use keva::kv::store::{PAGE_BYTES_MAX, Store};
 use keva::replica::io::ScanId;
 use proptest::collection::vec;
 use proptest::option;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use keva::kv::page::LISTED_OVERHEAD_BYTES;
 use keva::kv::range::KeyRange;
 use keva::kv::selection::{Filter, SCANNED_BYTES_MAX, SelectedPage, Selection, Values};
 use keva::kv::store::Store;
-use keva::limits::{KEY_BYTES_MAX, LISTED_OVERHEAD_BYTES, PAGE_KEYS_MAX};
+use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 use proptest::collection::btree_map;
 use proptest::prelude::*;
 

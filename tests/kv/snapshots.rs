@@ -5,9 +5,10 @@ use keva::kv::item::Item;
 use keva::kv::outcome::{Applied, Refusal};
 use keva::kv::restore::RestoreError;
 use keva::kv::store::Store;
+use keva::kv::views::BACKUP_ASIDE_BYTES_MAX;
 use keva::limits::{
-    BACKUP_ASIDE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_MS_MIN, KEY_BYTES_MAX,
-    LEASE_HORIZON_MS, SNAPSHOT_SLICE_BYTES, TTL_MS_MAX, VALUE_BYTES_MAX,
+    CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_MS_MIN, KEY_BYTES_MAX, LEASE_HORIZON_MS,
+    SNAPSHOT_SLICE_BYTES, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
 use keva::raft::types::Index;
 use keva::replica::io::{KeyRange, ScanId};

@@ -93,9 +93,7 @@ fn the_leader_is_closed() {
 
 #[test]
 fn files_have_no_import_cycles() {
-    let mut files = rust_files("src");
-    // Each re-export from there would close a circle.
-    files.retain(|(name, _)| !name.starts_with("src/compat/"));
+    let files = rust_files("src");
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
     let circles = circles::check_circles(&files);
     assert!(circles.is_empty(), "{}", show(&circles));
@@ -140,9 +138,6 @@ fn planted_violations_are_reported() {
         ("src/raft/log.rs", "fn f() { super::super::net::run(); }", "raft must not import net::run"),
         ("src/raft/log.rs", "use crate as all;", "raft must not import the whole crate"),
         ("src/kv/store.rs", "use crate::raft::message::Message;", "kv must not import raft::message"),
-        ("src/kv/store.rs", "use crate::compat::pack::unpack;", "only a re-export may point to compat"),
-        ("src/help/mod.rs", "pub(crate) use crate::compat::help::TOPICS;", "only a re-export"),
-        ("src/program.rs", "fn f() { crate::compat::server::run(); }", "only a re-export"),
         ("src/cli/help.rs", "use crate::program;", "cli must not import program"),
         ("src/extra/new.rs", "fn f() {}", "extra has no import rule"),
         ("src/raft/log.rs", "use std::{fmt, fs};", "the core must not use std::fs"),

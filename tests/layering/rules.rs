@@ -54,7 +54,7 @@ const SECRETS_PACKAGES: &[&str] = &["hkdf", "sha2", "rustls", "rcgen", "p256", "
 const VAGUE_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "manager", "stuff"];
 
 /// Modules that may import all others.
-const TOP_MODULES: &[&str] = &["program", "compat"];
+const TOP_MODULES: &[&str] = &["program"];
 
 /// What each module may import from the crate besides itself.
 const IMPORTS: &[(&str, &[&str])] = &[
@@ -258,12 +258,6 @@ impl Checker {
             rules.push((1, format!("{top} has no import rule; add one to this test")));
         }
         for (line, mention) in mentions(source, &module) {
-            if top != "compat" && is_in_compat(&mention) {
-                if !is_re_export(source, line) {
-                    rules.push((line, "only a re-export may point to compat".to_owned()));
-                }
-                continue;
-            }
             let rule = self
                 .everywhere(file, top, &mention)
                 .or_else(|| allowed.and_then(|allowed| import_rule(top, allowed, &mention)))
@@ -322,14 +316,6 @@ impl Checker {
         let banned = CORE_STD_BANNED.iter().find(|banned| rest.starts_with(banned))?;
         Some(format!("{first}::{}", banned.join("::")))
     }
-}
-
-fn is_in_compat(mention: &Mention) -> bool {
-    matches!(mention, Mention::Inside(path) if path.first().is_some_and(|top| top == "compat"))
-}
-
-fn is_re_export(source: &str, line: usize) -> bool {
-    source.lines().nth(line - 1).is_some_and(|text| text.starts_with("pub use crate::compat::"))
 }
 
 /// Whether a module imports what it must not.

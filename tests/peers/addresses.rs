@@ -5,8 +5,9 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use keva::limits::{ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS};
+use keva::limits::ADDRESS_TIMEOUT_MS;
 use keva::net::socket::{Network, Socket, Tcp};
+use keva::peer::addresses::CALLER_TIMEOUT_MS;
 use keva::peer::greeting::Identity;
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::Member;

@@ -6,11 +6,14 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::rc::Rc;
 use std::time::Instant;
 
-use keva::limits::{ADDRESS_TIMEOUT_MS, CALLER_TIMEOUT_MS, CONNECT_TIMEOUT_MS, PEER_GREETINGS_MAX};
+use keva::limits::ADDRESS_TIMEOUT_MS;
 use keva::net::listener::Listener;
 use keva::net::socket::{Network, Socket};
 use keva::net::source::Source;
+use keva::peer::addresses::CALLER_TIMEOUT_MS;
 use keva::peer::greeting::{Greeting, Identity};
+use keva::peer::link::CONNECT_TIMEOUT_MS;
+use keva::peer::peers::PEER_GREETINGS_MAX;
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
 use keva::raft::types::{Index, NodeId, ProcessId};

@@ -5,12 +5,12 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENCE_MS_MIN};
 use keva::net::listener::Listener;
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
 use keva::peer::frame::{HeaderForm, encode_frame};
 use keva::peer::greeting::Identity;
+use keva::peer::peers::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENCE_MS_MIN};
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;

@@ -4,10 +4,10 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use keva::limits::SEALED_MESSAGES_PER_KEY;
 use keva::net::listener::Listener;
 use keva::peer::PeerEvent;
 use keva::peer::greeting::{Greeting, Identity};
+use keva::peer::seal::SEALED_MESSAGES_PER_KEY;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{NodeId, Term};
 use keva::secrets::{Keyring, Secret};

@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
-use keva::limits::{EXPIRIES_IN_FLIGHT_MAX, EXPIRIES_MAX, TIME_CHECKPOINT_MS};
+use keva::limits::EXPIRIES_MAX;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::Ticket;
+use keva::replica::leader::expiry::{EXPIRIES_IN_FLIGHT_MAX, TIME_CHECKPOINT_MS};
 use keva::replica::submission::Caller;
 use keva::util::time::{LogicalTime, Millis};
 

@@ -1,11 +1,12 @@
 //! Bootstrap, joining, and changes of the membership.
 
-use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
+use keva::limits::JOIN_PAUSE_MS;
 use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
 use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
+use keva::replica::cluster::bootstrap::JOIN_ERRORS_BEFORE_WARNING;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
 use keva::replica::join_list::ListClaim;
 use keva::replica::replica::{Replica, ReplicaConfig};

@@ -3,14 +3,15 @@
 use keva::kv::command::Write;
 use keva::kv::payload::Payload;
 use keva::limits::{
-    APPLY_BYTES_PER_TURN_MAX, FORWARD_BYTES_MAX, READS_IN_FLIGHT_MAX, UNCOMMITTED_BYTES_MAX,
-    WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX,
+    APPLY_BYTES_PER_TURN_MAX, FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX,
 };
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::storage::{Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Incarnation, Index, Term};
 use keva::replica::io::{Consistency, InFlight, NotApplied, Outcome, Request};
+use keva::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
+use keva::replica::reads::READS_IN_FLIGHT_MAX;
 use keva::replica::replica::Replica;
 use keva::util::time::{LogicalTime, Millis};
 

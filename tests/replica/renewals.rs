@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 use keva::kv::command::{Command, Operation};
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
-use keva::limits::{EXPIRIES_IN_FLIGHT_MAX, EXPIRIES_MAX, LEASE_HORIZON_MS};
+use keva::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, Outcome, Request};
+use keva::replica::leader::expiry::EXPIRIES_IN_FLIGHT_MAX;
 use keva::util::time::{LogicalTime, Millis};
 
 use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of};

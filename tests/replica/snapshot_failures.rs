@@ -2,8 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::limits::{SNAPSHOT_DAMAGE_DOUBLINGS_MAX, SNAPSHOT_RETRY_LOG_BYTES};
+use keva::limits::SNAPSHOT_DAMAGE_DOUBLINGS_MAX;
 use keva::raft::types::Index;
+use keva::replica::snapshots::SNAPSHOT_RETRY_LOG_BYTES;
 
 use crate::cluster::{Cluster, node};
 use crate::snapshots::{LOG_BYTES, single_node, snapshot_index, write_many};

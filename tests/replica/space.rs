@@ -3,7 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use keva::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Write};
-use keva::limits::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND, SNAPSHOT_CHUNK_BYTES};
+use keva::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
 use keva::raft::message::Message;
 use keva::raft::types::NodeId;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};

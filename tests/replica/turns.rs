@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use keva::kv::command::{Command, Write};
 use keva::kv::version::VersionLimits;
-use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT, READ_BYTES_PER_TURN_MAX};
+use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT};
 use keva::replica::io::{
     Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, ScanId, Ticket,
 };
+use keva::replica::read_replies::READ_BYTES_PER_TURN_MAX;
 use keva::replica::replica::Replica;
 use keva::replica::submission::Caller;
 use keva::util::time::Millis;

@@ -7,9 +7,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use keva::limits::{SCRUB_PAUSE_CALLS, SNAPSHOT_CHUNK_BYTES};
+use keva::limits::SNAPSHOT_CHUNK_BYTES;
 use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::storage::scrub::SCRUB_PAUSE_CALLS;
 use keva::storage::{CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors};
 
 use crate::helpers::{

@@ -23,7 +23,7 @@ use crate::secrets::TokenHash;
 
 /// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
 /// byte.
-pub const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+pub(crate) const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
 
 /// The body of `PUT`.
 #[derive(Deserialize)]

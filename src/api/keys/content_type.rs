@@ -6,7 +6,7 @@ use crate::http::response::{JSON, TEXT};
 
 /// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the
 /// first and last characters decide.
-pub const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
+pub(crate) const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
 
 /// Guesses the type of a value that was stored without one: a JSON object or array, other text, or bytes.
 pub(crate) fn guessed_content_type(value: &[u8]) -> &'static str {

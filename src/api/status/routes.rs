@@ -20,7 +20,7 @@ use crate::util::compressed::{CompressedText, compressed_text};
 
 /// Default timeout of a readiness check, in milliseconds. It is just below one second, so that the answer arrives
 /// before a readiness probe gives up.
-pub const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
+pub(crate) const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
 
 /// The media types of `/` and the help pages. The default comes first.
 const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];

@@ -35,9 +35,9 @@ use crate::secrets::TokenHash;
 
 /// Longest name of a Terraform state, in bytes. Its keys must fit in
 /// [`KEY_BYTES_MAX`](crate::limits::KEY_BYTES_MAX).
-pub const TERRAFORM_NAME_BYTES_MAX: usize = 512;
+pub(crate) const TERRAFORM_NAME_BYTES_MAX: usize = 512;
 /// Longest JSON of a Terraform lock, in bytes. The tools send about 200.
-pub const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
 
 const PATH: &str = "/v1/terraform/";
 

@@ -14,10 +14,10 @@
 //! | `transfers` | requests to make another node the leader |
 
 mod admission;
-pub(crate) mod appending;
+pub mod appending;
 mod backlog;
 mod deadlines;
-pub(crate) mod expiry;
+pub mod expiry;
 mod forwarded;
 mod memory;
 pub(crate) mod own_entries;

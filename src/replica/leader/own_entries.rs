@@ -14,7 +14,7 @@ use crate::replica::leader::appending::Proposal;
 use crate::util::time::Millis;
 
 /// Milliseconds until a leader retries an internal entry for which it had no space.
-pub const UPKEEP_PAUSE_MS: u64 = 100;
+pub(crate) const UPKEEP_PAUSE_MS: u64 = 100;
 
 /// The kinds of the leader's own entries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

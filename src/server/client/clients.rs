@@ -26,9 +26,9 @@ use crate::util::time::Millis;
 use crate::watch::Outlets;
 
 /// The maximum number of bytes read from one client in one turn, so that one client cannot delay the others.
-pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
+pub(crate) const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
 /// The maximum number of bytes of memory for all client connections, on a node with plenty of it.
-pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
+pub(crate) const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
 /// When there are too many connections, one that has been idle for this many milliseconds may be closed.
 pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 

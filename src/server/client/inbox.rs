@@ -26,7 +26,7 @@ use crate::util::time::Millis;
 
 /// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
-pub const DRAIN_BYTES_MAX: usize = 64 << 10;
+pub(crate) const DRAIN_BYTES_MAX: usize = 64 << 10;
 
 /// A complete request, or one that is refused.
 #[derive(Debug)]

@@ -2,12 +2,12 @@
 
 mod accepting;
 pub mod clients;
-pub(crate) mod connection;
+pub mod connection;
 mod context;
 mod heartbeats;
 pub(crate) mod inbox;
 mod memory;
-pub(crate) mod outbox;
+pub mod outbox;
 pub(crate) mod pace;
 mod pending;
 pub(crate) mod socket;

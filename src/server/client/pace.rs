@@ -4,7 +4,7 @@ use crate::util::time::Millis;
 
 /// A client that sends or reads a body at fewer bytes per second is disconnected, so that slow clients cannot
 /// hold all connections.
-pub const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
+pub(crate) const CLIENT_BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 
 /// The progress of one transfer.
 #[derive(Clone, Copy, Debug)]

@@ -10,13 +10,13 @@ use crate::util::time::Millis;
 
 /// The pause between two trims, which return free memory to the system, as a multiple of the last trim's duration. The
 /// pause is clamped to 1 to 10 seconds. So trimming normally uses at most 0.5 % of the time.
-pub const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
+pub(crate) const MEMORY_TRIM_PAUSE_FACTOR: u64 = 200;
 /// Free memory is returned to the system ahead of schedule when the data has shrunk by this many bytes. That keeps each
 /// step short: returning the memory of a million keys at once blocks the node for 100 ms.
-pub const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
+pub(crate) const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// The shortest pause before free memory is returned to the system ahead of schedule, as a multiple of how long that
 /// took the last time.
-pub const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
+pub(crate) const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
 /// Memory counts as tight when the data that the replica holds (`Replica::held_bytes`) is within this many bytes of the
 /// memory limit.

@@ -16,9 +16,9 @@ use crate::secrets::{Secret, Validity};
 use crate::util::time::Millis;
 
 /// Shortest interval between two checks of the operator's certificate files, in milliseconds.
-pub const CERTIFICATE_PAUSE_MS: u64 = 60_000;
+pub(crate) const CERTIFICATE_PAUSE_MS: u64 = 60_000;
 /// The maximum number of names and addresses in a certificate that the node generates, to keep the handshake small.
-pub const CERTIFICATE_NAMES_MAX: usize = 100;
+pub(crate) const CERTIFICATE_NAMES_MAX: usize = 100;
 /// After this many failed reloads in a row, the files count as unusable. One may fall between the writes of a renewal.
 const FAILED_RELOADS_MAX: u32 = 2;
 

@@ -26,7 +26,7 @@ use crate::storage::disk::region::{Region, Unreadable, chunks};
 
 /// The maximum number of bytes of writes that are queued while the disk is busy. Above this, the node blocks, so that a
 /// hanging disk cannot fill the memory.
-pub const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const DISK_QUEUE_BYTES_MAX: usize = 64 << 20;
 
 /// A working directory whose changes are queued for a helper thread. Errors name the action and the file.
 pub(crate) struct WriteBehind<D: Directory>(Rc<RefCell<Queue<D>>>);

@@ -5,7 +5,7 @@
 
 pub(crate) mod record;
 pub(crate) mod segment;
-pub(crate) mod spare;
+pub mod spare;
 pub(crate) mod term_index;
 
 use crate::raft::entry::Entry;

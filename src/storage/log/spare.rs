@@ -31,7 +31,7 @@ pub const REUSED_SEGMENTS_MIN: usize = 3;
 /// The log then grows longer between snapshots, up to three times the default `snapshot_log_size`.
 pub const REUSED_FOR_VERSIONS_MAX: usize = 6;
 /// While the disk is full, only one in this many requests for a new spare file leads to an attempt to allocate it.
-pub const RESERVE_TRIES_APART: u32 = 100;
+pub(crate) const RESERVE_TRIES_APART: u32 = 100;
 
 const NAME_PREFIX: &str = "spare-";
 const NAME_SUFFIX: &str = ".tmp";

@@ -2,4 +2,4 @@
 
 pub(crate) mod draft;
 pub(crate) mod format;
-pub(crate) mod snapshots;
+pub mod snapshots;

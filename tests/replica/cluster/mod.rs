@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
-use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
+use keva::limits::HISTORY_BYTES_DEFAULT;
 use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
@@ -16,6 +16,7 @@ use keva::raft::storage::Storage;
 use keva::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use keva::replica::io::{ReplicaStatus, Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::server::setup::COMMIT_NEWS_PAUSE_MS;
 use keva::util::time::{LogicalTime, Millis};
 
 use support::level_1;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use keva::kv::store::Store;
-use keva::limits::{IN_FLIGHT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, UNCOMMITTED_BYTES_MAX};
+use keva::limits::{IN_FLIGHT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::storage::{ErasureStage, NodeStorage, SnapshotMeta, Storage, StorageError, snapshot_id};
 use keva::raft::types::{EntryId, Index};
+use keva::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
 use keva::replica::replica::Replica;
 
 use super::versions::hash_of;

@@ -1,7 +1,7 @@
 //! Requests of the final phases, which are sent from the host of the first holder or auditor.
 
 use keva::kv::command::{Acquisition, COORDINATION_LEVEL};
-use keva::limits::STANDSTILL_ECHO_MS;
+use keva::server::system::clock::STANDSTILL_ECHO_MS;
 
 use crate::checks::writers::ADMINISTRATOR;
 use crate::cluster::node::CLOCK_RATE_MIN;
