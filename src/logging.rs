@@ -54,9 +54,7 @@ pub fn parse_level(text: &str) -> Result<Builder, String> {
         };
 
         if let Some(part) = part {
-            for module in modules_of(part) {
-                builder.filter_module(&format!("keva::{module}"), level);
-            }
+            builder.filter_module(&format!("keva::{part}"), level);
         } else {
             builder.filter_level(level);
         }
@@ -77,19 +75,6 @@ fn parse_item(item: &str) -> Option<(Option<&str>, LevelFilter)> {
 
     let level = item.parse().ok()?;
     Some((None, level))
-}
-
-/// The modules that a name in `--log-level` selects. Filters written for version 0.1.0 expect the whole
-/// server under `net`. Only folders are mapped: the names of single files are internal, and may change.
-fn modules_of(part: &str) -> Vec<String> {
-    if part == "net" {
-        return ["net", "api", "http", "peer", "server", "watch"].map(String::from).into();
-    }
-
-    match part.strip_prefix("net::") {
-        Some(rest) => vec![part.to_owned(), rest.replace("event_loop", "server"), format!("server::{rest}")],
-        None => vec![part.to_owned()],
-    }
 }
 
 /// Pairs of a formatted node ID and the identity that replaces it in log lines.
@@ -558,16 +543,9 @@ mod tests {
             ("keva::kv", Level::Warn, true),
             ("keva::kv", Level::Info, false),
             ("keva::net", Level::Error, false),
-            ("keva::peer::peers", Level::Error, false),
+            ("keva::peer::peers", Level::Error, true),
         ] {
             assert_eq!(says("WARN, raft=debug,net = off", target, level), is_said, "{target} {level}");
-        }
-        for (part, target) in [
-            ("net::peer", "keva::peer::peers"),
-            ("net::event_loop::clients", "keva::server::clients"),
-            ("net::client", "keva::server::client::connection"),
-        ] {
-            assert!(says(&format!("{part}=debug"), target, Level::Debug), "{part}");
         }
         for wrong in ["", "loud", "info,raft=loud", "=info", "info,,warn"] {
             let message = parse_level(wrong).unwrap_err();

@@ -144,12 +144,7 @@ pages! {
     }
 }
 
-/// The pages that were renamed: each old name with the current one.
-const FORMER_NAMES: [(&str, &str); 2] = [("programs", "apps"), ("tools", "integrations")];
-
 pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {
-    let renamed = FORMER_NAMES.iter().find(|(former, _)| *former == name);
-    let name = renamed.map_or(name, |(_, current)| current);
     PAGES.iter().find(|page| page.name == name)
 }
 

@@ -19,7 +19,6 @@ fn help_text(query: &str) -> String {
 fn a_page_comes_before_a_command_and_a_command_before_a_section() {
     assert!(help_text("").contains("\nOperate:\n  cluster  "));
     assert_eq!(Some(help_text("backup").as_str()), keva::help::text("backup"));
-    assert_eq!(help_text("programs"), help_text("apps"));
     assert!(help_text("rm").contains("Usage: keva delete"));
     assert!(help_text("access add").contains("Usage: keva access add"));
     assert!(help_text("firewall").starts_with("## Ports and the firewall\n"));

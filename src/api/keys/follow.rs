@@ -15,8 +15,8 @@ use crate::raft::types::Index;
 use crate::replica::io::{Consistency, KeyRange, Request};
 use crate::watch::{Format, Subscription, WatchKind};
 
-/// The media types of a stream. The third is an older name for the second.
-const FORMATS: [&str; 3] = ["text/event-stream", "application/x-ndjson", "application/ndjson"];
+/// The media types of a stream.
+const FORMATS: [&str; 2] = ["text/event-stream", "application/x-ndjson"];
 
 impl Subscription {
     /// Whether this subscription can start without a read barrier, on a node that has applied all entries up to

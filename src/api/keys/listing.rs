@@ -51,8 +51,7 @@ const PARAMETERS: &[&str] = &[
 ];
 
 /// The media types of `?limit=all`. All but the first select JSON lines.
-const STREAM_FORMATS: [&str; 4] =
-    ["text/plain", "application/x-ndjson", "application/ndjson", "application/json"];
+const STREAM_FORMATS: [&str; 3] = ["text/plain", "application/x-ndjson", "application/json"];
 
 /// Parses a request to list, renew or delete keys. `query` is still percent-encoded.
 pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
