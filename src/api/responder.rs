@@ -54,10 +54,7 @@ pub trait NodeState {
 
     /// The store with all keys, or `None` while a log entry is only partly applied. This bypasses the check of rights,
     /// so only `/v1/services`, which checks them itself, may use it.
-    #[doc(hidden)]
-    fn settled_store(&self) -> Option<&Store> {
-        None
-    }
+    fn settled_store(&self) -> Option<&Store>;
 }
 
 /// Answers one request. Most responders need only [`Responder::respond`]. The server calls the other methods

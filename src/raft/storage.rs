@@ -139,17 +139,11 @@ pub trait Storage {
 
     /// Records durably that this node has committed entries which the leader lacks, so that no later start lets the
     /// leader replace them. Returns the error that ends this process, with `reason` as its text.
-    #[doc(hidden)]
-    fn stop_in_conflict(&mut self, reason: String) -> StorageError {
-        StorageError::Refused(reason)
-    }
+    fn stop_in_conflict(&mut self, reason: String) -> StorageError;
 
     /// A committed entry that was durable here, according to a record outside the log. `0@0` if there is none. If the
     /// disk has lost the end of the log, the log lacks this entry: see [`lost_entry`].
-    #[doc(hidden)]
-    fn hinted_commit(&self) -> EntryId {
-        EntryId::default()
-    }
+    fn hinted_commit(&self) -> EntryId;
 
     /// The entry before the first one in the log, or `0@0` if the log was never compacted.
     fn log_start(&self) -> EntryId;
@@ -207,10 +201,7 @@ pub trait Storage {
     fn is_full(&self) -> bool;
 
     /// Whether files were deleted while this process ran. The storage then [is full](Storage::is_full) permanently.
-    #[doc(hidden)]
-    fn has_lost_files(&self) -> bool {
-        false
-    }
+    fn has_lost_files(&self) -> bool;
 
     /// The newest complete snapshot.
     fn snapshot(&self) -> Option<SnapshotMeta>;
@@ -322,8 +313,7 @@ pub trait NodeStorage: Storage {
     }
 
     /// Sets the memory for writes that wait for a busy disk, in bytes. Above this, the node waits for the disk.
-    #[doc(hidden)]
-    fn limit_queue(&mut self, _bytes_max: usize) {}
+    fn limit_queue(&mut self, bytes_max: usize);
 
     /// Records durably whether this node is the sole voter. A sole voter must not discard its files and restart as a
     /// new node, because no other node is sure to have its data.
@@ -341,10 +331,7 @@ pub trait NodeStorage: Storage {
     }
 
     /// Whether `process_id` is on record as an earlier process on this working directory.
-    #[doc(hidden)]
-    fn has_had(&self, _process_id: ProcessId) -> bool {
-        false
-    }
+    fn has_had(&self, process_id: ProcessId) -> bool;
 
     /// Whether this node is recorded as removed from the cluster.
     fn is_removed(&self) -> bool {
@@ -362,23 +349,18 @@ pub trait NodeStorage: Storage {
 
     /// Hints that the entry at `index` is committed, and durable here. After a power cut, the next start then most
     /// likely has it as [`Storage::hinted_commit`].
-    #[doc(hidden)]
-    fn hint_committed(&mut self, _index: Index) {}
+    fn hint_committed(&mut self, index: Index);
 
     /// Reports that the entries up to `index` are applied, so that the node does not read them again: see [`has_gap`].
     fn set_applied(&mut self, index: Index);
 
     /// The access rights that the directly preceding process stored with [`NodeStorage::hint_rights`], unless
     /// that record was lost.
-    #[doc(hidden)]
-    fn previous_rights(&self) -> Option<FileRights> {
-        None
-    }
+    fn previous_rights(&self) -> Option<FileRights>;
 
     /// Stores the access rights of this process for the next start, without a sync: see
     /// [`NodeStorage::previous_rights`].
-    #[doc(hidden)]
-    fn hint_rights(&mut self, _rights: FileRights) {}
+    fn hint_rights(&mut self, rights: FileRights);
 
     /// The disk space used by the log entries after `covered`, in bytes.
     fn log_bytes_after(&self, covered: Index) -> u64;
@@ -399,15 +381,11 @@ pub trait NodeStorage: Storage {
 
     /// Sets whether the storage must keep a second preallocated log file, and report a full disk if it cannot. A
     /// follower needs that file for the entries that the leader sends before it hears of the full disk.
-    #[doc(hidden)]
-    fn keep_second_spare(&mut self, _is_wanted: bool) {}
+    fn keep_second_spare(&mut self, is_wanted: bool);
 
     /// How many bytes of the reserved disk space may go to log entries for locks, in total, while the disk is full. 0
     /// once half of the reserve is used.
-    #[doc(hidden)]
-    fn reserve_for_locks(&self) -> usize {
-        usize::MAX
-    }
+    fn reserve_for_locks(&self) -> usize;
 
     /// Runs periodic maintenance: verifies a part of the stored data, and checks whether a full disk has
     /// space again. Call it every [`MAINTENANCE_PAUSE_MS`](crate::limits::MAINTENANCE_PAUSE_MS). `has_all`
@@ -422,50 +400,34 @@ pub trait NodeStorage: Storage {
     /// Whether the files may still contain values that a client has told the cluster to forget (erase permanently).
     /// Also true after a leader's snapshot has replaced the log, because the skipped entries may include such a
     /// request.
-    #[doc(hidden)]
-    fn is_erasure_due(&self) -> bool {
-        false
-    }
+    fn is_erasure_due(&self) -> bool;
 
     /// Records whether values that a client has told the cluster to forget must still be erased from the files. The
     /// record becomes durable before any later snapshot does.
     ///
     /// # Errors
     /// When the disk fails.
-    #[doc(hidden)]
-    fn set_erasure_due(&mut self, _is_due: bool) -> Result<()> {
-        Ok(())
-    }
+    fn set_erasure_due(&mut self, is_due: bool) -> Result<()>;
 
     /// Begins to remove the committed entries up to `last`, and the snapshots before it, from all files except
     /// those that were set aside.
     ///
     /// # Panics
     /// When no erasure is due.
-    #[doc(hidden)]
-    fn begin_erasure(&mut self, _last: Index) {}
+    fn begin_erasure(&mut self, last: Index);
 
     /// Allocates the file for a snapshot of `bytes`, and returns whether there was space. Unlike after
     /// [`Storage::begin_snapshot`], the disk does not count as full if there was none.
     ///
     /// # Errors
     /// When the disk fails.
-    #[doc(hidden)]
-    fn reserve_snapshot(&mut self, _bytes: u64) -> Result<bool> {
-        Ok(true)
-    }
+    fn reserve_snapshot(&mut self, bytes: u64) -> Result<bool>;
 
     /// The progress of the current erasure of forgotten values.
-    #[doc(hidden)]
-    fn erasure_stage(&self) -> ErasureStage {
-        ErasureStage::Idle
-    }
+    fn erasure_stage(&self) -> ErasureStage;
 
     /// The names of the damaged or outdated files that were moved out of use.
-    #[doc(hidden)]
-    fn set_aside_files(&self) -> &[String] {
-        &[]
-    }
+    fn set_aside_files(&self) -> &[String];
 
     /// Statistics since the start of the process, and the current disk space.
     fn usage(&self) -> StorageUse {
@@ -473,10 +435,7 @@ pub trait NodeStorage: Storage {
     }
 
     /// Whether the next start would open another directory than the one that this process writes to.
-    #[doc(hidden)]
-    fn is_directory_replaced(&self) -> bool {
-        false
-    }
+    fn is_directory_replaced(&self) -> bool;
 }
 
 /// The last entry that the newest snapshot covers, `0@0` without a snapshot.

@@ -93,8 +93,9 @@ mod set_aside;
 pub mod snapshot;
 
 pub use data_dir::DataDir;
-pub use disk::directory::{Directory, DiskChange, Helper};
+pub use disk::directory::{Directory, DiskChange, Helper, inspect};
 pub use disk::dry_run::DryRun;
+pub use disk::inspection::Inspection;
 pub use disk::region;
 pub use disk::region::{MappedFile, Region, Unreadable, watch_for_bus_errors};
 pub use identity::owner;

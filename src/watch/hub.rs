@@ -30,10 +30,7 @@ pub trait Outlets {
     /// Ends a stream normally, after everything was sent.
     fn end(&mut self, now: Millis, id: Ticket);
     /// How many more bytes the connections may buffer within their memory limit.
-    #[doc(hidden)]
-    fn spare_bytes(&self) -> usize {
-        usize::MAX
-    }
+    fn spare_bytes(&self) -> usize;
 }
 
 /// All watchers, by the tickets of their requests. The hub uses no sockets and is deterministic.

@@ -221,4 +221,16 @@ impl Storage for Disk {
         self.durable = self.written.clone();
         Ok(())
     }
+
+    fn stop_in_conflict(&mut self, reason: String) -> StorageError {
+        StorageError::Refused(reason)
+    }
+
+    fn hinted_commit(&self) -> EntryId {
+        EntryId::default()
+    }
+
+    fn has_lost_files(&self) -> bool {
+        false
+    }
 }

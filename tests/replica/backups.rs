@@ -35,6 +35,10 @@ impl Outlets for Client {
     fn end(&mut self, _now: Millis, _id: Ticket) {
         self.is_complete = true;
     }
+
+    fn spare_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// A piece of the backup may be empty because all keys in its range are newer than the backup.

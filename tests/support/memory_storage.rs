@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use keva::raft::entry::{Entry, EntryKind};
 use keva::raft::storage::{
-    NodeStorage, Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
+    ErasureStage, FileRights, NodeStorage, Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage,
+    StorageError,
 };
-use keva::raft::types::{EntryId, HardState, Incarnation, Index, Term};
+use keva::raft::types::{EntryId, HardState, Incarnation, Index, ProcessId, Term};
 use keva::replica::io::MemoryUse;
 
 /// The log, snapshot and hard state of one node, once as written and once as durable.
@@ -332,6 +333,14 @@ impl Storage for MemoryStorage {
     fn is_syncing(&mut self) -> Result<bool, StorageError> {
         Ok(self.faults.hangs.load(Ordering::SeqCst))
     }
+
+    fn stop_in_conflict(&mut self, reason: String) -> StorageError {
+        StorageError::Refused(reason)
+    }
+
+    fn has_lost_files(&self) -> bool {
+        false
+    }
 }
 
 impl NodeStorage for MemoryStorage {
@@ -341,5 +350,51 @@ impl NodeStorage for MemoryStorage {
     fn log_bytes_after(&self, covered: Index) -> u64 {
         let waste = self.faults.waste.load(Ordering::SeqCst) * (self.last_index().0 - covered.0);
         self.written.bytes_between(covered, self.last_index()) + waste
+    }
+
+    fn limit_queue(&mut self, _bytes_max: usize) {}
+
+    fn has_had(&self, _process_id: ProcessId) -> bool {
+        false
+    }
+
+    fn hint_committed(&mut self, _index: Index) {}
+
+    fn previous_rights(&self) -> Option<FileRights> {
+        None
+    }
+
+    fn hint_rights(&mut self, _rights: FileRights) {}
+
+    fn keep_second_spare(&mut self, _is_wanted: bool) {}
+
+    fn reserve_for_locks(&self) -> usize {
+        usize::MAX
+    }
+
+    fn is_erasure_due(&self) -> bool {
+        false
+    }
+
+    fn set_erasure_due(&mut self, _is_due: bool) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn begin_erasure(&mut self, _last: Index) {}
+
+    fn reserve_snapshot(&mut self, _bytes: u64) -> Result<bool, StorageError> {
+        Ok(true)
+    }
+
+    fn erasure_stage(&self) -> ErasureStage {
+        ErasureStage::Idle
+    }
+
+    fn set_aside_files(&self) -> &[String] {
+        &[]
+    }
+
+    fn is_directory_replaced(&self) -> bool {
+        false
     }
 }

@@ -6,7 +6,7 @@ use std::io;
 use keva::raft::storage::DiskSpace;
 use keva::raft::storage::Wake;
 use keva::storage::region::Writer;
-use keva::storage::{Directory, DiskChange, Helper, Region, Unreadable};
+use keva::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, inspect};
 
 use super::sim_disk::{HelperWork, NameChange, SimDisk, State};
 
@@ -200,6 +200,14 @@ impl Directory for SimDirectory {
         helpers.push(HelperWork::default());
         Ok(Box::new(SimHelper(self.0.clone(), helpers.len() - 1)))
     }
+
+    fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
+        false
+    }
+
+    fn is_path_replaced(&self) -> bool {
+        false
+    }
 }
 
 impl SimRegion {
@@ -320,6 +328,14 @@ impl Helper<SimDirectory> for SimHelper {
         let number = self.0.work_mut().helpers[self.1].number;
         self.0.work(number);
         self.poll().expect("it was carried out")
+    }
+
+    fn inspect(
+        &mut self,
+        directory: &SimDirectory,
+        inspection: Inspection<<SimDirectory as Directory>::Writer>,
+    ) {
+        inspect(directory, inspection);
     }
 }
 

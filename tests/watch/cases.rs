@@ -152,6 +152,10 @@ impl Outlets for Recorder {
     fn end(&mut self, _now: Millis, id: Ticket) {
         panic!("the changes of {id:?} have no end");
     }
+
+    fn spare_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl World {

@@ -116,6 +116,10 @@ impl Outlets for Pipes {
     fn end(&mut self, _now: Millis, id: Ticket) {
         panic!("the changes of {id:?} have no end");
     }
+
+    fn spare_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 pub(crate) struct World {

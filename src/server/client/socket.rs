@@ -358,6 +358,10 @@ mod tests {
         fn end(&mut self, _now: Millis, id: Ticket) {
             panic!("the changes of {id:?} have no end");
         }
+
+        fn spare_bytes(&self) -> usize {
+            usize::MAX
+        }
     }
 
     /// A connection that has received a request for `target`, and the client's end of it.

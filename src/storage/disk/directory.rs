@@ -62,32 +62,20 @@ pub trait Directory: Clone + 'static {
     }
 
     /// Whether the file is known to be missing. A disk error does not count as that.
-    #[doc(hidden)]
-    fn lacks(&self, name: &str) -> bool {
-        self.list().is_ok_and(|names| !names.iter().any(|other| other == name))
-    }
+    fn lacks(&self, name: &str) -> bool;
 
     /// Whether `name` now refers to a different file than the open `file`.
-    #[doc(hidden)]
-    fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
-        false
-    }
+    fn is_replaced(&self, name: &str, file: &Self::Writer) -> bool;
 
     /// Whether the path under which this directory was opened now leads to another one. Returns `false` after
     /// an error.
-    #[doc(hidden)]
-    fn is_path_replaced(&self) -> bool {
-        false
-    }
+    fn is_path_replaced(&self) -> bool;
 
     /// Creates a file of `size` zeros that has no name, and ends with the process.
     ///
     /// # Errors
     /// When a system call fails.
-    #[doc(hidden)]
-    fn create_scratch(&mut self, _size: usize) -> io::Result<Self::Region> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
+    fn create_scratch(&mut self, size: usize) -> io::Result<Self::Region>;
 
     /// Renames a file, replacing any file with the new name.
     ///
@@ -158,14 +146,11 @@ pub trait Helper<D: Directory> {
     fn wait(&mut self) -> io::Result<bool>;
 
     /// Starts a background check that the node's files still exist. It ends before any later batch begins.
-    #[doc(hidden)]
-    fn inspect(&mut self, directory: &D, inspection: Inspection<D::Writer>) {
-        inspect(directory, inspection);
-    }
+    fn inspect(&mut self, directory: &D, inspection: Inspection<D::Writer>);
 }
 
 /// Checks that the files listed in `inspection` still exist, and sends the findings back.
-pub(super) fn inspect<D: Directory>(directory: &D, inspection: Inspection<D::Writer>) {
+pub fn inspect<D: Directory>(directory: &D, inspection: Inspection<D::Writer>) {
     let Inspection { needed, mut spares, includes_directory, reply } = inspection;
     let lost = needed.into_iter().find(|file| is_gone(directory, file)).map(|file| file.name);
     spares.retain(|name| directory.lacks(name));

@@ -168,6 +168,22 @@ impl<D: Directory> Directory for DryRun<D> {
     fn helper(&self, _wake: Wake) -> io::Result<Box<dyn Helper<Self>>> {
         Err(io::ErrorKind::Unsupported.into())
     }
+
+    fn lacks(&self, name: &str) -> bool {
+        !self.0.borrow().files.contains_key(name)
+    }
+
+    fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
+        false
+    }
+
+    fn is_path_replaced(&self) -> bool {
+        false
+    }
+
+    fn create_scratch(&mut self, _size: usize) -> io::Result<Self::Region> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// Discards all writes.
