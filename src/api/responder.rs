@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::auth::access::Access;
 use crate::api::auth::grant::Grant;
-use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
+use crate::api::failure::{answer_gone, behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
 use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
 use crate::http::problem::Problem;
@@ -144,7 +144,11 @@ pub fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> 
 pub fn is_failure(outcome: &Outcome) -> bool {
     matches!(
         outcome,
-        Outcome::NotApplied(_) | Outcome::NodesTooOld(_) | Outcome::UpgradeNeeded | Outcome::OutcomeUnknown
+        Outcome::NotApplied(_)
+            | Outcome::NodesTooOld(_)
+            | Outcome::UpgradeNeeded
+            | Outcome::OutcomeUnknown
+            | Outcome::AnswerGone
     )
 }
 
@@ -161,6 +165,7 @@ pub fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
         Outcome::NodesTooOld(names) => nodes_too_old(names),
         Outcome::UpgradeNeeded => upgrade_needed(),
         Outcome::OutcomeUnknown => outcome_unknown(),
+        Outcome::AnswerGone => answer_gone(),
         other => unreachable!("{other:?} is no failure"),
     }
 }

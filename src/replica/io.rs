@@ -203,6 +203,9 @@ pub enum Outcome {
     NotApplied(NotApplied),
     /// The request may have reached the leader, but its result was not known by the deadline.
     OutcomeUnknown,
+    /// The write is a retry, and was not executed. An earlier attempt has taken effect, but its outcome is no longer
+    /// stored.
+    AnswerGone,
 }
 
 /// Why a request had no effect.

@@ -76,7 +76,7 @@ impl Rejection {
         match self {
             Rejection::DiskFull => Outcome::NotApplied(NotApplied::DiskFull),
             Rejection::OutOfMemory => Outcome::NotApplied(NotApplied::OutOfMemory),
-            Rejection::OutcomeDropped => Outcome::OutcomeUnknown,
+            Rejection::OutcomeDropped => Outcome::AnswerGone,
             Rejection::LineFull => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
             Rejection::Level { old_nodes } if old_nodes.is_empty() => {
                 Outcome::NotApplied(NotApplied::TooLate)

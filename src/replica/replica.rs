@@ -406,7 +406,6 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
     pub fn sync(&mut self, now: Millis) -> Result<TurnOutput, StorageError> {
         self.waits.begin_turn();
-        self.writes.rejected_retries.clear();
         let synced = self.raft.sync(now)?;
         if let Some(snapshot) = synced.restore {
             self.restoring = Some(Restoring::new(snapshot));

@@ -27,13 +27,6 @@ impl<S: NodeStorage> Replica<S> {
         self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
     }
 
-    /// Whether the last [`Replica::sync`] has rejected this retry because the stored outcome of its first attempt was
-    /// dropped. The reply itself says only that the outcome is unknown, because a new variant of [`Outcome`] would
-    /// break the public API.
-    pub(crate) fn is_rejected_retry(&self, ticket: Ticket) -> bool {
-        self.writes.rejected_retries.contains(&ticket)
-    }
-
     /// Answers a write without attempting it.
     pub fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
         if let Some(key) = &write.idempotency_key {

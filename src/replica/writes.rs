@@ -62,8 +62,6 @@ pub(crate) struct Writes {
     pub(super) unapplied: UnappliedWork,
     /// The idempotency keys of the writes that were refused in this turn: see `retries.rs`.
     pub(super) refused_keys: BTreeMap<Ticket, Box<[u8]>>,
-    /// The retries that were rejected in this turn, because the result of their first attempt is no longer stored.
-    pub(super) rejected_retries: BTreeSet<Ticket>,
 }
 
 /// A write of this node that waits for its entry to be applied.
@@ -103,7 +101,6 @@ impl Writes {
             cache: WriteCache::default(),
             unapplied: UnappliedWork::default(),
             refused_keys: BTreeMap::new(),
-            rejected_retries: BTreeSet::new(),
         }
     }
 
@@ -346,13 +343,10 @@ impl Writes {
             let write = self.remove(oldest);
             let outcome = match applied_outcome {
                 Some(outcome) => outcome,
-                None => {
-                    let rejection = Rejection::of_overtaken(payload, has_same_id);
-                    if rejection == Some(Rejection::OutcomeDropped) {
-                        self.rejected_retries.extend(write.ticket);
-                    }
-                    rejection.map_or(Outcome::NotApplied(NotApplied::TooLate), Rejection::outcome)
-                }
+                None => match Rejection::of_overtaken(payload, has_same_id) {
+                    Some(rejection) => rejection.outcome(),
+                    None => Outcome::NotApplied(NotApplied::TooLate),
+                },
             };
 
             if matches!(outcome, Outcome::NotApplied(_)) {

@@ -2,7 +2,6 @@
 //! a response, or starts a stream or a wait.
 
 use crate::api::action::{Action, Delivery, Effect, Subject, Submission};
-use crate::api::failure::answer_gone;
 use crate::api::responder::{Answer, NodeState as _, failure, is_failure, render};
 use crate::http::problem::Problem;
 use crate::replica::io::{Attribution, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
@@ -164,7 +163,6 @@ impl<S: NodeStorage> Node<S> {
         }
 
         match delivery {
-            _ if self.replica.is_rejected_retry(ticket) => self.refuse(ticket, answer_gone()),
             Delivery::Once(responder) => self.respond(ticket, render(&*responder, reply, self)),
             _ if is_failure(&reply.outcome) => self.refuse(ticket, failure(&reply.outcome, self)),
             Delivery::Stream(stream) => self.begin_stream(ticket, *stream),

@@ -376,6 +376,7 @@ fn failures_of_the_node() {
         (Outcome::NotApplied(NotApplied::DiskFull), 507, "disk-full", "no"),
         (Outcome::NotApplied(NotApplied::OutOfMemory), 507, "out-of-memory", "no"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown"),
+        (Outcome::AnswerGone, 504, "answer-gone", "unknown"),
     ];
     for (outcome, status, code, applied) in rows {
         let answer = Client::answer_to(outcome, "PUT", K, "v");

@@ -40,7 +40,7 @@ fn forgetful() -> (Cluster, [NodeId; 3]) {
 #[track_caller]
 fn assert_doubted(cluster: &mut Cluster) {
     for id in cluster.up() {
-        assert_eq!(cluster.ask(id, count()), Outcome::OutcomeUnknown, "{id}");
+        assert_eq!(cluster.ask(id, count()), Outcome::AnswerGone, "{id}");
         assert_eq!(cluster.read(id, "n"), Some("1".into()));
     }
 }
@@ -50,7 +50,7 @@ fn a_retry_is_doubted_while_its_outcome_expires_and_under_the_next_leader() {
     let (mut cluster, [leader, ..]) = forgetful();
     assert_eq!(cluster.ask(leader, count()), FIRST_COUNT);
     assert!(cluster.replica(leader).store().remembers("count"), "the expiry is only proposed");
-    assert_eq!(cluster.ask(leader, count()), Outcome::OutcomeUnknown);
+    assert_eq!(cluster.ask(leader, count()), Outcome::AnswerGone);
     assert_doubted(&mut cluster);
 
     cluster.crash(leader);
@@ -65,7 +65,7 @@ fn a_retry_does_not_pass_the_writes_that_evict_its_outcome() {
     let requests = [count(), named("a", put("a", "v")), named("b", put("b", "v")), count()];
     let tickets = requests.map(|request| cluster.submit(leader, request, TIMEOUT_MS));
     let outcomes = tickets.map(|ticket| cluster.await_reply(ticket).outcome);
-    assert_eq!(outcomes, [FIRST_COUNT, WRITTEN, WRITTEN, Outcome::OutcomeUnknown]);
+    assert_eq!(outcomes, [FIRST_COUNT, WRITTEN, WRITTEN, Outcome::AnswerGone]);
     assert_doubted(&mut cluster);
 }
 
@@ -77,7 +77,7 @@ fn a_retry_does_not_pass_the_grant_that_evicts_its_outcome() {
     cluster.submit(leader, named("waiter", acquire(lock("lock", "next"))), TIMEOUT_MS);
     assert_eq!(cluster.ask(leader, count()), FIRST_COUNT);
     cluster.submit(leader, write_of(delete("lock")), TIMEOUT_MS);
-    assert_eq!(cluster.ask(leader, count()), Outcome::OutcomeUnknown);
+    assert_eq!(cluster.ask(leader, count()), Outcome::AnswerGone);
 }
 
 /// Eight of these outcomes fit, so only the last one evicts.

@@ -490,7 +490,7 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::NotApplied(NotApplied::Behind) => env.mark(Mark::RefusedBehind),
         Outcome::NotApplied(NotApplied::LostPlace) => env.mark(Mark::PlaceLost),
         Outcome::NotApplied(_) => env.mark(Mark::WriteNotApplied),
-        Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
+        Outcome::OutcomeUnknown | Outcome::AnswerGone => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
         Outcome::Waiters(_) | Outcome::History(_) | Outcome::UpgradeNeeded => {}
