@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::kv::attribution::Attribution;
 use crate::kv::item::Item;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
-use crate::kv::version::{Before, Position, Version, VersionKind};
+use crate::kv::version::{After, Before, Position, Version, VersionKind};
 use crate::kv::versions::stored::StoredVersion;
 use crate::limits::KEY_VERSIONS_MAX;
 use crate::raft::types::Index;
@@ -244,12 +244,11 @@ impl Store {
     }
 
     fn listed_change(&self, version: StoredVersion<'_>, hidden_until: Index) -> ListedChange {
-        let Version { key, position, attribution, mut size, mut before } = version.unpack();
+        let Version { key, position, attribution, after, mut before } = version.unpack();
         let revision = position.revision;
         if version.kind() == VersionKind::Repeat
             && let Some(item) = self.replaced_item(&key, version, hidden_until)
         {
-            size = Some(item.size());
             before = Before::Kept(item);
         } else if revision <= hidden_until
             && let Before::Kept(item) = &before
@@ -257,10 +256,15 @@ impl Store {
             before = Before::NotKept(item.revision);
         }
 
-        let current = self.items.get(&key).map(|item| item.revision);
+        let current = self.items.get(&key);
+        let size = match after {
+            After::Deleted => None,
+            After::Unchanged => current.as_ref().map(Item::size),
+            After::Value { bytes } => Some(bytes),
+        };
         let left_behind = if size.is_some() { Some(revision) } else { None };
         let is_newest = self.versions.positions_of(&key).next_back() == Some(position);
-        let is_latest = is_newest && current == left_behind;
+        let is_latest = is_newest && current.map(|item| item.revision) == left_behind;
         let is_kept = self.item_at(&key, revision, hidden_until).is_some();
         ListedChange {
             key,

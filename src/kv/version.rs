@@ -9,10 +9,6 @@ use crate::kv::item::Item;
 use crate::limits::VERSION_OVERHEAD_BYTES;
 use crate::raft::types::Index;
 
-/// The `size` of a [`VersionKind::Repeat`]. No value is that long.
-const REPEAT_SIZE: u32 = u32::MAX - 1;
-/// The encoded `size` of a deletion.
-const NO_SIZE: u32 = u32::MAX;
 /// How many bits [`Position::rank`] uses.
 pub(super) const RANK_BITS: u32 = u64::BITS + u32::BITS;
 
@@ -25,8 +21,8 @@ pub struct Version {
     pub position: Position,
     /// Who made the change, and when.
     pub attribution: Attribution,
-    /// The length of the new value in bytes. `None`: the key was deleted.
-    pub size: Option<u32>,
+    /// What the change has made of the key.
+    pub after: After,
     /// What the change has replaced.
     pub before: Before,
 }
@@ -38,6 +34,20 @@ pub struct Position {
     pub revision: Index,
     /// Orders the changes of one entry.
     pub number: u32,
+}
+
+/// What a key is after a change.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum After {
+    /// The change has deleted the key.
+    Deleted,
+    /// The write has left the value as it was.
+    Unchanged,
+    /// The key has a new value.
+    Value {
+        /// The length of the value.
+        bytes: u32,
+    },
 }
 
 /// What a key was before a change.
@@ -65,40 +75,6 @@ pub(super) enum VersionKind {
 
 impl VersionKind {
     pub(super) const COUNT: usize = 3;
-}
-
-/// What the `size` of a version says about the key after the change.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum After {
-    Deleted,
-    /// The write left the value as it was: see [`VersionKind::Repeat`].
-    Unchanged,
-    Value {
-        bytes: u32,
-    },
-}
-
-impl After {
-    pub(super) fn decode(size: u32) -> After {
-        match size {
-            NO_SIZE => After::Deleted,
-            REPEAT_SIZE => After::Unchanged,
-            bytes => After::Value { bytes },
-        }
-    }
-
-    pub(super) fn encode(self) -> u32 {
-        self.size().unwrap_or(NO_SIZE)
-    }
-
-    /// The value of [`Version::size`].
-    pub(super) fn size(self) -> Option<u32> {
-        match self {
-            After::Deleted => None,
-            After::Unchanged => Some(REPEAT_SIZE),
-            After::Value { bytes } => Some(bytes),
-        }
-    }
 }
 
 /// What the leader has logged about the space that the nodes have for versions.
@@ -158,15 +134,10 @@ impl Version {
         matches!(self.before, Before::Absent)
     }
 
-    /// Whether the change has written what the key had already. Then `size` and the kept value mean nothing.
-    #[doc(hidden)]
+    /// Whether the change has written what the key had already. Then the kept item has no value.
     #[must_use]
     pub fn is_repeat(&self) -> bool {
-        self.after() == After::Unchanged
-    }
-
-    pub(super) fn after(&self) -> After {
-        self.size.map_or(After::Deleted, After::decode)
+        self.after == After::Unchanged
     }
 
     pub(super) fn kind(&self) -> VersionKind {
@@ -181,7 +152,7 @@ impl Version {
 
     /// Converts this version to a [`VersionKind::Repeat`], the form for a write that left the value unchanged.
     pub(super) fn into_repeat(mut self) -> Version {
-        self.size = After::Unchanged.size();
+        self.after = After::Unchanged;
         if let Before::Kept(item) = &mut self.before {
             item.value = Arc::default();
             item.content_type = None;

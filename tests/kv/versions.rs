@@ -4,7 +4,7 @@ use keva::kv::command::{Acquisition, Attribution, Command, Condition};
 use keva::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
 use keva::kv::outcome::Applied;
 use keva::kv::store::Store;
-use keva::kv::version::{Before, VersionLimits};
+use keva::kv::version::{After, Before, VersionLimits};
 use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
 use keva::raft::types::Index;
 
@@ -231,7 +231,7 @@ fn a_grant_does_not_bring_back_a_forgotten_value() {
     state.run_as("operator", Command::Forget { key: "lock".into(), condition: Condition::default() });
 
     let last = state.store.versions().of("lock").next_back().expect("the grant is a change");
-    assert_eq!((&*last.attribution.writer, last.size), ("waiter", Some(4)));
+    assert_eq!((&*last.attribution.writer, last.after), ("waiter", After::Value { bytes: 4 }));
     assert_eq!(last.before, Before::NotKept(Index(1)));
 }
 

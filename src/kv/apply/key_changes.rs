@@ -11,7 +11,7 @@ use crate::kv::item::Item;
 use crate::kv::outcome::Applied;
 use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
-use crate::kv::version::{Before, Version};
+use crate::kv::version::{After, Before, Version};
 use crate::limits::levels::REPEATS_LEVEL;
 use crate::raft::types::Index;
 
@@ -180,9 +180,12 @@ impl Store {
             (None, None) => Before::Absent,
         };
 
-        let size = new.map(Item::size);
+        let after = match new {
+            Some(item) => After::Value { bytes: item.size() },
+            None => After::Deleted,
+        };
         let position = self.versions.next_position(change.revision);
-        let mut version = Version { key: Arc::clone(&change.key), position, attribution, size, before };
+        let mut version = Version { key: Arc::clone(&change.key), position, attribution, after, before };
         let budget = self.versions.budget(self.memory_bytes());
         if is_repeat {
             version = version.into_repeat();

@@ -211,7 +211,6 @@ impl Restore {
             After::Value { bytes } => bytes as usize <= VALUE_BYTES_MAX,
         };
         ensure(has_valid_size && key_len <= KEY_BYTES_MAX as u64, broken("has an invalid length"))?;
-        let size = after.size();
         let attribution = self.read_attribution(&broken)?;
 
         if key_len == 0 {
@@ -219,13 +218,13 @@ impl Restore {
             ensure(item.revision == replaced && item.expires_at.is_none(), broken("has an invalid item"))?;
             let is_repeat = after == After::Unchanged;
             ensure(!is_repeat || item.bytes() == 0, broken("repeats a value, and has one of its own"))?;
-            return Ok(Version { key: key.into(), position, attribution, size, before: Before::Kept(item) });
+            return Ok(Version { key: key.into(), position, attribution, after, before: Before::Kept(item) });
         }
 
         let key = self.take(key_len as usize)?;
         let key = std::str::from_utf8(key).map_err(|_| broken("has a key that is not UTF-8"))?;
         let before = if replaced == Index(0) { Before::Absent } else { Before::NotKept(replaced) };
-        Ok(Version { key: key.into(), position, attribution, size, before })
+        Ok(Version { key: key.into(), position, attribution, after, before })
     }
 
     /// Reads the lease of an item that has this revision.

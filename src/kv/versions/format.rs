@@ -32,6 +32,11 @@ const KEY_LEN_AT: usize = 24;
 const ITEM_KEY_LEN_AT: usize = 16;
 const ITEM_TYPE_LEN_AT: usize = 18;
 
+/// The `size` of a [`VersionKind::Repeat`]. No value is that long.
+const REPEAT_SIZE: u32 = u32::MAX - 1;
+/// The `size` of a deletion.
+const NO_SIZE: u32 = u32::MAX;
+
 /// A version that this process has encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::kv) struct PackedVersion<'a> {
@@ -47,6 +52,25 @@ struct PackedItem<'a> {
     value: &'a [u8],
 }
 
+impl After {
+    /// Decodes the field `size` of a version.
+    pub(in crate::kv) fn decode(size: u32) -> After {
+        match size {
+            NO_SIZE => After::Deleted,
+            REPEAT_SIZE => After::Unchanged,
+            bytes => After::Value { bytes },
+        }
+    }
+
+    fn encode(self) -> u32 {
+        match self {
+            After::Deleted => NO_SIZE,
+            After::Unchanged => REPEAT_SIZE,
+            After::Value { bytes } => bytes,
+        }
+    }
+}
+
 /// The size of a version in a snapshot, in bytes.
 pub(super) fn version_bytes(version: &Version) -> u64 {
     let rest_bytes = match version.kept() {
@@ -57,7 +81,7 @@ pub(super) fn version_bytes(version: &Version) -> u64 {
 }
 
 fn numbers(version: &Version) -> [u64; 4] {
-    let size = version.after().encode();
+    let size = version.after.encode();
     let number_and_size = u64::from(version.position.number) | u64::from(size) << 32;
     let (before, key_len) = match &version.before {
         Before::Absent => (0, version.key.len()),
@@ -171,14 +195,14 @@ impl<'a> PackedVersion<'a> {
     }
 
     pub(super) fn unpack(self) -> Version {
-        let size = self.after().size();
+        let after = self.after();
         let before = match self.kept() {
             Some(item) => Before::Kept(item),
             None if self.kind() == VersionKind::Creation => Before::Absent,
             None => Before::NotKept(Index(u64_at(self.bytes, BEFORE_AT))),
         };
         let attribution = unpack_attribution(self.attribution());
-        Version { key: unpack_text(self.key()), position: self.position(), attribution, size, before }
+        Version { key: unpack_text(self.key()), position: self.position(), attribution, after, before }
     }
 
     /// Like [`hash_version`], without the cost of unpacking.

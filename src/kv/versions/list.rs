@@ -277,7 +277,7 @@ mod tests {
     use super::*;
     use crate::kv::attribution::Attribution;
     use crate::kv::item::Item;
-    use crate::kv::version::Before;
+    use crate::kv::version::{After, Before};
     use crate::util::rng::Rng;
 
     fn version(step: u32, rng: &mut Rng) -> Version {
@@ -293,7 +293,13 @@ mod tests {
         };
         let before = if rng.range(0, 20) == 0 { Before::Absent } else { Before::Kept(item) };
         let position = Position { revision: Index(u64::from(2 + step / 3)), number: step % 3 };
-        Version { key: step.to_string().into(), position, attribution, size: Some(step), before }
+        Version {
+            key: step.to_string().into(),
+            position,
+            attribution,
+            after: After::Value { bytes: step },
+            before,
+        }
     }
 
     /// Removes one version, or only its value.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use keva::kv::attribution::Attribution;
 use keva::kv::store::Store;
-use keva::kv::version::{Before, Version, VersionLimits};
+use keva::kv::version::{After, Before, Version, VersionLimits};
 use keva::raft::types::Index;
 
 use super::{Key, Model, key_of};
@@ -53,7 +53,10 @@ impl Record {
             revision: version.position.revision.0,
             number: version.position.number,
             attribution: Attribution::clone(&version.attribution),
-            size: if version.is_repeat() { None } else { version.size },
+            size: match version.after {
+                After::Value { bytes } => Some(bytes),
+                After::Deleted | After::Unchanged => None,
+            },
             old: Old::of(&version.before),
             is_repeat: version.is_repeat(),
         }

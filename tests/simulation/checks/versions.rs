@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use keva::kv::command::Command;
 use keva::kv::store::Store;
-use keva::kv::version::{Before, Version, VersionLimits};
+use keva::kv::version::{After, Before, Version, VersionLimits};
 use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT};
 
 use super::model::{Content, Model};
@@ -307,8 +307,8 @@ fn next_to_go(list: &[Recorded], budget: u64) -> (usize, Mark) {
 pub(crate) fn hash_of(store: &Store) -> u64 {
     let mut hasher = DefaultHasher::new();
     store.state_hash().hash(&mut hasher);
-    for Version { key, position, attribution, size, before } in store.versions().iter() {
-        (key, position.revision.0, position.number, &*attribution.writer, attribution.time_s, size)
+    for Version { key, position, attribution, after, before } in store.versions().iter() {
+        (key, position.revision.0, position.number, &*attribution.writer, attribution.time_s, after)
             .hash(&mut hasher);
         match before {
             Before::Absent => {}
@@ -354,8 +354,11 @@ impl Model {
     fn is_true(&self, version: &Version) -> bool {
         let revision = version.position.revision.0;
         let Some(change) = self.change_of(&version.key, revision) else { return false };
-        let size = change.value.as_ref().map(|value| value.len() as u32);
-        let is_same_change = (version.size == size || version.is_repeat())
+        let after = match &change.value {
+            Some(value) => After::Value { bytes: value.len() as u32 },
+            None => After::Deleted,
+        };
+        let is_same_change = (version.after == after || version.is_repeat())
             && change.attribution.as_deref() == Some(&version.attribution);
 
         let key = &version.key;
