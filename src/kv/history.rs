@@ -5,7 +5,7 @@
 //! of them is marked, so a reader knows when it has the whole entry. An entry yields at most one change per
 //! key.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec::Drain;
 
@@ -47,27 +47,27 @@ pub enum ChangeKind {
     Delete,
     /// The key expired.
     Expire,
-}
-
-/// Which parts of a change are freed when no client may receive it any more. The change keeps its sequence number.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Erased {
-    /// Only the value, because it was forgotten. The key is still needed to find the watchers that must restart.
-    Value,
-    /// Both key and value. A later entry had too many changes to keep, in a range that includes this key, so the key's
-    /// watchers must restart anyway.
-    KeyAndValue,
+    /// The key was set to a value that was forgotten since. No client gets this change: the key's watchers must
+    /// restart.
+    Forgotten,
+    /// The history has freed the key and the value, and keeps only the sequence number. A later entry had too many
+    /// changes to keep, in a range that includes the key, so its watchers must restart anyway.
+    Erased,
 }
 
 impl Change {
-    /// Frees the value of this change, and possibly its key, and returns the bytes freed. What remains looks
-    /// like a deletion, because the public [`ChangeKind`] cannot get a new variant.
-    fn erase(&mut self, erased: Erased) -> usize {
+    /// Frees the value of this change, and returns the bytes freed.
+    fn forget(&mut self) -> usize {
         let bytes_before = self.bytes();
-        self.kind = ChangeKind::Delete;
-        if erased == Erased::KeyAndValue {
-            self.key = Arc::default();
-        }
+        self.kind = ChangeKind::Forgotten;
+        bytes_before - self.bytes()
+    }
+
+    /// Frees the key and the value of this change, and returns the bytes freed.
+    fn erase(&mut self) -> usize {
+        let bytes_before = self.bytes();
+        self.kind = ChangeKind::Erased;
+        self.key = Arc::default();
         bytes_before - self.bytes()
     }
 
@@ -75,7 +75,7 @@ impl Change {
     pub(crate) fn value_len(&self) -> usize {
         match &self.kind {
             ChangeKind::Put(item) => item.value.len(),
-            ChangeKind::Delete | ChangeKind::Expire => 0,
+            ChangeKind::Delete | ChangeKind::Expire | ChangeKind::Forgotten | ChangeKind::Erased => 0,
         }
     }
 
@@ -83,7 +83,7 @@ impl Change {
     fn bytes(&self) -> usize {
         let content = match &self.kind {
             ChangeKind::Put(item) => item.bytes(),
-            ChangeKind::Delete | ChangeKind::Expire => 0,
+            ChangeKind::Delete | ChangeKind::Expire | ChangeKind::Forgotten | ChangeKind::Erased => 0,
         };
         size_of::<Change>() + self.key.len() + content
     }
@@ -178,8 +178,6 @@ pub struct History {
     gaps: VecDeque<(Index, KeyRange)>,
     /// The keys that were forgotten since the last [`History::erase_forgotten`], and when.
     forgotten: KeyMarks,
-    /// The sequence numbers of the changes whose values were erased.
-    erased: BTreeSet<u64>,
 }
 
 impl History {
@@ -194,7 +192,6 @@ impl History {
             floor,
             gaps: VecDeque::new(),
             forgotten: KeyMarks::default(),
-            erased: BTreeSet::new(),
         }
     }
 
@@ -239,9 +236,9 @@ impl History {
         }
     }
 
-    /// Whether a change must be hidden from clients because its value was forgotten. `number` is its sequence number.
-    pub(crate) fn is_withheld(&self, number: u64, change: &Change) -> bool {
-        self.erased.contains(&number) || is_forgotten(change, &self.forgotten)
+    /// Whether a change must be hidden from clients because its value was forgotten.
+    pub(crate) fn is_withheld(&self, change: &Change) -> bool {
+        change.kind == ChangeKind::Forgotten || is_forgotten(change, &self.forgotten)
     }
 
     /// Frees the forgotten values, which `withhold` has only hidden from watchers.
@@ -250,10 +247,9 @@ impl History {
         if forgotten.bytes() == 0 {
             return;
         }
-        for (change, number) in self.changes.iter_mut().zip(self.first..) {
+        for change in &mut self.changes {
             if is_forgotten(change, &forgotten) {
-                self.bytes -= change.erase(Erased::Value);
-                self.erased.insert(number);
+                self.bytes -= change.forget();
             }
         }
     }
@@ -278,7 +274,7 @@ impl History {
     fn erase_range(&mut self, range: &KeyRange) {
         for change in &mut self.changes {
             if range.contains(&change.key) {
-                self.bytes -= change.erase(Erased::KeyAndValue);
+                self.bytes -= change.erase();
             }
         }
     }
@@ -333,9 +329,6 @@ impl History {
             self.first += 1;
         }
         self.floor = oldest;
-        while self.erased.first().is_some_and(|number| *number < self.first) {
-            self.erased.pop_first();
-        }
     }
 
     /// Drops all changes, and restarts after revision `floor`. Used when a snapshot has replaced the state.
@@ -344,7 +337,6 @@ impl History {
         self.changes.clear();
         self.bytes = 0;
         self.gaps.clear();
-        self.erased.clear();
         self.floor = floor;
     }
 
@@ -413,5 +405,33 @@ mod tests {
         let key_of = |number| &*history.get(number).expect("it keeps its number").key;
         assert_eq!([1, 2].map(key_of), ["", "b/1"]);
         assert_eq!((history.bytes(), history.floor()), (bytes - "a/1".len(), Index(0)));
+    }
+
+    #[test]
+    fn only_the_earlier_values_of_forgotten_keys_are_withheld_and_freed() {
+        let mut history = History::new(Index(0), usize::MAX);
+        for (key, revision) in [("a/1", Index(1)), ("b/1", Index(2)), ("a/1", Index(4))] {
+            let value = Arc::from(&b"secret"[..]);
+            let item = Item {
+                value,
+                content_type: None,
+                revision,
+                expires_at: None,
+                lease: None,
+                attribution: None,
+            };
+            let kind = ChangeKind::Put(item);
+            history.push([Change { revision, key: key.into(), kind, attribution: None, is_last: true }]);
+        }
+        let withheld = |history: &History| {
+            [1, 2, 3].map(|number| history.is_withheld(history.get(number).expect("it keeps its number")))
+        };
+        let bytes = history.bytes();
+
+        history.withhold(Keys::Prefix("a/"), Index(3));
+        assert_eq!(withheld(&history), [true, false, false]);
+        history.erase_forgotten();
+        assert_eq!(withheld(&history), [true, false, false]);
+        assert_eq!(history.bytes(), bytes - "secret".len());
     }
 }

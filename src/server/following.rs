@@ -187,6 +187,9 @@ impl<S: NodeStorage> Node<S> {
                         let item = match change.kind {
                             ChangeKind::Put(item) => Some(item),
                             ChangeKind::Delete | ChangeKind::Expire => None,
+                            ChangeKind::Forgotten | ChangeKind::Erased => {
+                                unreachable!("no watcher gets a freed change")
+                            }
                         };
                         Reply { ticket, revision: change.revision, outcome: Outcome::Value(item) }
                     }

@@ -74,6 +74,7 @@ impl Format {
             ChangeKind::Put(item) => ("put", Some(&*item.value)),
             ChangeKind::Delete => ("delete", None),
             ChangeKind::Expire => ("expire", None),
+            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("no watcher gets a freed change"),
         };
         let fields =
             KeyFields { key: &change.key, attribution: change.attribution.as_ref(), visibility, value };

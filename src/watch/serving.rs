@@ -91,7 +91,7 @@ impl Hub {
         if !watcher.wants(change) {
             return Slice::Done;
         }
-        if turn.history.is_withheld(number, change) || watcher.predates_right(change, turn.store) {
+        if turn.history.is_withheld(change) || watcher.predates_right(change, turn.store) {
             self.restart(id);
             return Slice::Stuck;
         }

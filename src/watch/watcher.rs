@@ -200,11 +200,10 @@ impl Watcher {
         is_awaited && is_dumped && self.follows(change)
     }
 
-    /// Whether the change is in the watched range. A change that was erased from the history has an empty key, and
-    /// never matches. No watcher misses it, because the history then records a gap, which restarts the affected
-    /// watchers.
+    /// Whether the change is in the watched range. An erased change never matches. No watcher misses it, because the
+    /// history then records a gap, which restarts the affected watchers.
     fn follows(&self, change: &Change) -> bool {
-        !change.key.is_empty() && self.subscription.range.contains(&change.key)
+        change.kind != ChangeKind::Erased && self.subscription.range.contains(&change.key)
     }
 
     /// Whether the change shows a value or a key that may have been gone before the client got the right to read it.

@@ -33,6 +33,8 @@ pub(crate) fn summary(changes: &[Change]) -> Vec<(&str, &str, bool)> {
         ChangeKind::Put(_) => "put",
         ChangeKind::Delete => "delete",
         ChangeKind::Expire => "expire",
+        ChangeKind::Forgotten => "forgotten",
+        ChangeKind::Erased => "erased",
     };
     changes.iter().map(|change| (&*change.key, kind(change), change.is_last)).collect()
 }

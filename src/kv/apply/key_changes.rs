@@ -164,6 +164,7 @@ impl Store {
         let new = match &change.kind {
             ChangeKind::Put(item) => Some(item),
             ChangeKind::Delete | ChangeKind::Expire => None,
+            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("only the history frees changes"),
         };
 
         // A grant may follow the deletion that has freed its key. For clients, the two are one change.

@@ -29,6 +29,7 @@ pub(super) fn replay(keys: &mut Keys, change: &Change) {
             let gone = keys.remove(&key).expect("only what is there expires");
             assert!(gone.end.is_some());
         }
+        ChangeKind::Forgotten | ChangeKind::Erased => panic!("the store has reported {change:?}"),
     }
 }
 
