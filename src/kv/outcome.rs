@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_bytes::{ByteBuf, Bytes};
 
 use crate::raft::types::Index;
 
@@ -210,70 +211,77 @@ pub enum OperationResult {
     Got {
         /// The key.
         key: String,
-        /// The key's revision and value, or `None` if it does not exist. If the transaction wrote the key
-        /// earlier, the revision is the transaction's. For a retry after the value was forgotten, the revision is
-        /// 0 and the value is empty.
-        #[serde(with = "found")]
-        found: Option<(Index, Arc<[u8]>)>,
+        /// What the key had.
+        found: ReadResult,
     },
 }
 
 impl OperationResult {
-    /// What a stored outcome keeps of a read whose value was forgotten.
-    pub(super) fn forgotten(key: String) -> OperationResult {
-        OperationResult::Got { key, found: Some((FORGOTTEN_REVISION, Arc::default())) }
-    }
-
     /// The key and the value that were read, unless the key was missing or the value is forgotten.
     pub(crate) fn read_value(&self) -> Option<(&str, &[u8])> {
-        let OperationResult::Got { key, found } = self else { return None };
-        match ReadResult::of(found.as_ref()) {
-            ReadResult::Found { value, .. } => Some((key, value)),
-            ReadResult::Missing | ReadResult::Forgotten => None,
+        match self {
+            OperationResult::Got { key, found: ReadResult::Found { value, .. } } => Some((key, value)),
+            _ => None,
         }
     }
 }
 
-/// What the field `found` of [`OperationResult::Got`] means.
-pub(crate) enum ReadResult<'a> {
+/// What a transaction has found under a key.
+///
+/// It is stored as an optional pair of revision and value. A forgotten value is empty, and has the revision 0.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum ReadResult {
+    /// The key did not exist.
     Missing,
     /// The value was erased after the first answer. A retry with the same idempotency key gets this in its
     /// place, and the transaction is not executed again.
     Forgotten,
+    /// The key had a value.
     Found {
+        /// The key's revision. If the transaction wrote the key earlier, this is the transaction's revision.
         revision: Index,
-        value: &'a [u8],
+        /// The value, which is shared with the store.
+        value: Arc<[u8]>,
     },
 }
 
-impl ReadResult<'_> {
-    pub(crate) fn of(found: Option<&(Index, Arc<[u8]>)>) -> ReadResult<'_> {
-        match found {
-            None => ReadResult::Missing,
-            Some((FORGOTTEN_REVISION, _)) => ReadResult::Forgotten,
-            Some((revision, value)) => ReadResult::Found { revision: *revision, value },
+impl Serialize for ReadResult {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let pair = match self {
+            ReadResult::Missing => None,
+            ReadResult::Forgotten => Some((FORGOTTEN_REVISION, Bytes::new(&[]))),
+            ReadResult::Found { revision, value } => Some((*revision, Bytes::new(value))),
+        };
+        pair.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ReadResult {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<ReadResult, D::Error> {
+        match Option::<(Index, ByteBuf)>::deserialize(deserializer)? {
+            None => Ok(ReadResult::Missing),
+            Some((FORGOTTEN_REVISION, _)) => Ok(ReadResult::Forgotten),
+            Some((revision, value)) => Ok(ReadResult::Found { revision, value: value.into_vec().into() }),
         }
     }
 }
 
-/// Serializes a value that is shared with the store as a byte string.
-mod found {
-    use std::sync::Arc;
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::util::pack::{pack, unpack_compact};
 
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-    use serde_bytes::{ByteBuf, Bytes};
-
-    use crate::raft::types::Index;
-
-    type Found = Option<(Index, Arc<[u8]>)>;
-
-    pub(super) fn serialize<S: Serializer>(found: &Found, serializer: S) -> Result<S::Ok, S::Error> {
-        let found = found.as_ref().map(|(revision, value)| (revision, Bytes::new(value)));
-        found.serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Found, D::Error> {
-        let found = Option::<(Index, ByteBuf)>::deserialize(deserializer)?;
-        Ok(found.map(|(revision, value)| (revision, value.into_vec().into())))
+    #[test]
+    fn read_results_keep_their_bytes() {
+        let found = ReadResult::Found { revision: Index(7), value: Arc::from(&b"v"[..]) };
+        let samples: [(ReadResult, &[u8]); 3] = [
+            (ReadResult::Missing, b"\xc0"),
+            (ReadResult::Forgotten, b"\x92\x00\xc4\x00"),
+            (found, b"\x92\x07\xc4\x01v"),
+        ];
+        for (result, bytes) in samples {
+            assert_eq!(pack(&result), bytes, "{result:?}");
+            assert_eq!(unpack_compact(bytes).unwrap(), Some(result));
+        }
     }
 }

@@ -18,11 +18,8 @@ const LARGE_BYTES_MIN: usize = 256 << 10;
 fn values_of(outcome: &Outcome) -> Vec<&[u8]> {
     match outcome {
         Outcome::Applied(Applied::Transaction(transaction)) => {
-            let values = transaction.results.iter().filter_map(|result| match result {
-                OperationResult::Got { found: Some((_, value)), .. } => Some(&**value),
-                _ => None,
-            });
-            values.collect()
+            let reads = transaction.results.iter().filter_map(OperationResult::read_value);
+            reads.map(|(_, value)| value).collect()
         }
         Outcome::Page(page) if page.bytes() >= LARGE_BYTES_MIN => {
             page.iter().filter_map(|listed| listed.value).collect()

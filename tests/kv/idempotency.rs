@@ -1,7 +1,7 @@
 //! Writes with an idempotency key.
 
 use keva::kv::command::{Command, Condition, Matcher, Write};
-use keva::kv::outcome::{Applied, OperationResult, TransactionResult};
+use keva::kv::outcome::{Applied, OperationResult, ReadResult, TransactionResult};
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
 use keva::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX};
@@ -132,8 +132,8 @@ fn values_for_retry(state: &mut Machine, name: &str, command: &Command) -> Vec<O
     };
     let Applied::Transaction(TransactionResult { results, .. }) = *first else { panic!("{first:?}") };
     let value_of = |result: &OperationResult| match result {
-        OperationResult::Got { found: Some((Index(0), value)), .. } if value.is_empty() => None,
-        OperationResult::Got { found: Some((_, value)), .. } => {
+        OperationResult::Got { found: ReadResult::Forgotten, .. } => None,
+        OperationResult::Got { found: ReadResult::Found { value, .. }, .. } => {
             Some(String::from_utf8_lossy(value).into_owned())
         }
         other => panic!("{other:?}"),

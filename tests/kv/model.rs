@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use keva::kv::item::Item;
-use keva::kv::outcome::{Applied, OperationResult, WaitEnd};
+use keva::kv::outcome::{Applied, OperationResult, ReadResult, WaitEnd};
 use keva::kv::session::WriteId;
 use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::limits::IDEMPOTENCY_MS_MIN;
@@ -100,10 +100,11 @@ impl Model {
         for (.., outcome) in self.names.values_mut() {
             let Applied::Transaction(transaction) = outcome else { continue };
             for result in &mut transaction.results {
-                if let OperationResult::Got { key, found: Some(found) } = result
+                if let OperationResult::Got { key, found } = result
+                    && *found != ReadResult::Missing
                     && is_forgotten(key)
                 {
-                    *found = (Index(0), [].into());
+                    *found = ReadResult::Forgotten;
                 }
             }
         }
@@ -293,8 +294,13 @@ impl Model {
                     OperationResult::Deleted { key, existed }
                 }
                 Operation::Get { .. } => {
-                    let found = keys.get(&key);
-                    let found = found.map(|found| (Index(found.revision), found.value.clone().into()));
+                    let found = match keys.get(&key) {
+                        Some(found) => ReadResult::Found {
+                            revision: Index(found.revision),
+                            value: found.value.clone().into(),
+                        },
+                        None => ReadResult::Missing,
+                    };
                     OperationResult::Got { key, found }
                 }
             });

@@ -111,7 +111,7 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
         OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),
         OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
         OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
-        OperationResult::Got { key, found } => match ReadResult::of(found.as_ref()) {
+        OperationResult::Got { key, found } => match found {
             ReadResult::Missing => ("get", key, String::from(",\"missing\":true")),
             ReadResult::Forgotten => ("get", key, String::from(",\"forgotten\":true")),
             ReadResult::Found { revision, .. } => ("get", key, format!(",\"revision\":{revision}")),

@@ -29,7 +29,7 @@ use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use crate::replica::io::{
-    Applied, Consistency, OperationResult, Outcome, Reply, Request, Store, TransactionResult,
+    Applied, Consistency, OperationResult, Outcome, ReadResult, Reply, Request, Store, TransactionResult,
 };
 use crate::secrets::TokenHash;
 
@@ -361,7 +361,7 @@ fn take_over_lock(change: &StateChange, save: &mut Transaction, parent: String, 
 /// The response to a write.
 fn done(change: &StateChange, result: &TransactionResult) -> Response {
     let json = match result.results.first() {
-        Some(OperationResult::Got { found: Some((_, json)), .. }) => Some(&**json),
+        Some(OperationResult::Got { found: ReadResult::Found { value: json, .. }, .. }) => Some(&**json),
         _ => None,
     };
     let holder: Lock = json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();

@@ -4,7 +4,7 @@
 
 use crate::kv::command::Command;
 use crate::kv::key_marks::Keys;
-use crate::kv::outcome::{Applied, OperationResult, TransactionResult};
+use crate::kv::outcome::{Applied, OperationResult, ReadResult, TransactionResult};
 use crate::kv::store::Store;
 use crate::limits::APPLY_BYTES_PER_SCANNED_KEY;
 use crate::limits::levels::OUTCOMES_FORGET_LEVEL;
@@ -65,7 +65,7 @@ fn forget_values(results: &mut [OperationResult], keys: Keys<'_>) -> bool {
         if let Some((key, _)) = result.read_value()
             && keys.contains(key)
         {
-            *result = OperationResult::forgotten(key.to_owned());
+            *result = OperationResult::Got { key: key.to_owned(), found: ReadResult::Forgotten };
             has_changed = true;
         }
     }

@@ -8,7 +8,7 @@ use crate::kv::apply::item_builder::ItemBuilder;
 use crate::kv::command::{Operation, Requirement, Transaction};
 use crate::kv::item::Item;
 use crate::kv::items::Items;
-use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
+use crate::kv::outcome::{Applied, OperationResult, ReadResult, Refusal, TransactionResult};
 use crate::limits::{
     IDEMPOTENT_OUTCOME_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX,
 };
@@ -113,7 +113,10 @@ impl<'a> Overlay<'a> {
                 OperationResult::Deleted { key, existed }
             }
             Operation::Get { key } => {
-                let found = current.map(|item| (item.revision, item.value));
+                let found = match current {
+                    Some(item) => ReadResult::Found { revision: item.revision, value: item.value },
+                    None => ReadResult::Missing,
+                };
                 OperationResult::Got { key, found }
             }
         })
