@@ -22,6 +22,7 @@ use thiserror::Error;
 use crate::kv::attribution::{
     ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, SharedWriters, TIME_S_MAX,
 };
+use crate::kv::command::expiry::decode_expiry;
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
@@ -183,7 +184,11 @@ pub(crate) fn is_canonical(payload: &[u8], write: &Write) -> bool {
 fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {
     let command =
         unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
-    command.ok_or(PayloadError::TrailingBytes)
+    match command {
+        Some(Command::Expire { keys }) => Ok(decode_expiry(keys)),
+        Some(command) => Ok(command),
+        None => Err(PayloadError::TrailingBytes),
+    }
 }
 
 /// The attribution with which `bytes` begin, and the rest. `None` if it is invalid.

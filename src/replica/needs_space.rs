@@ -86,7 +86,8 @@ pub(super) fn command_grows(store: &Store, command: &Command) -> bool {
         | Command::Forget { .. }
         | Command::ForgetPrefix { .. }
         | Command::KeepVersions { .. }
-        | Command::LimitVersions(_) => false,
+        | Command::LimitVersions(_)
+        | Command::ExpireOutcomes { .. } => false,
     }
 }
 
@@ -139,7 +140,8 @@ pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
         | Command::Forget { .. }
         | Command::ForgetPrefix { .. }
         | Command::KeepVersions { .. }
-        | Command::LimitVersions(_) => 0,
+        | Command::LimitVersions(_)
+        | Command::ExpireOutcomes { .. } => 0,
     }
 }
 

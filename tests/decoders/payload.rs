@@ -121,6 +121,16 @@ fn command_of_level_3(rng: &mut Rng) -> Command {
     }
 }
 
+/// The expiry of keys or of stored outcomes. The log tells them apart by an offset in the revisions.
+fn expiry(rng: &mut Rng, key: String) -> Command {
+    let logged = number(rng);
+    let count = 1 + below(rng, 4);
+    match logged.checked_sub(1 << 62) {
+        Some(revision) => Command::ExpireOutcomes { outcomes: vec![(key, Index(revision)); count] },
+        None => Command::Expire { keys: vec![(key, Index(logged)); count] },
+    }
+}
+
 /// A command of any kind.
 pub(crate) fn command(rng: &mut Rng) -> Command {
     let (key, condition, ttl_ms) = (key(rng), condition(rng), ttl(rng));
@@ -141,7 +151,7 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
         4 => Command::DeletePrefix { prefix: key },
         5 | 6 => Command::Transaction(transaction(rng)),
         7 if one_in(rng, 2) => Command::Tick,
-        7 => Command::Expire { keys: vec![(key, Index(number(rng))); 1 + below(rng, 4)] },
+        7 => expiry(rng, key),
         _ => Command::Put {
             key,
             value: noise(rng, 300).into(),

@@ -128,7 +128,8 @@ impl Grant {
             | Command::ExpireLeases { .. }
             | Command::Leave { .. }
             | Command::DropWaiters { .. }
-            | Command::LimitVersions(_) => self.may_write(ALL_KEYS),
+            | Command::LimitVersions(_)
+            | Command::ExpireOutcomes { .. } => self.may_write(ALL_KEYS),
         }
     }
 

@@ -6,7 +6,6 @@ use crate::kv::apply::item_builder::ItemBuilder;
 use crate::kv::apply::key_changes::OldValue;
 use crate::kv::apply::transaction::{Overlay, Writes};
 use crate::kv::attribution::client_of;
-use crate::kv::command::expiry::Expiry;
 use crate::kv::command::{Command, Condition, Write, ensure};
 use crate::kv::history::ChangeKind;
 use crate::kv::idempotency::{Record, RetryId, StoredOutcome, fingerprint};
@@ -161,6 +160,7 @@ impl Store {
                 return Ok(outcome);
             }
             Command::Expire { keys } => self.expire(index, keys),
+            Command::ExpireOutcomes { outcomes } => self.expire_outcomes(outcomes),
             Command::Tick | Command::Upgrade => {}
             Command::Token(change) => self.tokens.apply(index, *change)?,
             Command::Renew(renewal) => return Ok(self.renew(index, *renewal)),
@@ -193,11 +193,14 @@ impl Store {
     }
 
     fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
-        for (key, logged) in keys {
-            match Expiry::decode(logged) {
-                Expiry::Key(revision) => self.expire_key(index, &key, revision),
-                Expiry::Outcome(revision) => self.idempotency.expire(&key, revision),
-            }
+        for (key, revision) in keys {
+            self.expire_key(index, &key, revision);
+        }
+    }
+
+    fn expire_outcomes(&mut self, outcomes: Vec<(String, Index)>) {
+        for (key, revision) in outcomes {
+            self.idempotency.expire(&key, revision);
         }
     }
 

@@ -65,7 +65,8 @@ impl Store {
             | Command::Upgrade
             | Command::DropWaiters { .. }
             | Command::KeepVersions { .. }
-            | Command::LimitVersions(_) => {}
+            | Command::LimitVersions(_)
+            | Command::ExpireOutcomes { .. } => {}
         }
     }
 

@@ -14,14 +14,15 @@ pub use crate::kv::command::condition::{Condition, Matcher, Requirement};
 pub use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
 pub use crate::kv::command::rules::{CommandError, check_key};
 pub(super) use crate::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
-use crate::kv::command::rules::{check_condition, check_renewal, check_ttl, check_value, renewal_bytes};
+use crate::kv::command::rules::{
+    check_condition, check_expiries, check_renewal, check_ttl, check_value, renewal_bytes,
+};
 use crate::kv::tokens::TokenChange;
 use crate::kv::version::VersionLimits;
 pub use crate::limits::levels::COORDINATION_LEVEL;
 use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
 use crate::limits::{
-    EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX,
-    VERSIONS_BYTES_MAX,
+    IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
 use crate::raft::types::{Incarnation, Index, NodeId};
 use crate::util::pack::shared_bytes;
@@ -106,7 +107,7 @@ pub enum Command {
     },
     /// Run several writes and reads atomically, depending on conditions.
     Transaction(Transaction),
-    /// Delete expired keys, or stored outcomes (see `expiry.rs`). Only the leader proposes this.
+    /// Delete expired keys. Only the leader proposes this.
     Expire {
         /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was
         /// written again since then is kept.
@@ -164,6 +165,13 @@ pub enum Command {
     },
     /// Limit the old versions of keys to the memory and disk space that the nodes have. Only the leader proposes this.
     LimitVersions(VersionLimits),
+    /// Drop stored outcomes early, to free memory. Only the leader proposes this. `expiry.rs` has its encoding.
+    #[serde(rename = "Expire", skip_deserializing)]
+    ExpireOutcomes {
+        /// At most `EXPIRIES_MAX` idempotency keys, each with the revision of its outcome.
+        #[serde(serialize_with = "expiry::serialize_outcomes")]
+        outcomes: Vec<(String, Index)>,
+    },
 }
 
 /// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused,
@@ -266,7 +274,8 @@ impl Command {
             | Command::DropWaiters { .. }
             | Command::ForgetPrefix { .. }
             | Command::KeepVersions { .. }
-            | Command::LimitVersions(_) => None,
+            | Command::LimitVersions(_)
+            | Command::ExpireOutcomes { .. } => None,
         }
     }
 
@@ -290,7 +299,8 @@ impl Command {
             | Command::Tick
             | Command::ExpireLeases { .. }
             | Command::DropWaiters { .. }
-            | Command::LimitVersions(_) => true,
+            | Command::LimitVersions(_)
+            | Command::ExpireOutcomes { .. } => true,
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Append { .. }
@@ -329,7 +339,6 @@ impl Command {
     #[must_use]
     pub fn level(&self) -> u16 {
         match self {
-            Command::Expire { keys } if expiry::names_outcome(keys) => OUTCOME_EXPIRY_LEVEL,
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Append { .. }
@@ -349,6 +358,7 @@ impl Command {
             | Command::ForgetPrefix { .. }
             | Command::KeepVersions { .. }
             | Command::LimitVersions(_) => HISTORY_LEVEL,
+            Command::ExpireOutcomes { .. } => OUTCOME_EXPIRY_LEVEL,
         }
     }
 
@@ -375,7 +385,8 @@ impl Command {
             | Command::Forget { .. }
             | Command::ForgetPrefix { .. }
             | Command::KeepVersions { .. }
-            | Command::LimitVersions(_) => 0,
+            | Command::LimitVersions(_)
+            | Command::ExpireOutcomes { .. } => 0,
         }
     }
 
@@ -402,10 +413,9 @@ impl Command {
                 ensure(prefix.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
             }
             Command::Transaction(transaction) => transaction.check(),
-            Command::Expire { keys } | Command::ExpireLeases { keys } => {
-                ensure((1..=EXPIRIES_MAX).contains(&keys.len()), CommandError::Expiries)?;
-                keys.iter().try_for_each(|(key, _)| check_key(key))
-            }
+            Command::Expire { keys } => check_expiries(keys, expiry::is_key_revision),
+            Command::ExpireLeases { keys } => check_expiries(keys, |_| true),
+            Command::ExpireOutcomes { outcomes } => check_expiries(outcomes, expiry::is_outcome_revision),
             Command::Token(change) => ensure(change.is_valid(), CommandError::Token),
             Command::Renew(renewal) => check_renewal(renewal),
             Command::Acquire(acquisition) => check_acquisition(acquisition),

@@ -9,6 +9,7 @@ use crate::limits::{
     SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
     VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
+use crate::raft::types::Index;
 
 /// Why a command is rejected before it is proposed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -40,7 +41,7 @@ pub enum CommandError {
     /// The keys and values of a transaction total more than [`VALUE_BYTES_MAX`] bytes.
     #[error("the keys and values of the transaction are longer than {VALUE_BYTES_MAX} bytes")]
     TransactionTooLong,
-    /// An `Expire` command has no keys, or more than [`EXPIRIES_MAX`].
+    /// An `Expire` command has no keys, more than [`EXPIRIES_MAX`], or a revision that cannot be encoded.
     #[error("an entry must expire 1 to {EXPIRIES_MAX} keys")]
     Expiries,
     /// A token's name or rights are too long, or the root token is to be limited or removed.
@@ -100,6 +101,19 @@ pub(in crate::kv) fn check_condition(condition: &Condition) -> Result<(), Comman
         if let Some(Matcher::Revisions(revisions)) = matcher {
             ensure(revisions.len() <= CONDITION_REVISIONS_MAX, CommandError::TooManyRevisions)?;
         }
+    }
+    Ok(())
+}
+
+/// Checks the names and revisions in a command that expires keys, leases or stored outcomes.
+pub(super) fn check_expiries(
+    list: &[(String, Index)],
+    is_valid_revision: fn(Index) -> bool,
+) -> Result<(), CommandError> {
+    ensure((1..=EXPIRIES_MAX).contains(&list.len()), CommandError::Expiries)?;
+    for (key, revision) in list {
+        check_key(key)?;
+        ensure(is_valid_revision(*revision), CommandError::Expiries)?;
     }
     Ok(())
 }

@@ -121,8 +121,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         let outcomes =
             self.store.outcomes_to_expire(limit - limit / 8, EXPIRIES_MAX * OUTCOME_EXPIRIES_IN_FLIGHT_MAX);
         for chunk in outcomes.chunks(EXPIRIES_MAX) {
+            let outcomes = chunk.iter().map(|&(key, revision)| (key.to_owned(), revision)).collect();
             let is_appended =
-                self.append_or_pause(OwnEntry::ExpireOutcomes, Command::expire_outcomes(chunk))?;
+                self.append_or_pause(OwnEntry::ExpireOutcomes, Command::ExpireOutcomes { outcomes })?;
             if !is_appended {
                 break;
             }

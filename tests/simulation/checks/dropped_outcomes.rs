@@ -15,9 +15,6 @@ use super::safety::Checks;
 use crate::runner::marks::Mark;
 use support::storage_fixture::SimStorage;
 
-/// An expiry names an outcome by its revision plus this.
-pub(super) const OUTCOME_OFFSET: u64 = 1 << 62;
-
 /// A process has not applied the entries after the first index up to the second: it has loaded a snapshot instead.
 pub(super) type Skips = BTreeSet<(u64, u64)>;
 

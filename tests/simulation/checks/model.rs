@@ -13,7 +13,7 @@ use keva::kv::session::WriteId;
 use keva::limits::IDEMPOTENCY_MS_MIN;
 use serde_json::{Value, json};
 
-use super::dropped_outcomes::{DroppedOutcomes, OUTCOME_OFFSET};
+use super::dropped_outcomes::DroppedOutcomes;
 use super::lines::{Lines, fingerprint};
 use super::versions::Versions;
 use crate::runner::marks::Mark;
@@ -322,16 +322,18 @@ impl Model {
             },
             Command::Expire { keys } => {
                 for (key, named) in keys {
-                    if let Some(first) = named.0.checked_sub(OUTCOME_OFFSET) {
-                        self.drop_outcome(revision, key, first, Mark::OutcomeExpired);
-                        continue;
-                    }
                     let current = self.current(staged, key).filter(|content| content.revision == named.0);
                     if current.is_some_and(|content| content.ends_at.is_some_and(|end| end <= self.time)) {
                         self.expire(staged, revision, key);
                     } else {
                         self.overtaken += 1;
                     }
+                }
+                Decision::Internal
+            }
+            Command::ExpireOutcomes { outcomes } => {
+                for (key, first) in outcomes {
+                    self.drop_outcome(revision, key, first.0, Mark::OutcomeExpired);
                 }
                 Decision::Internal
             }

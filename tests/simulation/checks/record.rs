@@ -94,6 +94,7 @@ pub(crate) fn tag_of(command: &Command) -> Option<u64> {
         | Command::KeepVersions { .. }
         | Command::LimitVersions(_)
         | Command::Expire { .. }
+        | Command::ExpireOutcomes { .. }
         | Command::Tick
         | Command::Token(_)
         | Command::Upgrade
@@ -164,6 +165,7 @@ impl Record {
         let is_internal = matches!(
             payload.write.command,
             Command::Expire { .. }
+                | Command::ExpireOutcomes { .. }
                 | Command::Tick
                 | Command::ExpireLeases { .. }
                 | Command::DropWaiters { .. }
