@@ -12,7 +12,7 @@ use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_M
 use crate::raft::types::Index;
 use crate::util::pack::{pack, unpack_compact};
 
-/// A placeholder hash that means "keep the hash that is stored". No token has this hash.
+/// The hash that marks a logged `Put` as a [`TokenChange::SetRights`]. No token may have it.
 const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";
 /// The administrator's token. It has all rights, and can be replaced but not removed.
 const ROOT: &str = crate::limits::ROOT_TOKEN_NAME;
@@ -33,6 +33,7 @@ pub struct StoredToken {
 
 /// A change to the stored tokens.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "LoggedChange", into = "LoggedChange")]
 pub enum TokenChange {
     /// Add a token, or set the rights of the one with this name and hash.
     Put {
@@ -41,6 +42,16 @@ pub enum TokenChange {
         /// Whether a stored token with this name and another hash may be replaced.
         replace: bool,
     },
+    /// Set the rights of an existing token. This change does not carry the token's hash, so it cannot bring back a
+    /// token that was removed in the meantime.
+    SetRights {
+        /// The token's name.
+        name: String,
+        /// Prefixes that may be read.
+        read: Vec<String>,
+        /// Prefixes that may be read and written.
+        write: Vec<String>,
+    },
     /// Remove a token.
     Remove {
         /// Its name.
@@ -48,12 +59,36 @@ pub enum TokenChange {
     },
 }
 
-/// The decoded meaning of a [`TokenChange`]. That public type cannot get a new variant, so it encodes a
-/// change of rights as a `Put` with a special hash.
-enum TokenAction<'a> {
-    Put { token: &'a StoredToken, replace: bool },
-    SetRights { name: &'a str, read: &'a [String], write: &'a [String] },
-    Remove { name: &'a str },
+/// A [`TokenChange`] as the log has it. A change of rights is a `Put` with [`STORED_HASH`].
+#[derive(Serialize, Deserialize)]
+enum LoggedChange {
+    Put { token: StoredToken, replace: bool },
+    Remove { name: String },
+}
+
+impl From<TokenChange> for LoggedChange {
+    fn from(change: TokenChange) -> LoggedChange {
+        match change {
+            TokenChange::Put { token, replace } => LoggedChange::Put { token, replace },
+            TokenChange::SetRights { name, read, write } => {
+                let token = StoredToken { name, sha256: STORED_HASH, read, write };
+                LoggedChange::Put { token, replace: false }
+            }
+            TokenChange::Remove { name } => LoggedChange::Remove { name },
+        }
+    }
+}
+
+impl From<LoggedChange> for TokenChange {
+    fn from(logged: LoggedChange) -> TokenChange {
+        match logged {
+            LoggedChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, .. } => {
+                TokenChange::SetRights { name, read, write }
+            }
+            LoggedChange::Put { token, replace } => TokenChange::Put { token, replace },
+            LoggedChange::Remove { name } => TokenChange::Remove { name },
+        }
+    }
 }
 
 /// A token with the index of the entry that added its name, which tells it from an earlier token that had
@@ -93,45 +128,34 @@ fn is_valid_name(name: &str) -> bool {
     (1..=IDENTITY_BYTES_MAX).contains(&name.len())
 }
 
+/// Whether a token may have this name and these rights.
+fn are_valid_rights(name: &str, read: &[String], write: &[String]) -> bool {
+    let count_max = if name == ROOT { 0 } else { TOKEN_PREFIXES_MAX };
+    let count = read.len() + write.len();
+    let bytes: usize = read.iter().chain(write).map(String::len).sum();
+    is_valid_name(name) && count <= count_max && bytes <= TOKEN_PREFIX_BYTES_MAX
+}
+
 impl StoredToken {
     fn is_valid(&self) -> bool {
-        let count_max = if self.name == ROOT { 0 } else { TOKEN_PREFIXES_MAX };
-        let count = self.read.len() + self.write.len();
-        let bytes: usize = self.read.iter().chain(&self.write).map(String::len).sum();
-        is_valid_name(&self.name) && count <= count_max && bytes <= TOKEN_PREFIX_BYTES_MAX
+        are_valid_rights(&self.name, &self.read, &self.write)
     }
 }
 
 impl TokenChange {
-    /// A change that sets the rights of an existing token. It does not carry the token's hash, so it cannot bring back
-    /// a token that was removed in the meantime.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn set_rights(name: String, read: Vec<String>, write: Vec<String>) -> TokenChange {
-        TokenChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, replace: false }
-    }
-
-    fn action(&self) -> TokenAction<'_> {
-        match self {
-            TokenChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, .. } => {
-                TokenAction::SetRights { name, read, write }
-            }
-            TokenChange::Put { token, replace } => TokenAction::Put { token, replace: *replace },
-            TokenChange::Remove { name } => TokenAction::Remove { name },
-        }
-    }
-
     /// The format level that a cluster needs for this change.
     pub(super) fn level(&self) -> u16 {
-        match self.action() {
-            TokenAction::SetRights { .. } => RIGHTS_LEVEL,
-            TokenAction::Put { .. } | TokenAction::Remove { .. } => TOKENS_LEVEL,
+        match self {
+            TokenChange::SetRights { .. } => RIGHTS_LEVEL,
+            TokenChange::Put { .. } | TokenChange::Remove { .. } => TOKENS_LEVEL,
         }
     }
 
     pub(super) fn is_valid(&self) -> bool {
         match self {
-            TokenChange::Put { token, .. } => token.is_valid(),
+            // The log would give this hash back as another change.
+            TokenChange::Put { token, .. } => token.is_valid() && token.sha256 != STORED_HASH,
+            TokenChange::SetRights { name, read, write } => are_valid_rights(name, read, write),
             TokenChange::Remove { name } => is_valid_name(name) && name != ROOT,
         }
     }
@@ -169,9 +193,9 @@ impl Tokens {
     /// # Errors
     /// With the reason why it cannot.
     pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
-        match change.action() {
-            TokenAction::Put { token, replace } => self.check_put(token, replace),
-            TokenAction::SetRights { name, .. } | TokenAction::Remove { name } => self.check_exists(name),
+        match change {
+            TokenChange::Put { token, replace } => self.check_put(token, *replace),
+            TokenChange::SetRights { name, .. } | TokenChange::Remove { name } => self.check_exists(name),
         }
     }
 
@@ -205,25 +229,20 @@ impl Tokens {
         self.check(&change)?;
 
         let table = Arc::make_mut(&mut self.0);
-        match change.action() {
-            TokenAction::Put { token, .. } => {
+        match change {
+            TokenChange::Put { token, .. } => {
                 let added_at = match table.by_name.get(&token.name).map(Arc::as_ref) {
                     Some((added_at, _)) => *added_at,
                     None => index,
                 };
-                table.insert((added_at, token.clone()));
+                table.insert((added_at, token));
             }
-            TokenAction::SetRights { name, read, write } => {
-                let (added_at, old) = table.by_name[name].as_ref();
-                let token = StoredToken {
-                    name: name.into(),
-                    sha256: old.sha256,
-                    read: read.into(),
-                    write: write.into(),
-                };
+            TokenChange::SetRights { name, read, write } => {
+                let (added_at, old) = table.by_name[&name].as_ref();
+                let token = StoredToken { name, sha256: old.sha256, read, write };
                 table.insert((*added_at, token));
             }
-            TokenAction::Remove { name } => table.remove(name),
+            TokenChange::Remove { name } => table.remove(&name),
         }
         Ok(())
     }
@@ -268,5 +287,25 @@ impl Tokens {
             return None;
         }
         Some(tokens)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_rights_keeps_its_bytes() {
+        let change = TokenChange::SetRights { name: "web".into(), read: vec!["a".into()], write: Vec::new() };
+        let bytes = b"\x81\xa3Put\x92\x94\xa3web\xc4\x20the hash that the cluster stores\x91\xa1a\x90\xc2";
+        assert_eq!(pack(&change), bytes);
+        assert_eq!(unpack_compact(bytes).unwrap(), Some(change));
+    }
+
+    #[test]
+    fn no_token_may_have_the_hash_that_marks_a_change_of_rights() {
+        let token =
+            StoredToken { name: "web".into(), sha256: STORED_HASH, read: Vec::new(), write: Vec::new() };
+        assert!(!TokenChange::Put { token, replace: false }.is_valid());
     }
 }

@@ -217,6 +217,7 @@ impl Model {
     fn change_token(&mut self, revision: Index, change: &TokenChange) -> Option<()> {
         let (new, replace) = match change {
             TokenChange::Put { token, replace } => (token, *replace),
+            TokenChange::SetRights { .. } => unreachable!("no strategy sets rights"),
             TokenChange::Remove { name } => return self.tokens.remove(name).map(drop),
         };
         let is_in_the_way = |(_, old): &(Index, StoredToken)| match old.name == new.name {

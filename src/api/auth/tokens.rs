@@ -122,7 +122,7 @@ fn parse_rights(name: String, body: &[u8]) -> Result<TokenChange, Problem> {
     if name == ROOT {
         return Err(bad_token("root always has all rights"));
     }
-    Ok(TokenChange::set_rights(name, read, write))
+    Ok(TokenChange::SetRights { name, read, write })
 }
 
 fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
@@ -177,7 +177,10 @@ pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange
     for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
         let has_name = |name: &str| *source == Source::File && name == local_name;
         match change {
-            TokenChange::Put { token, .. } if has_name(&token.name) => {
+            TokenChange::Put { token: StoredToken { name, .. }, .. }
+            | TokenChange::SetRights { name, .. }
+                if has_name(name) =>
+            {
                 return Err(exists(format!(
                     "keva.toml has a token {local_name}; choose another name, or delete its [[token]] table \
                      and restart the nodes"
