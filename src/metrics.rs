@@ -18,7 +18,7 @@
 //! 2. `api/status/metrics.rs`: add a line such as `page.counter(name, help, value)` or
 //!    `page.gauge(name, help, value)` to one of the `describe_` functions. The naming rules are at the top of
 //!    that file.
-//! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
+//! 3. Add one test that checks the sample in the output of `metrics::metrics(&view)`, as
 //!    `tests/http/summary.rs` does for `keva_works`.
 
 use std::cell::{Cell, Ref, RefCell};

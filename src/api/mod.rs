@@ -25,7 +25,7 @@
 //!      [`Request`](crate::replica::io::Request). The rights follow from that request. A response that also
 //!      shows the status or the tokens says so in its [`Subject`](action::Subject). Implement [`Responder`] next to
 //!      the function, or use `WriteResponder` or `ValueResponder`.
-//!    - [`Action::Describe`] for the status of the node. It needs any token. Implement `Page` on a private type.
+//!    - [`Action::Describe`] for the status of the node. It needs any token. Give it a [`Page`](responder::Page).
 //!    - [`Action::Answer`] for a constant response. It needs no right, and is served under any host name.
 //! 2. Add the path to `find` in `api/route.rs`.
 //! 3. Document it in `api/root.txt`, `help/api.md` and `api/openapi.json`. There, copy the entry of `/v1/version` with
@@ -63,7 +63,7 @@ pub(crate) mod keys;
 pub(crate) mod request;
 pub mod responder;
 pub mod route;
-pub(crate) mod status;
+pub mod status;
 pub(crate) mod tools;
 
 pub use action::{Action, Delivery, Routed, Submission, WaitTarget};
@@ -79,5 +79,4 @@ pub use responder::{Answer, NodeState, Responder, render};
 pub use status::cluster::{no_such_node, render_remove, render_transfer};
 pub use status::health::render_ready;
 pub use status::problems::given_up;
-pub use status::routes::{StatusPage, describe};
 pub use status::view::{Member, NodeView};

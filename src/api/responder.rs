@@ -131,6 +131,15 @@ pub trait Page: Debug {
     fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer;
 }
 
+/// A page that needs only the node's status, and cannot fail.
+pub(crate) type PageFunction = fn(&NodeView<'_>) -> Response;
+
+impl Page for PageFunction {
+    fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer {
+        Ok((*self)(view))
+    }
+}
+
 /// Gives a reply to its responder.
 ///
 /// # Errors

@@ -1,9 +1,7 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
-use keva::api::{
-    Action, Member, NodeView, StatusPage, describe, no_such_node, render_ready, render_remove,
-    render_transfer,
-};
+use keva::api::status::{cluster, page};
+use keva::api::{Action, Member, NodeView, no_such_node, render_ready, render_remove, render_transfer};
 use keva::http::response::Response;
 use keva::peer::PeerLinkStatus;
 use keva::raft::members;
@@ -130,8 +128,7 @@ fn the_version_page_has_the_version_of_the_program() {
 #[test]
 fn the_html_page_says_how_the_cluster_is_without_its_script() {
     let nodes = [node(1, "a<b"), node(2, "b"), node(3, "<script>\"'&")];
-    let html =
-        |status: &ReplicaStatus| text(&describe(StatusPage::Html, &view_of(status, &nodes, LINK))).to_owned();
+    let html = |status: &ReplicaStatus| text(&page::console(&view_of(status, &nodes, LINK))).to_owned();
     let page = html(&status());
     for part in [
         "<!DOCTYPE html>",
@@ -168,7 +165,7 @@ fn cluster_status() {
         ],
         ..status()
     };
-    let page = |status: &ReplicaStatus| json(&describe(StatusPage::Cluster, &view_of(status, &nodes, link)));
+    let page = |status: &ReplicaStatus| json(&cluster::describe(&view_of(status, &nodes, link)));
     let json = page(&status);
     assert_eq!(json["node"], "a");
     assert_eq!(json["leader"], "a");
@@ -188,11 +185,11 @@ fn cluster_status() {
     // The node still has the `[[node]]` table of the host that it replaced. A loopback address is of no use to others.
     for (there, shown) in [("192.0.2.9", "192.0.2.9"), ("127.0.0.1", &nodes[1].address)] {
         let link = PeerLinkStatus { moved: Some(["10.0.0.1", there]), ..link };
-        let page = self::json(&describe(StatusPage::Cluster, &view_of(&status, &nodes, link)));
+        let page = self::json(&cluster::describe(&view_of(&status, &nodes, link)));
         assert_eq!(page["members"][1]["address"], shown);
     }
 
-    let leader = describe(StatusPage::Leader, &view_of(&status, &nodes, link));
+    let leader = cluster::leader(&view_of(&status, &nodes, link));
     assert_eq!((leader.status.code, leader.body.as_slice()), (200, &b"a\n"[..]));
 
     (status.member_status, status.is_full, status.snapshot) = (MemberStatus::Learner, true, None);
@@ -212,7 +209,7 @@ fn cluster_status() {
     assert_eq!(json["members"][0]["role"], "pre-candidate");
     let contacts: Vec<Option<u64>> = (0..3).map(|n| json["members"][n]["last_contact_ms"].as_u64()).collect();
     assert_eq!(contacts, [Some(0), Some(50), None], "without a leader's knowledge, what the links know");
-    let leader = describe(StatusPage::Leader, &view_of(&status, &nodes, link));
+    let leader = cluster::leader(&view_of(&status, &nodes, link));
     assert_eq!(leader.status.code, 503);
 }
 

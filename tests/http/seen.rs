@@ -1,6 +1,7 @@
 //! The field `seen` of a member: what its report and the leader's heartbeats say together.
 
-use keva::api::{Member, StatusPage, describe};
+use keva::api::Member;
+use keva::api::status::cluster;
 use keva::raft::message::{Report, Trouble};
 use keva::raft::types::{NodeId, RoleName};
 use keva::util::time::Millis;
@@ -23,7 +24,7 @@ fn seen(reaches: Option<&[u64]>, trouble: Trouble, has_leader_report: bool) -> V
 
     let member = Member::new(Millis(1_000), &status(), &nodes, &nodes[1], Some(LINK)).with(&[trouble]);
     let member = member.with_report(report.as_ref(), leader, &nodes);
-    let response = describe(StatusPage::Cluster, &view(status(), vec![member]));
+    let response = cluster::describe(&view(status(), vec![member]));
     serde_json::from_str::<Value>(text(&response)).unwrap()["members"][0]["seen"].take()
 }
 

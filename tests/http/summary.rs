@@ -1,7 +1,8 @@
 //! The summary of a cluster: whether it works, what the next failure would do, and which problems need
 //! attention.
 
-use keva::api::{Member, NodeView, StatusPage, describe, render_ready};
+use keva::api::status::{cluster, metrics};
+use keva::api::{Member, NodeView, render_ready};
 use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};
@@ -42,7 +43,7 @@ fn what_is_wrong_is_in_the_summary() {
     ] {
         let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK));
         let members = nodes.iter().map(member).collect();
-        let json = json(&describe(StatusPage::Cluster, &view(status.clone(), members)));
+        let json = json(&cluster::describe(&view(status.clone(), members)));
         assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
         assert_eq!(json["works"], works, "{json}");
         let first = json["problems"][0].as_str();
@@ -57,7 +58,7 @@ fn at_the_first_start_only_missing_hosts_are_down() {
     let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
     let status = ReplicaStatus { leader: None, awaits: vec!["c".into()], peers: Vec::new(), ..status() };
     let link = PeerLinkStatus { is_connected: false, ..LINK };
-    let json = json(&describe(StatusPage::Cluster, &view_of(&status, &nodes, link)));
+    let json = json(&cluster::describe(&view_of(&status, &nodes, link)));
     let down = "c is down, or cut off, since before this node started";
     assert_eq!(json["problems"], serde_json::json!([down]));
 }
@@ -85,12 +86,12 @@ fn troubles_are_in_the_summary() {
         for status in [status(), follower.clone()] {
             let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(LINK)).with(&troubles);
             let view = view(status.clone(), nodes.iter().map(member).collect());
-            let json = json(&describe(StatusPage::Cluster, &view));
+            let json = json(&cluster::describe(&view));
             assert!(json["summary"].as_str().is_some_and(|text| text.contains(summary)), "{json}");
             assert!(json["problems"][0].as_str().is_some_and(|text| text.contains(problem)), "{json}");
             assert_eq!(json["works"], summary.starts_with("degraded"), "{json}");
             assert_eq!(json["failures_tolerated"], 0, "{json}");
-            let metrics = describe(StatusPage::Metrics, &view);
+            let metrics = metrics::metrics(&view);
             let works = format!("\nkeva_works {}\n", u8::from(json["works"] == true));
             let problems = format!("\nkeva_problems {}\n", troubles.len());
             assert!(text(&metrics).contains(&works) && text(&metrics).contains(&problems), "{json}");
@@ -101,7 +102,7 @@ fn troubles_are_in_the_summary() {
 /// Checks that the node reports exactly one problem, with this code and node.
 #[track_caller]
 fn assert_problem(view: &NodeView<'_>, code: &str, node: Option<&str>) {
-    let json = json(&describe(StatusPage::Cluster, view));
+    let json = json(&cluster::describe(view));
     let expected = serde_json::json!([{ "code": code, "node": node, "text": json["problems"][0] }]);
     assert_eq!(json["problem_details"], expected, "{json}");
 }
@@ -179,7 +180,7 @@ fn a_spare_is_no_problem() {
         let link = |name| PeerLinkStatus { is_connected: name != absent, ..LINK };
         let member = |node| Member::new(Millis(1_000), &status, &nodes, node, Some(link(node.name.as_str())));
         let view = view(status.clone(), nodes.iter().map(member).collect());
-        let json = json(&describe(StatusPage::Cluster, &view));
+        let json = json(&cluster::describe(&view));
         assert_eq!(json["notes"], serde_json::json!(notes), "{json}");
         assert_eq!(json["problems"].as_array().map(Vec::len), Some(problems), "{json}");
         assert_eq!(json["members"][3]["state"], "copy");
@@ -192,17 +193,17 @@ fn an_expired_certificate_is_a_problem() {
     for (second, problem) in [(9, "is not valid yet"), (10, ""), (20, ""), (21, "has expired")] {
         let certificate = Some(Validity { begins: 10, ends: 20 });
         let view = NodeView { certificate, second, ..view_of(&status(), &nodes, LINK) };
-        let json = json(&describe(StatusPage::Cluster, &view));
+        let json = json(&cluster::describe(&view));
         let said = json["problems"][0].as_str().unwrap_or_default();
         assert!(said.contains(problem) && said.is_empty() == problem.is_empty(), "{second}: {said}");
-        let metrics = describe(StatusPage::Metrics, &view);
+        let metrics = metrics::metrics(&view);
         assert!(text(&metrics).contains("\nkeva_certificate_expiry_timestamp_seconds 20\n"));
     }
 }
 
 /// The first line of the status, its problems and notes, and the reason of `/readyz`.
 fn all_that_is_said(view: &NodeView<'_>, outcome: Outcome) -> (String, String) {
-    let cluster = json(&describe(StatusPage::Cluster, view));
+    let cluster = json(&cluster::describe(view));
     let reply = Reply { ticket: Ticket(1), revision: Index(1), outcome };
     let ready = json(&render_ready(true, &reply, view));
     (
@@ -239,7 +240,7 @@ fn a_third_node_is_advised_only_while_it_is_missing() {
         let nodes = &nodes[..count];
         let member = |node| Member::new(Millis(1_000), &status, nodes, node, Some(LINK));
         let view = view(status.clone(), nodes.iter().map(member).collect());
-        let cluster = json(&describe(StatusPage::Cluster, &view)).to_string();
+        let cluster = json(&cluster::describe(&view)).to_string();
         assert_eq!(cluster.contains("start a third node"), count == 2, "{cluster}");
     }
 }

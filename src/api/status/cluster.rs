@@ -46,7 +46,8 @@ impl HistoryJson {
 }
 
 /// The cluster as JSON.
-pub(crate) fn describe(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn describe(view: &NodeView<'_>) -> Response {
     let mut body = Vec::new();
     let mut serializer = serde_json::Serializer::pretty(&mut body);
     write(view, &mut serializer).expect("the status is valid JSON");
@@ -100,7 +101,8 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
 }
 
 /// The leader's name as text.
-pub(crate) fn leader(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn leader(view: &NodeView<'_>) -> Response {
     let detail = "this node does not know a leader; try again in a moment, or see /v1/cluster";
     match view.leader() {
         Some(leader) => Response::new(Status::OK, TEXT, format!("{leader}\n")),

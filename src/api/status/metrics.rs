@@ -24,7 +24,8 @@ const PAGE_BYTES: usize = 16 << 10;
 const WRITE_TO_MEMORY: &str = "writing to a String cannot fail";
 
 /// The response with all metrics.
-pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn metrics(view: &NodeView<'_>) -> Response {
     let mut page = Page(String::with_capacity(PAGE_BYTES));
     describe_node(&mut page, view);
     describe_store(&mut page, view);

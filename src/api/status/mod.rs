@@ -1,11 +1,11 @@
 //! The routes that describe the node and its cluster, and those that change the members.
 
-pub(crate) mod cluster;
+pub mod cluster;
 pub(crate) mod health;
 pub(crate) mod help_search;
 mod links;
-pub(crate) mod metrics;
-pub(crate) mod page;
+pub mod metrics;
+pub mod page;
 pub(crate) mod problems;
 pub(crate) mod routes;
 pub(crate) mod services;

@@ -190,7 +190,8 @@ pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
 }
 
 /// The console. It states the cluster's health even without its script.
-pub(crate) fn console(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn console(view: &NodeView<'_>) -> Response {
     let Summary { text, failures_tolerated, is_degraded, problems, .. } = Summary::of(view);
     let grade = if failures_tolerated.is_none() {
         "bad"

@@ -5,11 +5,10 @@ use crate::api::failure::not_applied;
 use crate::api::request::headers::{ALLOW_READ, check_method, confirm_heartbeat, has_heartbeat, preferred};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::request::target::no_such_path;
-use crate::api::responder::{Answer, NodeState, Page, Responder, failure};
+use crate::api::responder::{Answer, NodeState, PageFunction, Responder, failure};
 use crate::api::status::cluster::{no_such_node, render_remove, render_transfer};
 use crate::api::status::health::{check_cluster_health, render_ready};
-use crate::api::status::view::NodeView;
-use crate::api::status::{help_search, page};
+use crate::api::status::{cluster, help_search, metrics, page};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
@@ -26,36 +25,6 @@ pub(crate) const READY_TIMEOUT_MS_DEFAULT: u64 = 900;
 const PAGE_TYPES: [&str; 2] = ["text/plain", "text/html"];
 const VERSION: &str = concat!("{\"version\":\"", env!("KEVA_VERSION"), "\"}\n");
 static OPENAPI: CompressedText = compressed_text!("openapi.json");
-
-/// The ways in which a node describes itself and its cluster.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum StatusPage {
-    /// The full status, as JSON.
-    Cluster,
-    /// The leader's name, as text.
-    Leader,
-    /// The console, for browsers.
-    Html,
-    /// The metrics, for Prometheus.
-    Metrics,
-}
-
-/// The response that holds a page.
-#[must_use]
-pub fn describe(page: StatusPage, view: &NodeView<'_>) -> Response {
-    match page {
-        StatusPage::Cluster => crate::api::status::cluster::describe(view),
-        StatusPage::Leader => crate::api::status::cluster::leader(view),
-        StatusPage::Html => page::console(view),
-        StatusPage::Metrics => crate::api::status::metrics::metrics(view),
-    }
-}
-
-impl Page for StatusPage {
-    fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer {
-        Ok(describe(*self, view))
-    }
-}
 
 /// Whether the client is a browser that wants a page.
 pub(crate) fn prefers_html(head: &RequestHead<'_, '_>) -> bool {
@@ -74,7 +43,7 @@ fn constant(head: &RequestHead<'_, '_>, query: &str, response: Response) -> Resu
     Ok(Action::Answer(Ok(response)))
 }
 
-fn status_page(head: &RequestHead<'_, '_>, query: &str, page: StatusPage) -> Result<Action, Problem> {
+fn status_page(head: &RequestHead<'_, '_>, query: &str, page: PageFunction) -> Result<Action, Problem> {
     check_plain_read(head, query, ALLOW_READ)?;
     Ok(Action::Describe(Box::new(page)))
 }
@@ -84,7 +53,7 @@ pub(crate) fn root(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
     if !prefers_html(head) {
         return constant(head, query, page::text(page::ROOT));
     }
-    status_page(head, query, StatusPage::Html)
+    status_page(head, query, page::console)
 }
 
 /// The route for `/help`.
@@ -125,12 +94,12 @@ pub(crate) fn live(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Pr
 
 /// The route for `/metrics`.
 pub(crate) fn metrics(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    status_page(head, query, StatusPage::Metrics)
+    status_page(head, query, metrics::metrics)
 }
 
 /// The route for `/v1/cluster`.
 pub(crate) fn cluster(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
-    status_page(head, query, StatusPage::Cluster)
+    status_page(head, query, cluster::describe)
 }
 
 /// The route for `/readyz`.
@@ -184,7 +153,8 @@ impl Responder for Readiness {
 pub(crate) fn leader(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
     if head.method != "POST" {
         check_plain_read(head, query, "GET, HEAD, POST")?;
-        return Ok(Action::Describe(Box::new(StatusPage::Leader)));
+        let page: PageFunction = cluster::leader;
+        return Ok(Action::Describe(Box::new(page)));
     }
     let query = Query::parse(query, &["timeout", "to"])?;
     let to = query.get("to").filter(|name| !name.is_empty()).map(String::from);

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use keva::api::{NodeState as _, StatusPage, describe};
+use keva::api::NodeState as _;
+use keva::api::status::cluster;
 use keva::replica::io::{Outcome, Request};
 use keva::server::node::Step;
 
@@ -152,7 +153,7 @@ impl World {
     fn failures_promised(&self) -> u32 {
         let promises = self.nodes.iter().map(|host| {
             let node = &host.process.as_ref().expect("all run").node;
-            let response = describe(StatusPage::Cluster, &node.view());
+            let response = cluster::describe(&node.view());
             let status: serde_json::Value =
                 serde_json::from_slice(response.body.as_slice()).expect("it is JSON");
             status["failures_tolerated"].as_u64().expect("a number") as u32
