@@ -5,7 +5,6 @@
 
 pub mod api;
 pub mod cli;
-#[doc(hidden)]
 pub mod client;
 pub mod config;
 pub mod help;
@@ -22,7 +21,6 @@ pub mod raft;
 pub mod replica;
 pub mod secrets;
 pub mod server;
-#[doc(hidden)]
 pub mod services;
 mod start;
 pub mod stopped;
@@ -30,5 +28,4 @@ pub mod storage;
 pub mod util;
 pub mod watch;
 
-#[doc(hidden)]
 pub use self::program::run_program;

@@ -3,7 +3,6 @@
 use textwrap::Options;
 
 /// All commands, the everyday ones first.
-#[doc(hidden)]
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "history", "undo", "renew", "txn"]),
     ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),

@@ -22,7 +22,6 @@ const OTHER_SECTIONS_TITLE: &str = "More sections with these words:";
 ///
 /// # Errors
 /// No page, command or section has these words.
-#[doc(hidden)]
 pub(crate) fn print_help(query: Option<&str>) -> Result<(), Failure> {
     let columns = tcgetwinsize(stdout()).ok().map(|size| usize::from(size.ws_col));
     let text = match query.map(str::trim).filter(|query| !query.is_empty()) {

@@ -62,9 +62,7 @@ pub use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{
     EarlierCluster, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys,
 };
-#[doc(hidden)]
 pub use self::command_groups::COMMAND_GROUPS;
-#[doc(hidden)]
 pub use self::deliver::pull::undo::UndoList;
 pub(crate) use self::dispatch::NodeCommands;
 pub use self::failure::Failure;

@@ -91,7 +91,6 @@ pub trait Host: Send + Sync + Debug {
     fn dial(&self, address: SocketAddr, identity: Option<NodeIdentity<'_>>) -> io::Result<Box<dyn Socket>>;
 
     /// Like [`Host::dial`] with TLS. Without pins, the certificate may have one of the other names instead.
-    #[doc(hidden)]
     fn dial_with_names(
         &self,
         address: SocketAddr,

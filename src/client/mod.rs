@@ -38,7 +38,6 @@ pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
 pub(crate) mod older;
-#[doc(hidden)]
 pub mod rollout;
 pub mod services;
 pub mod shutdown;

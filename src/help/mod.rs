@@ -154,7 +154,6 @@ pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
 }
 
 /// The name and the Markdown of each page.
-#[doc(hidden)]
 pub fn texts() -> impl Iterator<Item = (&'static str, &'static str)> {
     PAGES.iter().map(|page| (page.name, page.markdown()))
 }

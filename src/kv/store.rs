@@ -159,7 +159,6 @@ impl Store {
 
     /// Sets the format level whose rules apply to the next entries. The level comes from the latest configuration entry
     /// before them. It is stored with that configuration, so the store's own snapshot leaves it out.
-    #[doc(hidden)]
     pub fn set_level(&mut self, level: u16) {
         self.level = level;
     }

@@ -81,7 +81,6 @@ pub trait Socket: Read + Debug {
     }
 
     /// About how many bytes the socket holds in buffers of this process.
-    #[doc(hidden)]
     fn buffered_bytes(&self) -> usize {
         0
     }

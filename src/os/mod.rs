@@ -20,7 +20,6 @@
 //!
 //! `launch` starts child processes, in the same way on all systems.
 
-#[doc(hidden)]
 pub(crate) mod interfaces;
 pub(crate) mod launch;
 #[cfg(not(posix_back_end))]

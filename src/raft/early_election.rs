@@ -24,7 +24,6 @@ use crate::util::time::Millis;
 
 impl<S: Storage> Raft<S> {
     /// Tells the next [`handle_deadline`](Raft::handle_deadline) whether a request waits for the leader.
-    #[doc(hidden)]
     pub fn set_demand(&mut self, has_demand: bool) {
         self.has_demand = has_demand;
     }

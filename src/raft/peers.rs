@@ -118,7 +118,6 @@ impl<S: Storage> Raft<S> {
     /// acknowledged, and sends the entries again. The peer need not start over, because its hint restricts its votes
     /// meanwhile. If a majority started over, the cluster could not continue. Must be called before
     /// [`handle_peer_connected`](Raft::handle_peer_connected).
-    #[doc(hidden)]
     pub fn handle_peer_lost_tail(&mut self, now: Millis, peer: NodeId) {
         self.reset_progress(now, peer);
     }

@@ -56,7 +56,6 @@ pub enum Purpose {
 }
 
 /// The progress of an erasure, which removes forgotten values from the files: see [`NodeStorage::begin_erasure`].
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ErasureStage {
     /// No erasure is in progress.
@@ -71,7 +70,6 @@ pub enum ErasureStage {
 }
 
 /// Identifies the access rights in a node's keva.toml, and records since when they are unchanged.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FileRights {
     /// The SHA-256 of the access rights and their tokens.
@@ -452,7 +450,6 @@ pub fn has_gap(storage: &impl Storage) -> bool {
 
 /// The [hinted entry](Storage::hinted_commit), for as long as the log is less up to date than it. A crash cannot cause
 /// that, only damage to the end of the log, or a copy of a running node's files.
-#[doc(hidden)]
 pub fn lost_entry(storage: &impl Storage) -> Option<EntryId> {
     let hinted = storage.hinted_commit();
     if hinted > last_id(storage) { Some(hinted) } else { None }

@@ -66,7 +66,6 @@ pub fn look(storage: &impl Storage) -> Result<RemainingData, StorageError> {
 
 /// When the last write was made, by the leader's clock, in seconds since 1970. `state` is the state after the last
 /// entry. `None` if no write has a time, as below format level 3.
-#[doc(hidden)]
 #[must_use]
 pub fn last_write_time(storage: &impl Storage, state: &Store) -> Option<u64> {
     // Only the log has every deletion, and the keys that have expired since.

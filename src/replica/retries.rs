@@ -22,7 +22,6 @@ const SEARCH_BYTES_MAX: usize = APPLY_BYTES_PER_TURN_MAX;
 
 impl<S: NodeStorage> Replica<S> {
     /// For tests: lowers the limits on stored outcomes. All nodes need the same `records_max`, from their start.
-    #[doc(hidden)]
     pub fn limit_outcomes(&mut self, records_max: usize, memory_bytes_max: u64) {
         self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
     }

@@ -1,7 +1,6 @@
 //! The commands that work on the files of a stopped node. They connect the storage, the state machine and the
 //! command line.
 
-#[doc(hidden)]
 pub mod recover;
 
 use std::io::{self, ErrorKind, Read, Write as _};
@@ -171,7 +170,6 @@ fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
 ///
 /// # Errors
 /// As [`LogStorage::open`].
-#[doc(hidden)]
 pub fn open_files(
     files: DataDir,
     identity: &str,

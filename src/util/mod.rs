@@ -5,7 +5,6 @@ pub(crate) mod cache;
 pub(crate) mod cache_folder;
 pub(crate) mod columns;
 pub(crate) mod compressed;
-#[doc(hidden)]
 pub mod credentials;
 pub mod entropy;
 pub(crate) mod fair_queue;
@@ -13,7 +12,6 @@ pub mod files;
 pub mod hash;
 pub mod histogram;
 pub(crate) mod holder_name;
-#[doc(hidden)]
 pub mod lookup;
 pub mod loopback;
 pub mod pack;

@@ -32,7 +32,6 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// The writer of the request's changes: the name of its token, or else the client's address.
-    #[doc(hidden)]
     #[must_use]
     pub fn writer(&self) -> &str {
         let token_name = self.grant.as_deref().and_then(Grant::token_name);

@@ -30,7 +30,6 @@ const DISPLACED_PREFIX: &str = "new-";
 const POSITIONS_MAX: usize = 10_000_000;
 
 /// The paths that a pull changes, stored on disk so that the pull can be rolled back after a crash.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize, Default)]
 pub struct UndoList {
     /// The paths that are removed first, because new files or folders need their names.
