@@ -6,7 +6,7 @@
 //!
 //! # How to add a metric
 //!
-//! 1. Find the value in [`NodeView`](crate::api::NodeView). If it is not there yet:
+//! 1. Find the value in [`NodeView`](crate::api::status::view::NodeView). If it is not there yet:
 //!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the
 //!      event happens.
 //!    - For the state of the replica or the disk, add a field to
@@ -25,8 +25,8 @@ use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
 
 use crate::http::status::Status;
-pub use crate::replica::io::StorageUse;
-pub use crate::util::histogram::Histogram;
+use crate::replica::io::StorageUse;
+use crate::util::histogram::Histogram;
 
 /// The durations of one kind of turn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

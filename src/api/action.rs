@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-pub use crate::api::auth::access::Denial;
 use crate::api::keys::listing_format::StreamedListing;
 use crate::api::request::headers::confirm_heartbeat;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};

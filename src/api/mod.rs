@@ -57,26 +57,11 @@
 //!    shows the models in the tests that must learn the command.
 
 pub mod action;
-pub(crate) mod auth;
+pub mod auth;
 pub(crate) mod failure;
-pub(crate) mod keys;
-pub(crate) mod request;
+pub mod keys;
+pub mod request;
 pub mod responder;
 pub mod route;
 pub mod status;
 pub(crate) mod tools;
-
-pub use action::{Action, Delivery, Routed, Submission, WaitTarget};
-pub use auth::access::{Access, Denial, token_of};
-pub use auth::credentials::LastToken;
-pub use auth::grant::Grant;
-pub use auth::tokens::{check_token_change, render_tokens};
-pub use keys::listing_format::ListingForm;
-pub use keys::{backup, follow, listing_format, transaction_json};
-pub use request::hosts::HostNames;
-pub use request::{HttpRequest, query, target};
-pub use responder::{Answer, NodeState, Responder, render};
-pub use status::cluster::{no_such_node, render_remove, render_transfer};
-pub use status::health::render_ready;
-pub use status::problems::given_up;
-pub use status::view::{Member, NodeView};

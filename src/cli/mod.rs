@@ -68,4 +68,3 @@ pub(crate) use self::dispatch::NodeCommands;
 pub use self::failure::Failure;
 pub use self::process::signals::Signals;
 pub(crate) use self::terminal::log_file::flush_warnings;
-pub use crate::client::transport::reply::RetryClass;

@@ -43,7 +43,7 @@ pub mod services;
 pub mod shutdown;
 pub mod system;
 pub(crate) mod transaction;
-pub(crate) mod transport;
+pub mod transport;
 pub(crate) mod value_json;
 pub mod watch;
 pub(crate) mod write_count;

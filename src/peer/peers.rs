@@ -24,8 +24,8 @@ use crate::peer::peer::Peer;
 use crate::raft::members::{Member, Membership};
 use crate::raft::message::{Envelope, Message, Report};
 use crate::raft::types::{NodeId, ProcessId, RoleName};
-use crate::replica::bootstrap::PeerInfo;
-use crate::replica::join_list::ListClaim;
+use crate::replica::cluster::bootstrap::PeerInfo;
+use crate::replica::cluster::join_list::ListClaim;
 use crate::util::rng::Rng;
 use crate::util::time::Millis;
 

@@ -16,7 +16,7 @@
 //! - **Renewals** are decided by the leader in memory, and reach the log only now and then: see `renewal/`.
 //! - **Queues** for locks and slots are state of the cluster. A node follows its own clients' waiters, and
 //!   the leader drops those of a node that is gone: see `lines/`.
-//! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
+//! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`](cluster::bootstrap).
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
 
@@ -54,5 +54,3 @@ mod token_log;
 mod unapplied_work;
 mod write_cache;
 mod writes;
-
-pub use cluster::{bootstrap, join_list};

@@ -43,7 +43,7 @@ pub struct ReplicaConfig {
     pub raft: Config,
     /// This node and, in case it belongs to no cluster yet, the other nodes.
     pub bootstrap: BootstrapConfig,
-    /// A hash of the node names in keva.toml: see [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// A hash of the node names in keva.toml: see [`PeerInfo::digest`](crate::replica::cluster::bootstrap::PeerInfo::digest).
     pub digest: u64,
     /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever
     /// is larger.

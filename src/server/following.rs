@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::api::Grant;
 use crate::api::action::{Delivery, Stream, StreamHead, StreamSource, Wait, WaitTarget};
+use crate::api::auth::grant::Grant;
 use crate::api::keys::listing_format::{ListingWriter, tagged};
 use crate::api::responder::{ListWaiter, NodeState as _, failure};
 use crate::http::problem::Problem;

@@ -7,7 +7,8 @@
 use std::net::IpAddr;
 
 use crate::api::auth::own_cluster::OwnCluster;
-use crate::api::{HostNames, NodeState as _};
+use crate::api::request::hosts::HostNames;
+use crate::api::responder::NodeState as _;
 use crate::config::parse_host_and_port;
 use crate::limits::USER_PORT_DEFAULT;
 use crate::net::resolver::PeerAddress;

@@ -26,14 +26,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 
-pub use self::client::clients;
 pub use self::setup::{BatchSizes, NodeSetup, RunError};
-pub use self::system::clock;
-pub use self::system::listeners;
-pub use self::system::listeners::Listeners;
-pub use self::system::signals;
-#[cfg(feature = "tls")]
-pub use self::system::tls_acceptor;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::os;
@@ -41,6 +34,7 @@ use crate::replica::io::NodeStorage;
 use crate::server::node::Node;
 use crate::server::setup::reserve_descriptors;
 use crate::server::system::clock::Clock;
+use crate::server::system::listeners::Listeners;
 use crate::server::system::memory::Memory;
 use crate::server::system::signals::Signals;
 use crate::server::system::yielding::YieldBackoff;

@@ -2,7 +2,10 @@
 
 use std::rc::Rc;
 
-use crate::api::{Access, Grant, Member, NodeState, NodeView};
+use crate::api::auth::access::Access;
+use crate::api::auth::grant::Grant;
+use crate::api::responder::NodeState;
+use crate::api::status::view::{Member, NodeView};
 use crate::raft::members::{self, ADDRESS_UNKNOWN};
 use crate::replica::io::{NodeStorage, Store, Ticket, Tokens};
 use crate::server::node::Node;

@@ -29,8 +29,9 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use crate::api::Grant;
-use crate::api::action::{Action, Delivery, Denial, Effect, Submission};
+use crate::api::action::{Action, Delivery, Effect, Submission};
+use crate::api::auth::access::Denial;
+use crate::api::auth::grant::Grant;
 use crate::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::api::responder::failure;
 use crate::http::problem::Problem;
@@ -39,7 +40,7 @@ use crate::limits::TOKENS_TRUSTED_MS;
 use crate::limits::levels::TOKENS_LEVEL;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::replica::submission::Caller;
-use crate::server::client::clients::PendingRequest;
+use crate::server::client::pending::PendingRequest;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;

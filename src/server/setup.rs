@@ -6,15 +6,16 @@ use std::io;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::api::{Access, HostNames};
+use crate::api::auth::access::Access;
+use crate::api::request::hosts::HostNames;
 use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
 use crate::limits::{BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, HISTORY_BYTES_MIN, SNAPSHOT_SLICE_BYTES};
 use crate::peer::greeting::Identity;
 use crate::raft::members::{ADDRESS_UNKNOWN, Member};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
-use crate::replica::bootstrap::BootstrapConfig;
+use crate::replica::cluster::bootstrap::BootstrapConfig;
+use crate::replica::cluster::join_list::ListClaim;
 use crate::replica::io::{RaftConfig, StorageError};
-use crate::replica::join_list::ListClaim;
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
 use crate::server::client::ClientContext;
@@ -213,7 +214,7 @@ impl<S> NodeSetup<'_, S> {
     }
 
     /// The hash by which new nodes compare their configurations: see
-    /// [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// [`PeerInfo::digest`](crate::replica::cluster::bootstrap::PeerInfo::digest).
     fn digest(&self) -> u64 {
         let may_bootstrap = self.config.contacts.is_empty() && self.node.votes;
         if may_bootstrap { digest(&self.config.nodes) } else { 0 }

@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use keva::api::{Access, Action, Submission};
+use keva::api::action::{Action, Submission};
+use keva::api::auth::access::Access;
 use keva::config::Rights;
 use keva::kv::command::{Command, CommandError};
 use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use keva::api::HostNames;
+use keva::api::request::hosts::HostNames;
 use keva::server::client::ClientContext;
 
 use support::http::{self, Client, FreshClients};

@@ -1,6 +1,6 @@
 //! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::kv::command::{Command, Condition, Matcher, Write};
 use keva::raft::types::Index;
 use keva::replica::io::{NotApplied, Outcome, Request};

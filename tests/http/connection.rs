@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keva::api::Answer;
+use keva::api::responder::Answer;
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
 use keva::limits::{LINGER_MS, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS};

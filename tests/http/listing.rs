@@ -1,6 +1,6 @@
 //! Many keys: listings as text and as JSON, pages, counts, deletion by prefix.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::kv::command::Command;
 use keva::kv::store::PAGE_BYTES_MAX;
 use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};

@@ -1,6 +1,6 @@
 //! Responses leave in the order of their requests, and the memory of a connection is bounded meanwhile.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
 use keva::limits::PIPELINED_REQUESTS_MAX;

@@ -1,7 +1,10 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
+use keva::api::action::Action;
+use keva::api::status::cluster::{no_such_node, render_remove, render_transfer};
+use keva::api::status::health::render_ready;
+use keva::api::status::view::{Member, NodeView};
 use keva::api::status::{cluster, page};
-use keva::api::{Action, Member, NodeView, no_such_node, render_ready, render_remove, render_transfer};
 use keva::http::response::Response;
 use keva::peer::PeerLinkStatus;
 use keva::raft::members;

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::{Access, Action, Grant, HostNames, Submission};
+use keva::api::action::{Action, Submission};
+use keva::api::auth::access::Access;
+use keva::api::auth::grant::Grant;
+use keva::api::request::hosts::HostNames;
 use keva::config::{ROOT, Rights};
 use keva::kv::command::Command;
 use keva::kv::version::VersionLimits;

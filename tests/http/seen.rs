@@ -1,7 +1,7 @@
 //! The field `seen` of a member: what its report and the leader's heartbeats say together.
 
-use keva::api::Member;
 use keva::api::status::cluster;
+use keva::api::status::view::Member;
 use keva::raft::message::{Report, Trouble};
 use keva::raft::types::{NodeId, RoleName};
 use keva::util::time::Millis;

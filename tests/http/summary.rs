@@ -1,8 +1,9 @@
 //! The summary of a cluster: whether it works, what the next failure would do, and which problems need
 //! attention.
 
+use keva::api::status::health::render_ready;
+use keva::api::status::view::{Member, NodeView};
 use keva::api::status::{cluster, metrics};
-use keva::api::{Member, NodeView, render_ready};
 use keva::peer::PeerLinkStatus;
 use keva::raft::members;
 use keva::raft::message::{JoinError, Trouble};

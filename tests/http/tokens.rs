@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use keva::api::{Access, HostNames};
+use keva::api::auth::access::Access;
+use keva::api::request::hosts::HostNames;
 use keva::config::{ROOT, Rights};
 use keva::raft::members::{LEVEL, LEVEL_FIRST};
 use keva::secrets::TokenHash;

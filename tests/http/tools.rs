@@ -1,6 +1,6 @@
 //! The requests of Terraform and Patroni, as tables of requests and responses.
 
-use keva::api::Action;
+use keva::api::action::Action;
 use keva::config::Rights;
 use keva::raft::members::LEVEL_FIRST;
 use keva::replica::io::{NotApplied, Outcome, Request};

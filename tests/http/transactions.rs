@@ -1,7 +1,7 @@
 //! Transactions: what their JSON means, what is wrong with it, and what the answers look like.
 
-use keva::api::transaction_json::parse_transaction;
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
+use keva::api::keys::transaction_json::parse_transaction;
 use keva::http::status::Status;
 use keva::kv::command::{Command, Operation, Requirement, Transaction};
 use keva::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};

@@ -1,6 +1,6 @@
 //! Writes of one key beyond the plain ones: append, add, TTLs, idempotency keys.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::kv::command::Write;
 use keva::raft::types::Index;
 use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};

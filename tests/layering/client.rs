@@ -5,9 +5,8 @@ use crate::tokens::{tokens_with_literals, without_tests};
 
 /// The commands that need connections without retries.
 const WITH_BARE_CONNECTIONS: [&str; 2] = ["src/cli/admin/bench.rs", "src/cli/backup/restore_revisions.rs"];
-/// What the other commands may import from the transport: addresses, and a public type.
-const OPEN_TRANSPORT: [&str; 2] =
-    ["client::transport::endpoint::Endpoint", "client::transport::reply::RetryClass"];
+/// What the other commands may import from the transport: addresses.
+const OPEN_TRANSPORT: [&str; 1] = ["client::transport::endpoint::Endpoint"];
 const HTTP_WORDS: &[&str] =
     &["Request", "Reply", "ReplyHead", "Connection", "Socket", "TcpStream", "TcpListener"];
 const URL_PATHS: &[&str] = &["/v1", "/readyz", "/livez", "/metrics"];

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use keva::config::Config;
 use keva::raft::types::{Incarnation, NodeId, ProcessId};
-use keva::server::clock::Clock;
-use keva::server::signals::Signals;
-use keva::server::{BatchSizes, Listeners, NodeSetup, run};
+use keva::server::system::clock::Clock;
+use keva::server::system::listeners::Listeners;
+use keva::server::system::signals::Signals;
+use keva::server::{BatchSizes, NodeSetup, run};
 use keva::util::uptime::uptime;
 
 use support::cluster::wait_until;

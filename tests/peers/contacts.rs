@@ -17,7 +17,7 @@ use keva::peer::peers::PEER_GREETINGS_MAX;
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
 use keva::raft::types::{Index, NodeId, ProcessId};
-use keva::replica::join_list::ListClaim;
+use keva::replica::cluster::join_list::ListClaim;
 use keva::secrets::{Keyring, Secret};
 use keva::util::time::Millis;
 

@@ -17,7 +17,7 @@ use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
 use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
 use keva::secrets::Keyring;
-use keva::server::clock::Clock;
+use keva::server::system::clock::Clock;
 use keva::util::time::Millis;
 use mio::{Events, Poll, Token};
 

@@ -5,10 +5,9 @@ use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, LEVEL_FIRST, Me
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
-use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
-use keva::replica::cluster::bootstrap::JOIN_ERRORS_BEFORE_WARNING;
+use keva::replica::cluster::bootstrap::{BootstrapConfig, JOIN_ERRORS_BEFORE_WARNING, PeerInfo};
+use keva::replica::cluster::join_list::ListClaim;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
-use keva::replica::join_list::ListClaim;
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 

@@ -11,7 +11,7 @@ use keva::raft::members::{LEVEL_FIRST, Member};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::plan::{PeerHealth, check_applicant};
 use keva::raft::types::{Index, NodeId, ProcessId};
-use keva::replica::bootstrap::PeerInfo;
+use keva::replica::cluster::bootstrap::PeerInfo;
 use keva::replica::io::{
     Applied, Attribution, Consistency, HistoryQuery, HistoryScope, Outcome, Refusal, Request,
 };

@@ -5,7 +5,7 @@ use keva::raft::message::{Envelope, Message};
 use keva::raft::plan::{PeerHealth, next_configuration};
 use keva::raft::storage::{Storage as _, StorageError};
 use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
-use keva::replica::bootstrap::PeerInfo;
+use keva::replica::cluster::bootstrap::PeerInfo;
 use keva::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use keva::limits::READ_CONTEXTS_ASKED_MAX;
 use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::replica::bootstrap::PeerInfo;
+use keva::replica::cluster::bootstrap::PeerInfo;
 use keva::replica::io::{Consistency, InFlight, NotApplied};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, not_applied, read_of, value_in};

@@ -9,8 +9,7 @@ use std::thread;
 use keva::limits::{PAYLOAD_BYTES_MAX, SEGMENT_BYTES};
 use keva::raft::storage::{NodeStorage, Storage, StorageError};
 use keva::raft::types::{Index, Term};
-use keva::storage::region::Writer;
-use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions};
+use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions, Writer};
 
 use support::cluster::wait_until;
 use support::disks::file_names;

@@ -4,18 +4,18 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::{HostNames, Member, NodeView};
+use keva::api::request::hosts::HostNames;
+use keva::api::status::view::{Member, NodeView};
 use keva::config::{Config, LimitSettings};
 use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
-use keva::metrics::StorageUse;
 use keva::raft::members::{self, Configuration, LEVEL};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Store, Ticket};
+use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, StorageUse, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
 use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
-use keva::server::clients::Clients;
+use keva::server::client::clients::Clients;
 use keva::server::node::{Node, Step};
 use keva::util::time::Millis;
 

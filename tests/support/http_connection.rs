@@ -3,8 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::Action;
-use keva::api::action::Effect;
+use keva::api::action::{Action, Effect};
 use keva::http::response::{Body, Response, TEXT};
 use keva::http::status::Status;
 use keva::server::client::{Call, ClientConnection, ClientContext};

@@ -2,7 +2,7 @@
 
 use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership, first_entry};
 use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
-use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
+use keva::replica::cluster::bootstrap::{BootstrapConfig, PeerInfo};
 
 /// A node with a vote.
 pub fn member(id: NodeId, wait_time_ms: u64) -> Member {

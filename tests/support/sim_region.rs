@@ -5,8 +5,7 @@ use std::io;
 
 use keva::raft::storage::DiskSpace;
 use keva::raft::storage::Wake;
-use keva::storage::region::Writer;
-use keva::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, inspect};
+use keva::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, Writer, inspect};
 
 use super::sim_disk::{HelperWork, NameChange, SimDisk, State};
 

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::action::{Stream, StreamSource};
-use keva::api::{Action, Answer, Delivery, Submission};
+use keva::api::action::{Action, Delivery, Stream, StreamSource, Submission};
+use keva::api::responder::Answer;
 use keva::http::response::Response;
 use keva::raft::types::Index;
 use keva::replica::io::KeyRange;

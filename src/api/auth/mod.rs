@@ -1,9 +1,9 @@
 //! Authentication and authorization: the rights of tokens, and the routes that store tokens.
 
-pub(crate) mod access;
+pub mod access;
 mod access_file;
 pub(crate) mod credentials;
-pub(crate) mod grant;
+pub mod grant;
 pub(crate) mod member_list;
 pub(crate) mod own_cluster;
 mod rights;

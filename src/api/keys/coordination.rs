@@ -12,7 +12,8 @@ use crate::api::request::condition::{condition, refuse_conditions};
 use crate::api::request::headers::{
     check_body, idempotency_key, prefers_json, refuse_form, stored_content_type,
 };
-use crate::api::request::query::{Query, bad_parameter, shortened};
+use crate::api::request::query::{Query, bad_parameter};
+use crate::api::request::target::shortened;
 use crate::api::responder::{Answer, NodeState, Responder, failure};
 use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_list, write_optional, write_string, write_value};

@@ -11,8 +11,8 @@ use crate::api::request::condition::{condition, read_condition};
 use crate::api::request::headers::{
     check_body, check_method, idempotency_key, refuse_form, stored_content_type,
 };
-use crate::api::request::query::{Query, bad_parameter, shortened};
-use crate::api::request::target::parse_key;
+use crate::api::request::query::{Query, bad_parameter};
+use crate::api::request::target::{parse_key, shortened};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
 use crate::kv::command::{Command, Condition, Matcher, Write};

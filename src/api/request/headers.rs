@@ -1,7 +1,7 @@
 //! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the
 //! headers that describe the body.
 
-use crate::api::request::query::shortened;
+use crate::api::request::target::shortened;
 use crate::http::framing::BodyLength;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;

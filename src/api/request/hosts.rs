@@ -6,8 +6,7 @@
 //! refuses names that are not its own. IP addresses are safe because they cannot be rebound. Local host names
 //! are controlled by the local network, which the operator already trusts.
 
-use crate::api::request::query::shortened;
-use crate::api::request::target::{Target, authority};
+use crate::api::request::target::{Target, authority, shortened};
 use crate::config::host_and_port;
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;

@@ -2,7 +2,7 @@
 
 pub(crate) mod condition;
 pub(crate) mod headers;
-pub(crate) mod hosts;
+pub mod hosts;
 pub mod query;
 pub mod target;
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::api::request::target::percent_decode;
-pub use crate::api::request::target::shortened;
+use crate::api::request::target::shortened;
 use crate::config::units;
 use crate::http::problem::Problem;
 use crate::limits::{PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX, REQUEST_TIMEOUT_MS_MAX, TTL_MS_MAX, WAIT_MS_MAX};

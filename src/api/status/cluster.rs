@@ -5,7 +5,8 @@ use serde::{Serialize, Serializer};
 
 use crate::api::action::DONE;
 use crate::api::failure::not_applied;
-use crate::api::request::query::{bad_parameter, shortened};
+use crate::api::request::query::bad_parameter;
+use crate::api::request::target::shortened;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::problem::Problem;

@@ -7,7 +7,7 @@ use crate::api::status::waiting;
 use crate::http::problem::Problem;
 use crate::http::response::{Response, TEXT};
 use crate::http::status::Status;
-use crate::replica::bootstrap::describe;
+use crate::replica::cluster::bootstrap::describe;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
 /// The health of a node, as lines for people.

@@ -12,10 +12,11 @@ use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::response::Response;
 use crate::http::status::Status;
-use crate::metrics::{Histogram, TurnTimes};
+use crate::metrics::TurnTimes;
 use crate::os::records::ProcessUse;
 use crate::os::usage::process_use;
 use crate::replica::io::{CoordinationStatus, HistoryStatus, MemberStatus, RoleName};
+use crate::util::histogram::Histogram;
 
 /// The media type of the format.
 pub(super) const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";

@@ -1,7 +1,7 @@
 //! The routes that describe the node and its cluster, and those that change the members.
 
 pub mod cluster;
-pub(crate) mod health;
+pub mod health;
 pub(crate) mod help_search;
 mod links;
 pub mod metrics;
@@ -10,5 +10,5 @@ pub(crate) mod problems;
 pub(crate) mod routes;
 pub(crate) mod services;
 pub(crate) mod summary;
-pub(crate) mod view;
+pub mod view;
 mod waiting;

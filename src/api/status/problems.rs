@@ -9,7 +9,7 @@ use crate::config::host_and_port;
 use crate::http::problem::Problem;
 use crate::http::status::Status;
 use crate::peer::two_clusters;
-use crate::replica::bootstrap::describe;
+use crate::replica::cluster::bootstrap::describe;
 use crate::replica::io::MemberStatus;
 
 /// The kind of a problem. Programs rely on these names, `keva status` among them, so they never change. Add a

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Serialize, Serializer};
 
 use crate::config::member_address;
-use crate::metrics::{Responses, StorageUse, Traffic, TurnTimes};
+use crate::metrics::{Responses, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
 use crate::raft::message::{Report, Trouble};
 use crate::raft::quorum::majority;
 use crate::raft::types::{Index, NodeId, Patience};
-use crate::replica::io::{InFlight, MemberStatus, ReplicaStatus};
+use crate::replica::io::{InFlight, MemberStatus, ReplicaStatus, StorageUse};
 use crate::secrets::Validity;
 use crate::util::loopback::is_loopback;
 use crate::util::time::Millis;

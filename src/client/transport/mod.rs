@@ -29,7 +29,7 @@ pub(super) mod nodes;
 mod open_attempt;
 mod proof;
 pub(super) mod queue;
-pub(crate) mod reply;
+pub mod reply;
 pub(crate) mod request;
 pub(super) mod retry;
 mod watchdog;

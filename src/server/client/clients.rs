@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::api::{Action, Answer, Delivery};
+use crate::api::action::{Action, Delivery};
+use crate::api::responder::Answer;
 use crate::http::response::Response;
 use crate::limits::{
     CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, IDEMPOTENCY_MS_MIN, READ_BYTES_MAX,
@@ -17,7 +18,7 @@ use crate::net::socket::Readiness;
 use crate::net::throttle::Throttle;
 use crate::replica::io::Ticket;
 use crate::server::client::heartbeats::Heartbeats;
-pub use crate::server::client::pending::PendingRequest;
+use crate::server::client::pending::PendingRequest;
 use crate::server::client::socket::ClientSocket;
 use crate::server::client::{Call, ClientContext};
 use crate::server::system::clock::Standstill;
@@ -489,7 +490,7 @@ mod tests {
     use mio::{Events, Poll};
 
     use super::*;
-    use crate::api::Submission;
+    use crate::api::action::Submission;
     use crate::http::response::TEXT;
     use crate::http::status::Status;
     use crate::limits::CLIENTS_REFUSED_MAX;

@@ -3,8 +3,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use crate::api::action::Action;
+use crate::api::auth::grant::Grant;
 use crate::api::failure::not_applied;
-use crate::api::{Action, Answer, Grant};
+use crate::api::responder::Answer;
 use crate::http::body::BodyDecoder;
 use crate::http::problem::Problem;
 use crate::http::response::Body;

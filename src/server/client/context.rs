@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::api::{Access, HostNames};
+use crate::api::auth::access::Access;
+use crate::api::request::hosts::HostNames;
 use crate::config::LimitSettings;
 use crate::metrics::{Responses, Traffic};
 use crate::net::throttle::Throttle;

@@ -3,13 +3,17 @@
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
+use crate::api::action::{Action, Routed};
+use crate::api::auth::access::token_of;
+use crate::api::auth::credentials::LastToken;
+use crate::api::auth::grant::Grant;
 use crate::api::auth::member_list::MemberList;
 use crate::api::auth::own_cluster::ExpectedCluster;
+use crate::api::request::HttpRequest;
 use crate::api::request::headers::has_heartbeat;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
 use crate::api::status::help_search::limit_searches;
-use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
 use crate::http::head::{HeadScanner, RequestHead, malformed};

@@ -6,8 +6,8 @@ use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::api::Answer;
 use crate::api::action::RequestOptions;
+use crate::api::responder::Answer;
 use crate::http::problem::Problem;
 use crate::http::response::{Body, JSON_LINES, Persistence, Response, StreamOptions};
 use crate::limits::PIPELINED_REQUESTS_MAX;

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::api::action::{Action, Effect};
-use crate::api::{Delivery, Grant};
+use crate::api::action::{Action, Delivery, Effect};
+use crate::api::auth::grant::Grant;
 use crate::net::slab::Key;
 use crate::server::client::outbox::CallId;
 use crate::util::fair_queue::ClientId;

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::api::Answer;
 use crate::api::action::{Action, Effect, Submission};
+use crate::api::responder::Answer;
 use crate::http::status::Status;
 use crate::kv::command::Command;
 use crate::limits::VALUE_BYTES_MAX;
@@ -332,7 +332,7 @@ mod tests {
     use mio::net::TcpStream;
 
     use super::*;
-    use crate::api::{Action, Delivery, Submission};
+    use crate::api::action::{Action, Delivery, Submission};
     use crate::http::response::{Response, TEXT};
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use crate::api::HostNames;
+use crate::api::request::hosts::HostNames;
 use crate::config::{CertificateFiles, Config};
 use crate::net::socket::Socket;
 use crate::net::tls_socket::TlsSocket;

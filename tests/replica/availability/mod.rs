@@ -8,7 +8,7 @@ mod states;
 
 use std::collections::BTreeSet;
 
-use keva::cli::RetryClass;
+use keva::client::transport::reply::RetryClass;
 
 use self::requests::{Kind, ROWS, Row};
 use self::states::{STATES, State, StoredToken};

@@ -1,8 +1,7 @@
 //! One turn of a node: runs the steps of `keva::server::node`, with checks before and after each. The process may pause
 //! or die between any two steps.
 
-use keva::api::Delivery;
-use keva::api::action::Effect;
+use keva::api::action::{Delivery, Effect};
 use keva::limits::STANDSTILL_MS;
 use keva::net::source::Source;
 use keva::peer::PeerEvent;

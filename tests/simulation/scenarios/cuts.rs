@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use keva::api::NodeState as _;
+use keva::api::responder::NodeState as _;
 use keva::api::status::cluster;
 use keva::replica::io::{Outcome, Request};
 use keva::server::node::Step;

@@ -7,7 +7,7 @@ use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{NodeId, ProcessId, RoleName};
-use keva::replica::bootstrap::PeerInfo;
+use keva::replica::cluster::bootstrap::PeerInfo;
 use keva::util::time::Millis;
 
 use crate::checks::Harm;
