@@ -47,7 +47,7 @@
 //!    `kv/apply/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
 //! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise
-//!    [`LEVEL`](crate::raft::members::LEVEL). Name the feature in `limits/levels.rs`.
+//!    [`LEVEL`](crate::limits::levels::LEVEL). Name the feature in `limits/levels.rs`.
 //!    Make its level the `VERSION` in `kv/payload.rs`, and return it for the new variant, as
 //!    [`Command::level`](crate::kv::command::Command::level) does. `replica/level.rs` then refuses the command
 //!    until the cluster is upgraded. New state is one more section of the snapshot: see `kv/snapshot/sections.rs`.

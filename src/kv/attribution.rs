@@ -7,7 +7,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::IDENTITY_BYTES_MAX;
-pub use crate::limits::levels::HISTORY_LEVEL;
 use crate::util::bytes::u64_at;
 use crate::util::fair_queue::ClientId;
 

@@ -7,10 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::kv::attribution::client_of;
-use crate::kv::command::{
-    Acquisition, Attribution, Command, Operation, check_acquisition, check_key, slot_prefix,
-};
+use crate::kv::attribution::{Attribution, client_of};
+use crate::kv::command::{Acquisition, Command, Operation, check_acquisition, check_key, slot_prefix};
 use crate::kv::idempotency::RetryId;
 use crate::kv::item::memory_bytes;
 use crate::kv::outcome::Refusal;

@@ -19,12 +19,11 @@ use std::ops::Range;
 
 use thiserror::Error;
 
-use crate::kv::attribution::{
-    ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, SharedWriters, TIME_S_MAX,
-};
+use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, SharedWriters, TIME_S_MAX};
 use crate::kv::command::expiry::decode_expiry;
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::kv::outcome::Refusal;
-use crate::limits::levels::RIGHTS_LEVEL;
-pub use crate::limits::levels::TOKENS_LEVEL;
+use crate::limits::levels::{RIGHTS_LEVEL, TOKENS_LEVEL};
 use crate::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::raft::types::Index;
 use crate::util::pack::{pack, unpack_compact};

@@ -6,7 +6,7 @@
 //!
 //! The first section has no limits, but names and formats for modules that must not import each other.
 
-pub(crate) mod levels;
+pub mod levels;
 pub(crate) mod memory;
 mod relations;
 

@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::limits::levels::REMOVALS_LEVEL;
-pub use crate::limits::levels::{LEVEL, LEVEL_FIRST};
+use crate::limits::levels::{LEVEL, LEVEL_FIRST, REMOVALS_LEVEL};
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
     MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,

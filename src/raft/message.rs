@@ -36,7 +36,7 @@ pub struct Envelope {
 /// Everything that is sent on a peer link after the handshake.
 ///
 /// `Raft::step` handles the protocol's messages, and `Replica::handle_envelope` handles the rest. A new
-/// variant needs a new [`LEVEL`](crate::raft::members::LEVEL). A new field needs a default for nodes that do
+/// variant needs a new [`LEVEL`](crate::limits::levels::LEVEL). A new field needs a default for nodes that do
 /// not send it. The compiler points out the other places to change.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub enum Message {

@@ -11,7 +11,7 @@ pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::selection::{Filter, Folder, SelectedPage, Selection, Values};
 pub use crate::kv::store::Store;
-pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
+pub use crate::kv::tokens::{AddedToken, StoredToken, TokenChange, Tokens};
 pub use crate::kv::version::{Before, Position};
 pub use crate::kv::views::ScanId;
 use crate::raft::members::Member;

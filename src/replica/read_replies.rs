@@ -1,8 +1,8 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
 //! is long.
 
-use crate::kv::command::{COORDINATION_LEVEL, HISTORY_LEVEL};
 use crate::kv::key_marks::Keys;
+use crate::limits::levels::{COORDINATION_LEVEL, HISTORY_LEVEL};
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::Index;
 use crate::replica::io::{HistoryQuery, Item, KeyRange, Listing, Outcome, Reply, Request, ScanId};

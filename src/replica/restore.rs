@@ -3,8 +3,9 @@
 use crate::kv::restore::{Restore, RestoreError};
 use crate::kv::store::Store;
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::limits::levels::LEVEL_FIRST;
 use crate::raft::entry::{Entry, EntryKind};
-use crate::raft::members::{Configuration, LEVEL_FIRST, first_entry};
+use crate::raft::members::{Configuration, first_entry};
 use crate::raft::storage::{SnapshotMeta, Storage, StorageError};
 
 /// Bytes of a received snapshot that are restored in one turn, to keep turns short.

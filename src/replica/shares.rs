@@ -1,9 +1,9 @@
 //! Limits the memory that the replica uses besides keys, such as for pending writes and snapshots. Each use gets a
 //! *share* of the node's memory limit: `limits/memory.rs` lists them.
 
-use crate::kv::command::HISTORY_LEVEL;
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
 use crate::kv::store::Store;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::limits::memory::{Share, Shares, high_water_bytes};
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
 use crate::raft::members::Configuration;

@@ -1,6 +1,6 @@
 //! The status that a replica reports to clients and peers.
 
-use crate::kv::command::HISTORY_LEVEL;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::raft::message::{Envelope, Message, Trouble};
 use crate::raft::progress::Progress;
 use crate::raft::storage::NodeStorage;

@@ -1,6 +1,7 @@
 //! Where the requests of clients enter the replica: each is refused at once, or queued by its kind.
 
-use crate::kv::command::{Command, HISTORY_LEVEL};
+use crate::kv::command::Command;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::raft::storage::NodeStorage;
 use crate::replica::io::{NotApplied, Outcome, Request, Ticket};
 use crate::replica::replica::Replica;

@@ -1,5 +1,5 @@
 //! Everything that Keva has ever stored or sent must stay readable. `formats/` keeps samples: one file for each
-//! [`LEVEL`](keva::raft::members::LEVEL), and one for each addition since. Fields may be added, which older versions
+//! [`LEVEL`](keva::limits::levels::LEVEL), and one for each addition since. Fields may be added, which older versions
 //! ignore. Nothing else may change.
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
@@ -16,11 +16,12 @@ use keva::config::NodeConfig;
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::kv::store::Store;
+use keva::limits::levels::LEVEL;
 use keva::peer::frame::{FRAME_PREFIX_BYTES, HeaderForm, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
 use keva::raft::entry::EntryKind;
-use keva::raft::members::{Configuration, LEVEL, Member};
+use keva::raft::members::{Configuration, Member};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{EntryId, Index, NodeId, ProcessId, Term};
 use keva::secrets::{Keyring, Secret};

@@ -1,6 +1,6 @@
 //! The writer and the time of a key's last change: where they appear, and which client may see them.
 
-use keva::raft::members::LEVEL_FIRST;
+use keva::limits::levels::LEVEL_FIRST;
 use serde_json::{Value, json};
 
 use crate::callers::{

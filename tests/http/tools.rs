@@ -2,7 +2,7 @@
 
 use keva::api::action::Action;
 use keva::config::Rights;
-use keva::raft::members::LEVEL_FIRST;
+use keva::limits::levels::LEVEL_FIRST;
 use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::secrets::Token;
 use serde_json::json;

@@ -1,6 +1,7 @@
 //! `POST /v1/cluster/upgrade`, and the requests that need it.
 
-use keva::raft::members::{LEVEL_FIRST, Member};
+use keva::limits::levels::LEVEL_FIRST;
+use keva::raft::members::Member;
 use serde_json::{Value, json};
 
 use support::http::{Client, context, node};

@@ -1,6 +1,7 @@
 //! What the history promises, by example. `model` checks its rules.
 
-use keva::kv::command::{Acquisition, Attribution, Command, Condition};
+use keva::kv::attribution::Attribution;
+use keva::kv::command::{Acquisition, Command, Condition};
 use keva::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
 use keva::kv::outcome::Applied;
 use keva::kv::store::Store;

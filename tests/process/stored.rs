@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
-use keva::raft::members::LEVEL;
+use keva::limits::levels::LEVEL;
 use keva::replica::recover::read_state;
 use keva::storage::{DataDir, salvage};
 use serde::{Deserialize, Serialize};

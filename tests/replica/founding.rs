@@ -1,7 +1,8 @@
 //! Bootstrap, joining, and changes of the membership.
 
 use keva::limits::JOIN_PAUSE_MS;
-use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, LEVEL_FIRST, Member, Membership};
+use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use keva::kv::command::{Acquisition, Command, Condition, Matcher, Write};
-use keva::raft::members::LEVEL;
+use keva::limits::levels::LEVEL;
 use keva::raft::message::Message;
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Applied, NotApplied, Outcome, Refusal, Request, Ticket};

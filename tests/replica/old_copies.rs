@@ -1,6 +1,7 @@
 //! What shows the only voter that its disk is an old copy, and what does not. The simulator has whole clusters.
 
-use keva::raft::members::{LEVEL, Member, Membership};
+use keva::limits::levels::LEVEL;
+use keva::raft::members::{Member, Membership};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::plan::{PeerHealth, next_configuration};
 use keva::raft::storage::{Storage as _, StorageError};

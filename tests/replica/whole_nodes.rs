@@ -1,8 +1,9 @@
 //! Whole nodes, from HTTP to a disk in memory. The test carries the messages between them, and moves their clock.
 
 use keva::config::{Config, Rights};
+use keva::limits::levels::LEVEL;
 use keva::peer::PeerEvent;
-use keva::raft::members::{Configuration, LEVEL, Member};
+use keva::raft::members::{Configuration, Member};
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::NodeId;
 use keva::replica::replica::ReplicaConfig;

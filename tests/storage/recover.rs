@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 
 use keva::cli::{EarlierCluster, SavedToken, StoppedNodes as _};
-use keva::kv::command::{Attribution, Write};
+use keva::kv::attribution::Attribution;
+use keva::kv::command::Write;
 use keva::kv::payload::Payload;
 use keva::kv::session::WriteId;
 use keva::kv::store::Store;
+use keva::limits::levels::LEVEL;
 use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::members::{Configuration, LEVEL, configuration_entry};
+use keva::raft::members::{Configuration, configuration_entry};
 use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
 use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
 use keva::replica::recover::{RECOVERY_LEAP, RemainingData, last_write_time, look, read_state, recover};

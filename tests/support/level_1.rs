@@ -1,4 +1,4 @@
-//! What a node of [`LEVEL`](keva::raft::members::LEVEL) 1 reads: the types as they were in the first release that all later
+//! What a node of [`LEVEL`](keva::limits::levels::LEVEL) 1 reads: the types as they were in the first release that all later
 //! ones work with. Nothing is ever changed here. Such a node closes the link when a message, an entry or a command has a kind
 //! that it does not know, or lacks a field: what is new has to wait until the whole cluster has a higher level.
 #![allow(dead_code, reason = "the fields are there to be decoded, not read")]

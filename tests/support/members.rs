@@ -1,6 +1,7 @@
 //! Configurations for tests: nodes with small IDs, named n1, n2 and so on.
 
-use keva::raft::members::{Configuration, LEVEL, LEVEL_FIRST, Member, Membership, first_entry};
+use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::{Configuration, Member, Membership, first_entry};
 use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
 use keva::replica::cluster::bootstrap::{BootstrapConfig, PeerInfo};
 

@@ -15,7 +15,7 @@ use crate::api::status::summary::Summary;
 use crate::http::problem::Problem;
 use crate::http::response::{JSON, Response, TEXT};
 use crate::http::status::Status;
-use crate::kv::command::COORDINATION_LEVEL;
+use crate::limits::levels::COORDINATION_LEVEL;
 use crate::replica::io::{Consistency, KeyRange, Listing, NotApplied, Reply, Request, Store};
 use crate::services::{
     Cluster, FOLDER, LockPosition, LockUse, NAME_RULE, Overview, ServiceKey, folder_of, is_name, judge,

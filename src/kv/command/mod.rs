@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::kv::attribution::{Attribution, HISTORY_LEVEL};
+use crate::kv::attribution::Attribution;
 pub use crate::kv::command::condition::{Condition, Matcher, Requirement};
 pub use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
 pub use crate::kv::command::rules::{CommandError, check_key};
@@ -19,8 +19,7 @@ use crate::kv::command::rules::{
 };
 use crate::kv::tokens::TokenChange;
 use crate::kv::version::VersionLimits;
-pub use crate::limits::levels::COORDINATION_LEVEL;
-use crate::limits::levels::OUTCOME_EXPIRY_LEVEL;
+use crate::limits::levels::{COORDINATION_LEVEL, HISTORY_LEVEL, OUTCOME_EXPIRY_LEVEL};
 use crate::limits::{
     IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };

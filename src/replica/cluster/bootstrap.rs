@@ -19,9 +19,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::levels::UPGRADE_LEVEL_MIN;
+use crate::limits::levels::{LEVEL, UPGRADE_LEVEL_MIN};
 use crate::limits::{JOIN_PAUSE_MS, MEMBERS_MAX};
-use crate::raft::members::{Configuration, LEVEL, Member, Membership};
+use crate::raft::members::{Configuration, Member, Membership};
 use crate::raft::message::JoinError;
 use crate::raft::quorum::majority;
 use crate::raft::storage::{NodeStorage, StorageError};

@@ -30,10 +30,11 @@
 
 pub(super) mod outbox;
 
-use crate::kv::command::{COORDINATION_LEVEL, check_key};
+use crate::kv::command::check_key;
 use crate::kv::idempotency::{decode_outcome, encode_outcome};
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
+use crate::limits::levels::COORDINATION_LEVEL;
 use crate::raft::message::Message;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{Index, NodeId, Term};

@@ -6,7 +6,7 @@ mod patience;
 mod waiters;
 
 use keva::limits::ELECTION_TIMEOUT_MS_DEFAULT as WAIT_TIME_MS;
-use keva::raft::members::LEVEL;
+use keva::limits::levels::LEVEL;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::NodeId;
 

@@ -3,12 +3,13 @@
 
 use keva::api::action::{Delivery, Effect};
 use keva::limits::STANDSTILL_MS;
+use keva::limits::levels::TOKENS_LEVEL;
 use keva::net::source::Source;
 use keva::peer::PeerEvent;
 use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
 use keva::raft::raft::Raft;
 use keva::raft::storage::Storage;
-use keva::replica::io::{Applied, NotApplied, Outcome, TOKENS_LEVEL, TransferError};
+use keva::replica::io::{Applied, NotApplied, Outcome, TransferError};
 use keva::server::node::Step;
 use keva::util::time::Millis;
 

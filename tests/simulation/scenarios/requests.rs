@@ -1,6 +1,7 @@
 //! Requests of the final phases, which are sent from the host of the first holder or auditor.
 
-use keva::kv::command::{Acquisition, COORDINATION_LEVEL};
+use keva::kv::command::Acquisition;
+use keva::limits::levels::COORDINATION_LEVEL;
 use keva::server::system::clock::STANDSTILL_ECHO_MS;
 
 use crate::checks::writers::ADMINISTRATOR;
