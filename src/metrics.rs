@@ -25,7 +25,6 @@ use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
 
 use crate::http::status::Status;
-use crate::replica::io::StorageUse;
 use crate::util::histogram::Histogram;
 
 /// The durations of one kind of turn.

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::api::keys::listing_format::StreamedListing;
+use crate::api::auth::access::Denial;
 use crate::api::request::headers::confirm_heartbeat;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};
 use crate::http::head::RequestHead;

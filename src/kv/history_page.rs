@@ -256,15 +256,16 @@ impl Store {
             before = Before::NotKept(item.revision);
         }
 
-        let current = self.items.get(&key);
+        let current_item = self.items.get(&key);
         let size = match after {
             After::Deleted => None,
-            After::Unchanged => current.as_ref().map(Item::size),
+            After::Unchanged => current_item.as_ref().map(Item::size),
             After::Value { bytes } => Some(bytes),
         };
+        let current = current_item.map(|item| item.revision);
         let left_behind = if size.is_some() { Some(revision) } else { None };
         let is_newest = self.versions.positions_of(&key).next_back() == Some(position);
-        let is_latest = is_newest && current.map(|item| item.revision) == left_behind;
+        let is_latest = is_newest && current == left_behind;
         let is_kept = self.item_at(&key, revision, hidden_until).is_some();
         ListedChange {
             key,

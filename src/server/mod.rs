@@ -75,7 +75,7 @@ pub(crate) fn run<S: NodeStorage>(
     let mut config = setup.config.clone();
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };
-    let mut node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
+    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
     listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
     // This does not wait for a leader: the first of three hosts must be able to start without the others.
     if let Err(error) = notify_ready() {

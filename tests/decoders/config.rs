@@ -72,9 +72,12 @@ fn render(config: &Config) -> String {
     let memory = memory_bytes_max.map_or_else(String::new, |bytes| format!("memory_max = {bytes}\n"));
     for node in &config.nodes {
         text += &format!(
-            "[[node]]\nidentity = '{}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nwait_time = '{}ms'\nvotes = {}\n",
-            node.identity, node.address, node.keva_port, node.user_port, node.wait_time_ms, node.votes
+            "[[node]]\nidentity = '{}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nvotes = {}\n",
+            node.identity, node.address, node.keva_port, node.user_port, node.votes
         );
+        if !node.may_suspect {
+            text += &format!("wait_time = '{}ms'\n", node.wait_time_ms);
+        }
         if let [only] = node.bind_addresses.as_slice() {
             text += &format!("bind_address = '{only}'\n");
         }

@@ -2,7 +2,7 @@
 
 use keva::api::action::Action;
 use keva::api::status::cluster::{no_such_node, render_remove, render_transfer};
-use keva::api::status::health::render_ready;
+use keva::api::status::health::{render_ready, health_lines};
 use keva::api::status::view::{Member, NodeView};
 use keva::api::status::{cluster, page};
 use keva::http::response::Response;
@@ -217,12 +217,9 @@ fn cluster_status() {
 }
 
 /// What an operator sees of the vote, the disk and the snapshot.
-/// The lines that `/readyz?verbose` has about a node that is ready, after the first line.
 fn health_text(status: &ReplicaStatus) -> String {
     let nodes = [node(1, "a")];
-    let response = render_ready(true, &reply(0, Outcome::Reached), &view_of(status, &nodes, LINK));
-    let (_, health) = text(&response).split_once('\n').expect("it has several lines");
-    health.to_owned()
+    health_lines(&view_of(status, &nodes, LINK)).join("\n") + "\n"
 }
 
 #[test]

@@ -11,7 +11,8 @@ use crate::replica::cluster::bootstrap::describe;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};
 
 /// The health of a node, as lines for people.
-fn health_lines(view: &NodeView<'_>) -> Vec<String> {
+#[must_use]
+pub fn health_lines(view: &NodeView<'_>) -> Vec<String> {
     let status = &view.status;
     let has_lost_files = view.without_files().any(|member| member.number == status.id);
     let disk = if has_lost_files { "files were deleted; see keva status" } else { disk_text(status) };

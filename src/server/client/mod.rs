@@ -9,7 +9,7 @@ pub(crate) mod inbox;
 mod memory;
 pub mod outbox;
 pub(crate) mod pace;
-mod pending;
+pub(super) mod pending;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};
