@@ -6,7 +6,7 @@
 //!
 //! # How to add a metric
 //!
-//! 1. Find the value in [`NodeView`](crate::api::NodeView). If it is not there yet:
+//! 1. Find the value in [`NodeView`](crate::api::status::view::NodeView). If it is not there yet:
 //!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the
 //!      event happens.
 //!    - For the state of the replica or the disk, add a field to
@@ -18,15 +18,14 @@
 //! 2. `api/status/metrics.rs`: add a line such as `page.counter(name, help, value)` or
 //!    `page.gauge(name, help, value)` to one of the `describe_` functions. The naming rules are at the top of
 //!    that file.
-//! 3. Add one test that checks the sample in the output of `describe(StatusPage::Metrics, &view)`, as
+//! 3. Add one test that checks the sample in the output of `metrics::metrics(&view)`, as
 //!    `tests/http/summary.rs` does for `keva_works`.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::time::Duration;
 
 use crate::http::status::Status;
-pub use crate::replica::io::StorageUse;
-pub use crate::util::histogram::Histogram;
+use crate::util::histogram::Histogram;
 
 /// The durations of one kind of turn.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-pub use crate::api::auth::access::Denial;
 use crate::api::keys::listing_format::StreamedListing;
+use crate::api::auth::access::Denial;
 use crate::api::request::headers::confirm_heartbeat;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};
 use crate::http::head::RequestHead;

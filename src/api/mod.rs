@@ -25,7 +25,7 @@
 //!      [`Request`](crate::replica::io::Request). The rights follow from that request. A response that also
 //!      shows the status or the tokens says so in its [`Subject`](action::Subject). Implement [`Responder`] next to
 //!      the function, or use `WriteResponder` or `ValueResponder`.
-//!    - [`Action::Describe`] for the status of the node. It needs any token. Implement `Page` on a private type.
+//!    - [`Action::Describe`] for the status of the node. It needs any token. Give it a [`Page`](responder::Page).
 //!    - [`Action::Answer`] for a constant response. It needs no right, and is served under any host name.
 //! 2. Add the path to `find` in `api/route.rs`.
 //! 3. Document it in `api/root.txt`, `help/api.md` and `api/openapi.json`. There, copy the entry of `/v1/version` with
@@ -47,7 +47,7 @@
 //!    `kv/apply/execute.rs`, and say in `replica/needs_space.rs` whether it needs space. If it carries a setting of
 //!    the node, as `Append` does, leave that out of `fingerprint` in `kv/idempotency.rs`.
 //! 2. Nodes of an older release cannot apply the command. Unless the newest level is still unreleased, raise
-//!    [`LEVEL`](crate::raft::members::LEVEL). Name the feature in `limits/levels.rs`.
+//!    [`LEVEL`](crate::limits::levels::LEVEL). Name the feature in `limits/levels.rs`.
 //!    Make its level the `VERSION` in `kv/payload.rs`, and return it for the new variant, as
 //!    [`Command::level`](crate::kv::command::Command::level) does. `replica/level.rs` then refuses the command
 //!    until the cluster is upgraded. New state is one more section of the snapshot: see `kv/snapshot/sections.rs`.
@@ -57,27 +57,11 @@
 //!    shows the models in the tests that must learn the command.
 
 pub mod action;
-pub(crate) mod auth;
+pub mod auth;
 pub(crate) mod failure;
-pub(crate) mod keys;
-pub(crate) mod request;
+pub mod keys;
+pub mod request;
 pub mod responder;
 pub mod route;
-pub(crate) mod status;
+pub mod status;
 pub(crate) mod tools;
-
-pub use action::{Action, Delivery, Routed, Submission, WaitTarget};
-pub use auth::access::{Access, Denial, token_of};
-pub use auth::credentials::LastToken;
-pub use auth::grant::Grant;
-pub use auth::tokens::{check_token_change, render_tokens};
-pub use keys::listing_format::ListingForm;
-pub use keys::{backup, follow, listing_format, transaction_json};
-pub use request::hosts::HostNames;
-pub use request::{HttpRequest, query, target};
-pub use responder::{Answer, NodeState, Responder, render};
-pub use status::cluster::{no_such_node, render_remove, render_transfer};
-pub use status::health::{health_text, render_ready};
-pub use status::problems::given_up;
-pub use status::routes::{StatusPage, describe};
-pub use status::view::{Member, NodeView};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::api::auth::access::Access;
 use crate::api::auth::grant::Grant;
-use crate::api::failure::{behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
+use crate::api::failure::{answer_gone, behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed};
 use crate::api::status::problems::given_up;
 use crate::api::status::view::NodeView;
 use crate::http::problem::Problem;
@@ -54,10 +54,7 @@ pub trait NodeState {
 
     /// The store with all keys, or `None` while a log entry is only partly applied. This bypasses the check of rights,
     /// so only `/v1/services`, which checks them itself, may use it.
-    #[doc(hidden)]
-    fn settled_store(&self) -> Option<&Store> {
-        None
-    }
+    fn settled_store(&self) -> Option<&Store>;
 }
 
 /// Answers one request. Most responders need only [`Responder::respond`]. The server calls the other methods
@@ -134,6 +131,15 @@ pub trait Page: Debug {
     fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer;
 }
 
+/// A page that needs only the node's status, and cannot fail.
+pub(crate) type PageFunction = fn(&NodeView<'_>) -> Response;
+
+impl Page for PageFunction {
+    fn describe(self: Box<Self>, view: &NodeView<'_>) -> Answer {
+        Ok((*self)(view))
+    }
+}
+
 /// Gives a reply to its responder.
 ///
 /// # Errors
@@ -147,7 +153,11 @@ pub fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> 
 pub fn is_failure(outcome: &Outcome) -> bool {
     matches!(
         outcome,
-        Outcome::NotApplied(_) | Outcome::NodesTooOld(_) | Outcome::UpgradeNeeded | Outcome::OutcomeUnknown
+        Outcome::NotApplied(_)
+            | Outcome::NodesTooOld(_)
+            | Outcome::UpgradeNeeded
+            | Outcome::OutcomeUnknown
+            | Outcome::AnswerGone
     )
 }
 
@@ -164,6 +174,7 @@ pub fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
         Outcome::NodesTooOld(names) => nodes_too_old(names),
         Outcome::UpgradeNeeded => upgrade_needed(),
         Outcome::OutcomeUnknown => outcome_unknown(),
+        Outcome::AnswerGone => answer_gone(),
         other => unreachable!("{other:?} is no failure"),
     }
 }

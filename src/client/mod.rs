@@ -36,13 +36,12 @@ pub mod listing;
 pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
-#[doc(hidden)]
 pub mod rollout;
 pub mod services;
 pub mod shutdown;
 pub mod system;
 pub(crate) mod transaction;
-pub(crate) mod transport;
+pub mod transport;
 pub(crate) mod value_json;
 pub mod watch;
 pub(crate) mod write_count;

@@ -9,7 +9,6 @@ pub(crate) mod lookup;
 pub(crate) mod search;
 mod terminal;
 
-pub use crate::compat::help::{TOPICS, Topic};
 use crate::util::compressed::{CompressedText, compressed_text};
 
 /// One help page, embedded in the program as plain text, Markdown and HTML.
@@ -145,12 +144,7 @@ pages! {
     }
 }
 
-/// The pages that were renamed: each old name with the current one.
-const FORMER_NAMES: [(&str, &str); 2] = [("programs", "apps"), ("tools", "integrations")];
-
 pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {
-    let renamed = FORMER_NAMES.iter().find(|(former, _)| *former == name);
-    let name = renamed.map_or(name, |(_, current)| current);
     PAGES.iter().find(|page| page.name == name)
 }
 
@@ -160,7 +154,6 @@ pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
 }
 
 /// The name and the Markdown of each page.
-#[doc(hidden)]
 pub fn texts() -> impl Iterator<Item = (&'static str, &'static str)> {
     PAGES.iter().map(|page| (page.name, page.markdown()))
 }

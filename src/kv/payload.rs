@@ -19,11 +19,11 @@ use std::ops::Range;
 
 use thiserror::Error;
 
-use crate::kv::attribution::{
-    ATTRIBUTION_HEADER_BYTES, Attribution, HISTORY_LEVEL, SharedWriters, TIME_S_MAX,
-};
+use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, SharedWriters, TIME_S_MAX};
+use crate::kv::command::expiry::decode_expiry;
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
+use crate::limits::levels::HISTORY_LEVEL;
 use crate::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::raft::types::{Incarnation, NodeId};
 use crate::util::bytes::u64_at;
@@ -171,7 +171,11 @@ impl Payload {
 fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {
     let command =
         unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
-    command.ok_or(PayloadError::TrailingBytes)
+    match command {
+        Some(Command::Expire { keys }) => Ok(decode_expiry(keys)),
+        Some(command) => Ok(command),
+        None => Err(PayloadError::TrailingBytes),
+    }
 }
 
 /// The attribution with which `bytes` begin, and the rest. `None` if it is invalid.

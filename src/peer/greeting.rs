@@ -21,15 +21,15 @@ use crate::limits::levels::LEVEL_MIN;
 use crate::limits::{COUNTER_MAX, GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
 use crate::raft::members::{Member, Membership};
 use crate::raft::types::{Index, NodeId, ProcessId};
-use crate::replica::bootstrap::PeerInfo;
-use crate::replica::join_list::ListClaim;
+use crate::replica::cluster::bootstrap::PeerInfo;
+use crate::replica::cluster::join_list::ListClaim;
 use crate::secrets::Keyring;
 use crate::util::bytes::{u16_at, u32_at};
 use crate::util::pack::unpack_first;
 
 /// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not
 /// change it. Add fields, which older nodes ignore, or tie a new feature to a
-/// [`LEVEL`](crate::raft::members::LEVEL).
+/// [`LEVEL`](crate::limits::levels::LEVEL).
 pub const PROTOCOL_VERSION: u16 = 7;
 
 const MAGIC: [u8; 4] = *b"KEVA";

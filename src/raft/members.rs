@@ -13,8 +13,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::limits::levels::{LEVEL, LEVEL_FIRST};
-use crate::limits::levels::{LEVEL_MIN, REMOVALS_LEVEL};
+use crate::limits::levels::{LEVEL, LEVEL_FIRST, LEVEL_MIN, REMOVALS_LEVEL};
 use crate::limits::{
     ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
     MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,

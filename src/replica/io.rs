@@ -6,13 +6,12 @@ pub use crate::kv::history::{Change, ChangeKind, History};
 pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
 pub use crate::kv::item::Item;
 pub use crate::kv::lines::{LinesPage, ListedWaiter};
-pub(crate) use crate::kv::outcome::ReadResult;
-pub use crate::kv::outcome::{Applied, OperationResult, Refusal, TransactionResult};
+pub use crate::kv::outcome::{Applied, OperationResult, ReadResult, Refusal, TransactionResult};
 pub use crate::kv::page::{Listed, Page};
 pub use crate::kv::range::KeyRange;
 pub use crate::kv::selection::{Filter, Folder, SelectedPage, Selection, Values};
 pub use crate::kv::store::Store;
-pub use crate::kv::tokens::{AddedToken, StoredToken, TOKENS_LEVEL, TokenChange, Tokens};
+pub use crate::kv::tokens::{AddedToken, StoredToken, TokenChange, Tokens};
 pub use crate::kv::version::{Before, Position};
 pub use crate::kv::views::ScanId;
 use crate::raft::members::Member;
@@ -203,6 +202,9 @@ pub enum Outcome {
     NotApplied(NotApplied),
     /// The request may have reached the leader, but its result was not known by the deadline.
     OutcomeUnknown,
+    /// The write is a retry, and was not executed. An earlier attempt has taken effect, but its outcome is no longer
+    /// stored.
+    AnswerGone,
 }
 
 /// Why a request had no effect.

@@ -16,27 +16,27 @@
 //! - **Renewals** are decided by the leader in memory, and reach the log only now and then: see `renewal/`.
 //! - **Queues** for locks and slots are state of the cluster. A node follows its own clients' waiters, and
 //!   the leader drops those of a node that is gone: see `lines/`.
-//! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`].
+//! - **Joining, removing and transferring leadership** are in `cluster/`. A new node starts in [`bootstrap`](cluster::bootstrap).
 //!
 //! Limits: the whole state is in memory, and every snapshot contains all of it.
 
 mod abridged;
 pub(crate) mod applying;
 mod clock;
-pub(crate) mod cluster;
+pub mod cluster;
 mod encoded_write;
 mod erasure;
 pub mod io;
-pub(crate) mod leader;
+pub mod leader;
 mod level;
 mod lines;
 mod look_ahead;
 mod needs_space;
 mod prefetch;
 mod proposals;
-pub(crate) mod read_replies;
+pub mod read_replies;
 mod read_rights;
-pub(crate) mod reads;
+pub mod reads;
 pub mod recover;
 mod rejection;
 mod renewal;
@@ -47,12 +47,10 @@ mod retries;
 mod shares;
 mod shortage;
 mod shutdown;
-pub(crate) mod snapshots;
+pub mod snapshots;
 mod status;
-pub(crate) mod submission;
+pub mod submission;
 mod token_log;
 mod unapplied_work;
 mod write_cache;
 mod writes;
-
-pub use cluster::{bootstrap, join_list};

@@ -32,7 +32,7 @@ use crate::util::time::{LogicalTime, Millis};
 
 /// A process's write sequence numbers start at a random value with this many bits, so that they are not
 /// reused after a disk is rolled back.
-pub const WRITE_SEQ_START_BITS: u32 = 40;
+pub(crate) const WRITE_SEQ_START_BITS: u32 = 40;
 /// The most capacity that the list of replies keeps between turns of the poll loop.
 const REPLIES_KEPT_MAX: usize = 128;
 
@@ -43,7 +43,7 @@ pub struct ReplicaConfig {
     pub raft: Config,
     /// This node and, in case it belongs to no cluster yet, the other nodes.
     pub bootstrap: BootstrapConfig,
-    /// A hash of the node names in keva.toml: see [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// A hash of the node names in keva.toml: see [`PeerInfo::digest`](crate::replica::cluster::bootstrap::PeerInfo::digest).
     pub digest: u64,
     /// A snapshot is normally due when the log has this many bytes or a third of the data's size, whichever
     /// is larger.
@@ -208,12 +208,6 @@ impl<S: NodeStorage> Replica<S> {
         replica.record_membership()?;
         replica.schedule_erasure_if_due();
         Ok(replica)
-    }
-
-    /// Lets this node take part in early elections: see [`Raft::enable_suspicion`].
-    #[doc(hidden)]
-    pub fn enable_suspicion(&mut self) {
-        self.raft.enable_suspicion();
     }
 
     /// Handles a message from a peer. The link's handshake has verified the sender.
@@ -412,7 +406,6 @@ impl<S: NodeStorage> Replica<S> {
     /// When the storage fails, or when this version of Keva cannot read a committed entry.
     pub fn sync(&mut self, now: Millis) -> Result<TurnOutput, StorageError> {
         self.waits.begin_turn();
-        self.writes.rejected_retries.clear();
         let synced = self.raft.sync(now)?;
         if let Some(snapshot) = synced.restore {
             self.restoring = Some(Restoring::new(snapshot));

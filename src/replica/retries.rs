@@ -22,16 +22,8 @@ const SEARCH_BYTES_MAX: usize = APPLY_BYTES_PER_TURN_MAX;
 
 impl<S: NodeStorage> Replica<S> {
     /// For tests: lowers the limits on stored outcomes. All nodes need the same `records_max`, from their start.
-    #[doc(hidden)]
     pub fn limit_outcomes(&mut self, records_max: usize, memory_bytes_max: u64) {
         self.store.set_outcome_limits(OutcomeLimits { records_max, memory_bytes_max });
-    }
-
-    /// Whether the last [`Replica::sync`] has rejected this retry because the stored outcome of its first attempt was
-    /// dropped. The reply itself says only that the outcome is unknown, because a new variant of [`Outcome`] would
-    /// break the public API.
-    pub(crate) fn is_rejected_retry(&self, ticket: Ticket) -> bool {
-        self.writes.rejected_retries.contains(&ticket)
     }
 
     /// Answers a write without attempting it.

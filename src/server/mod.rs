@@ -7,7 +7,7 @@
 pub mod client;
 pub mod node;
 pub mod scans;
-pub(crate) mod system;
+pub mod system;
 
 mod following;
 mod large_writes;
@@ -16,7 +16,7 @@ mod node_state;
 mod requests;
 mod response_size;
 pub(crate) mod revocation;
-pub(crate) mod setup;
+pub mod setup;
 pub(crate) mod status_tracker;
 
 use std::io::{self, ErrorKind};
@@ -26,15 +26,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 
-pub use self::client::clients;
 pub use self::setup::{BatchSizes, NodeSetup, RunError};
-pub use self::system::clock;
-pub use self::system::listeners;
-pub use self::system::listeners::Listeners;
-pub use self::system::signals;
-#[cfg(feature = "tls")]
-pub use self::system::tls_acceptor;
-pub use crate::compat::server::run;
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::os;
@@ -42,6 +34,7 @@ use crate::replica::io::NodeStorage;
 use crate::server::node::Node;
 use crate::server::setup::reserve_descriptors;
 use crate::server::system::clock::Clock;
+use crate::server::system::listeners::Listeners;
 use crate::server::system::memory::Memory;
 use crate::server::system::signals::Signals;
 use crate::server::system::yielding::YieldBackoff;
@@ -49,22 +42,21 @@ use crate::util::systemd::notify_ready;
 use crate::util::time::Millis;
 
 /// The maximum number of connections accepted from one listening socket in one turn, to keep turns short.
-pub const ACCEPTS_PER_TURN_MAX: usize = 64;
+pub(crate) const ACCEPTS_PER_TURN_MAX: usize = 64;
 /// The maximum number of events from one poll. The next poll reports the rest.
-pub const POLL_EVENTS_MAX: usize = 1024;
+pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 
 /// Runs the poll loop until a signal stops the node. Returns the storage, fully synced, for the caller to close. `clock`
-/// must have just been started. With `may_suspect`, the node takes part in early elections.
+/// must have just been started.
 ///
 /// # Errors
 /// If the storage or an essential system call fails, or a second signal forces the stop. The process must
 /// then exit without using the storage again.
-pub(crate) fn run_with<S: NodeStorage>(
+pub(crate) fn run<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,
     clock: Clock,
-    may_suspect: bool,
 ) -> Result<S, RunError> {
     let poll = Poll::new().map_err(cannot("watch sockets"))?;
     let registry = poll.registry().try_clone().map_err(cannot("watch sockets"))?;
@@ -83,10 +75,7 @@ pub(crate) fn run_with<S: NodeStorage>(
     let mut config = setup.config.clone();
     config.limits.memory_bytes_max = Some(memory.limit());
     let setup = NodeSetup { config: &config, ..setup };
-    let mut node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
-    if may_suspect {
-        node.replica.enable_suspicion();
-    }
+    let node = Node::new(clock.now(), setup, Box::new(tcp.clone()), connections_max)?;
     listeners.register(poll.registry()).map_err(cannot("watch sockets"))?;
     // This does not wait for a leader: the first of three hosts must be able to start without the others.
     if let Err(error) = notify_ready() {

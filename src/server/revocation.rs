@@ -28,8 +28,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::Grant;
-use crate::api::action::{Action, Delivery, Denial, Effect, Submission};
+use crate::api::action::{Action, Delivery, Effect, Submission};
+use crate::api::auth::access::Denial;
+use crate::api::auth::grant::Grant;
 use crate::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::api::responder::failure;
 use crate::http::problem::Problem;
@@ -37,14 +38,14 @@ use crate::http::status::Status;
 use crate::limits::TOKENS_TRUSTED_MS;
 use crate::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::replica::submission::Caller;
-use crate::server::client::clients::PendingRequest;
+use crate::server::client::pending::PendingRequest;
 use crate::server::node::Node;
 use crate::util::time::Millis;
 use crate::watch::Outlets;
 
 /// Milliseconds between background read barriers. Each confirms that this node has missed no change to the stored
 /// tokens, so that requests need no barrier of their own.
-pub const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
+pub(crate) const TOKENS_RENEWAL_MS: u64 = TOKENS_TRUSTED_MS / 3;
 /// After a client's request, background read barriers keep confirming this node's copy of the tokens for this many
 /// milliseconds.
 const TOKENS_IN_USE_MS: u64 = 5_000;
@@ -150,7 +151,7 @@ impl<S: NodeStorage> Node<S> {
         self.clients.set_paused(ticket, true);
         let caller = self.caller(ticket, !self.depends_on_state(&action));
         self.revocation.at_barrier.insert(ticket, RequestAtBarrier { since: self.now, action });
-        self.replica.submit_for(caller, self.now, ticket, Request::Barrier, deadline);
+        self.replica.submit(caller, self.now, ticket, Request::Barrier, deadline);
     }
 
     /// Checks a request against the rights that its token has now.
@@ -182,7 +183,7 @@ impl<S: NodeStorage> Node<S> {
         }
         if denial.problem.status == Status::UNAUTHORIZED {
             let address = self.clients.waiting.get(&ticket).map(|pending| &*pending.address);
-            self.context.warn_of_token_from(self.now, address, &denial.problem.detail);
+            self.context.warn_of_token(self.now, address, &denial.problem.detail);
         }
         self.refuse(ticket, denial.problem.clone());
     }
@@ -338,13 +339,7 @@ impl<S: NodeStorage> Node<S> {
             self.revocation.renewing_since = Some(now);
             self.revocation.renew_at = now.after(TOKENS_RENEWAL_MS);
             let caller = Caller { needs_only_reply: true, ..Caller::default() };
-            self.replica.submit_for(
-                caller,
-                now,
-                TRUST_TICKET,
-                Request::OwnBarrier,
-                now.after(TOKENS_TRUSTED_MS),
-            );
+            self.replica.submit(caller, now, TRUST_TICKET, Request::OwnBarrier, now.after(TOKENS_TRUSTED_MS));
         } else if !self.stores_tokens() {
             self.renew_trust_by_contact();
         }

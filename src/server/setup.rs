@@ -6,15 +6,16 @@ use std::io;
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::api::{Access, HostNames};
+use crate::api::auth::access::Access;
+use crate::api::request::hosts::HostNames;
 use crate::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
 use crate::limits::{BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, HISTORY_BYTES_MIN, SNAPSHOT_SLICE_BYTES};
 use crate::peer::greeting::Identity;
 use crate::raft::members::{ADDRESS_UNKNOWN, Member};
 use crate::raft::types::{ClusterId, NodeId, ProcessId};
-use crate::replica::bootstrap::BootstrapConfig;
+use crate::replica::cluster::bootstrap::BootstrapConfig;
+use crate::replica::cluster::join_list::ListClaim;
 use crate::replica::io::{RaftConfig, StorageError};
-use crate::replica::join_list::ListClaim;
 use crate::replica::replica::ReplicaConfig;
 use crate::secrets::Token;
 use crate::server::client::ClientContext;
@@ -28,9 +29,9 @@ use crate::util::rng::Rng;
 pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
 /// The maximum number of keys that one turn deletes by prefix, counts, or restores from a received snapshot. That takes
 /// 1 to 2 ms.
-pub const KEYS_PER_TURN_MAX: usize = 2048;
+pub(crate) const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
-pub const DESCRIPTORS_RESERVED: u64 = 128;
+pub(crate) const DESCRIPTORS_RESERVED: u64 = 128;
 /// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only voter in its keva.toml and other
 /// hosts can reach it. The node may be a member that has lost its data, and the wait lets its former peers connect to
 /// it first.
@@ -132,6 +133,7 @@ impl<S> NodeSetup<'_, S> {
                 commit_delay_ms: COMMIT_NEWS_PAUSE_MS,
                 founders: None,
                 is_founding_unanimous: !self.config.is_one_host(),
+                may_suspect: self.node.may_suspect,
             },
             bootstrap: self.bootstrap_config(),
             digest: self.digest(),
@@ -212,7 +214,7 @@ impl<S> NodeSetup<'_, S> {
     }
 
     /// The hash by which new nodes compare their configurations: see
-    /// [`PeerInfo::digest`](crate::replica::bootstrap::PeerInfo::digest).
+    /// [`PeerInfo::digest`](crate::replica::cluster::bootstrap::PeerInfo::digest).
     fn digest(&self) -> u64 {
         let may_bootstrap = self.config.contacts.is_empty() && self.node.votes;
         if may_bootstrap { digest(&self.config.nodes) } else { 0 }

@@ -14,9 +14,10 @@ use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
 use crate::logging;
 use crate::raft::append::CONFLICT_ADVICE;
 use crate::raft::storage::StorageError;
-use crate::server::clock::Clock;
-use crate::server::signals::Signals;
-use crate::server::{self, BatchSizes, Listeners, NodeSetup, RunError};
+use crate::server::system::clock::Clock;
+use crate::server::system::listeners::Listeners;
+use crate::server::system::signals::Signals;
+use crate::server::{self, BatchSizes, NodeSetup, RunError};
 use crate::start::settings::StartSettings;
 use crate::stopped::open_files;
 use crate::storage::{self, DataDir, LogStorage, owner, watch_for_bus_errors};
@@ -40,7 +41,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
     loop {
         let signals = Signals::take_over().map_err(no_signals)?;
         let (setup, listeners) = open(&start.settings)?;
-        let stopped = server::run_with(setup, listeners, signals, Clock::start(), start.may_suspect);
+        let stopped = server::run(setup, listeners, signals, Clock::start());
         match stopped.and_then(|storage| storage.close().map_err(RunError::Storage)) {
             Ok(()) => return Ok(()),
             // The node must open its files again, and begin from scratch.
@@ -56,7 +57,7 @@ pub(crate) fn run_node(arguments: &NodeArguments) -> Result<(), Failure> {
 
 fn log_settings(start: &StartSettings) {
     log::info!(target: LOG_TARGET, "keva {}: {}", env!("KEVA_VERSION"), start.summary());
-    if !start.may_suspect {
+    if !start.settings.node.may_suspect {
         log::info!(
             target: LOG_TARGET,
             "wait_time is set, so this node always waits that long for a silent leader; delete it \

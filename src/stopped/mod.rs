@@ -1,7 +1,6 @@
 //! The commands that work on the files of a stopped node. They connect the storage, the state machine and the
 //! command line.
 
-#[doc(hidden)]
 pub mod recover;
 
 use std::io::{self, ErrorKind, Read, Write as _};
@@ -11,7 +10,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::api::keys::backup::BackupWriter;
 use crate::cli::{EarlierCluster, Failure, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys};
 use crate::config::{NodeConfig, check_identity, host_name};
-use crate::kv::command::{Attribution, Command, Condition, Write};
+use crate::kv::attribution::Attribution;
+use crate::kv::command::{Command, Condition, Write};
 use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
 use crate::kv::session::WriteId;
@@ -171,7 +171,6 @@ fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
 ///
 /// # Errors
 /// As [`LogStorage::open`].
-#[doc(hidden)]
 pub fn open_files(
     files: DataDir,
     identity: &str,

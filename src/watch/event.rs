@@ -20,7 +20,7 @@ use crate::raft::types::Index;
 use crate::replica::io::{Attribution, Change, ChangeKind, Item};
 
 /// The maximum number of bytes of encoded events that are cached for other lagging watchers.
-pub const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
+pub(crate) const WATCH_SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// How events are written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash)]
@@ -74,6 +74,7 @@ impl Format {
             ChangeKind::Put(item) => ("put", Some(&*item.value)),
             ChangeKind::Delete => ("delete", None),
             ChangeKind::Expire => ("expire", None),
+            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("no watcher gets a freed change"),
         };
         let fields =
             KeyFields { key: &change.key, attribution: change.attribution.as_ref(), visibility, value };

@@ -30,10 +30,7 @@ pub trait Outlets {
     /// Ends a stream normally, after everything was sent.
     fn end(&mut self, now: Millis, id: Ticket);
     /// How many more bytes the connections may buffer within their memory limit.
-    #[doc(hidden)]
-    fn spare_bytes(&self) -> usize {
-        usize::MAX
-    }
+    fn spare_bytes(&self) -> usize;
 }
 
 /// All watchers, by the tickets of their requests. The hub uses no sockets and is deterministic.
@@ -132,18 +129,6 @@ impl Hub {
     /// # Panics
     /// If the ticket is in use, the hub is full, or the revision is not applied yet.
     pub fn follow(
-        &mut self,
-        now: Millis,
-        id: Ticket,
-        subscription: Subscription,
-        history: &History,
-        store: &Store,
-    ) {
-        self.follow_for(Subscriber::default(), now, id, subscription, history, store);
-    }
-
-    /// Like [`Hub::follow`], for a known client.
-    pub(crate) fn follow_for(
         &mut self,
         subscriber: Subscriber,
         now: Millis,

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use keva::config::check::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MAX};
 use keva::config::{Config, LimitSettings};
 use keva::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN, ELECTION_TIMEOUT_MS_MAX,
-    ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MAX, HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, NODES_MAX,
-    REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT,
-    SNAPSHOT_LOG_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN, VALUE_BYTES_MAX,
+    ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX,
+    REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MIN,
+    VALUE_BYTES_MAX,
 };
 use keva::util::rng::Rng;
 
@@ -71,9 +72,12 @@ fn render(config: &Config) -> String {
     let memory = memory_bytes_max.map_or_else(String::new, |bytes| format!("memory_max = {bytes}\n"));
     for node in &config.nodes {
         text += &format!(
-            "[[node]]\nidentity = '{}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nwait_time = '{}ms'\nvotes = {}\n",
-            node.identity, node.address, node.keva_port, node.user_port, node.wait_time_ms, node.votes
+            "[[node]]\nidentity = '{}'\naddress = '{}'\nkeva_port = {}\nuser_port = {}\nvotes = {}\n",
+            node.identity, node.address, node.keva_port, node.user_port, node.votes
         );
+        if !node.may_suspect {
+            text += &format!("wait_time = '{}ms'\n", node.wait_time_ms);
+        }
         if let [only] = node.bind_addresses.as_slice() {
             text += &format!("bind_address = '{only}'\n");
         }

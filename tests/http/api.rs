@@ -1,6 +1,6 @@
 //! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::kv::command::{Command, Condition, Matcher, Write};
 use keva::raft::types::Index;
 use keva::replica::io::{NotApplied, Outcome, Request};
@@ -376,6 +376,7 @@ fn failures_of_the_node() {
         (Outcome::NotApplied(NotApplied::DiskFull), 507, "disk-full", "no"),
         (Outcome::NotApplied(NotApplied::OutOfMemory), 507, "out-of-memory", "no"),
         (Outcome::OutcomeUnknown, 504, "outcome-unknown", "unknown"),
+        (Outcome::AnswerGone, 504, "answer-gone", "unknown"),
     ];
     for (outcome, status, code, applied) in rows {
         let answer = Client::answer_to(outcome, "PUT", K, "v");

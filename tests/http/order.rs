@@ -1,10 +1,11 @@
 //! Responses leave in the order of their requests, and the memory of a connection is bounded meanwhile.
 
-use keva::api::{Action, Submission};
+use keva::api::action::{Action, Submission};
 use keva::http::response::{Response, TEXT};
 use keva::http::status::Status;
-use keva::limits::{PIPELINED_REQUESTS_MAX, UNSENT_BYTES_MAX};
+use keva::limits::PIPELINED_REQUESTS_MAX;
 use keva::replica::io::Request;
+use keva::server::client::outbox::UNSENT_BYTES_MAX;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

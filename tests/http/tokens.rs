@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
-use keva::api::{Access, HostNames};
+use keva::api::auth::access::Access;
+use keva::api::request::hosts::HostNames;
 use keva::config::{ROOT, Rights};
-use keva::raft::members::LEVEL;
+use keva::limits::levels::{LEVEL, LEVEL_FIRST};
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};

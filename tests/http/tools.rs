@@ -1,6 +1,6 @@
 //! The requests of Terraform and Patroni, as tables of requests and responses.
 
-use keva::api::Action;
+use keva::api::action::Action;
 use keva::config::Rights;
 use keva::replica::io::{NotApplied, Outcome, Request};
 use keva::secrets::Token;

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keva::kv::attribution::Attribution;
 use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use keva::kv::item::Item;
-use keva::kv::outcome::{Applied, OperationResult, WaitEnd};
+use keva::kv::outcome::{Applied, OperationResult, ReadResult, WaitEnd};
 use keva::kv::session::WriteId;
 use keva::kv::tokens::{StoredToken, TokenChange};
 use keva::limits::IDEMPOTENCY_MS_MIN;
@@ -100,10 +100,11 @@ impl Model {
         for (.., outcome) in self.names.values_mut() {
             let Applied::Transaction(transaction) = outcome else { continue };
             for result in &mut transaction.results {
-                if let OperationResult::Got { key, found: Some(found) } = result
+                if let OperationResult::Got { key, found } = result
+                    && *found != ReadResult::Missing
                     && is_forgotten(key)
                 {
-                    *found = (Index(0), [].into());
+                    *found = ReadResult::Forgotten;
                 }
             }
         }
@@ -167,6 +168,7 @@ impl Model {
                 }
                 Applied::Written
             }
+            Command::ExpireOutcomes { .. } => unreachable!("no strategy expires outcomes"),
             Command::Tick | Command::Upgrade => Applied::Written,
             Command::Renew(renewal) => self.renew(&mut keys, revision, renewal),
             Command::ExpireLeases { keys: named } => {
@@ -215,6 +217,7 @@ impl Model {
     fn change_token(&mut self, revision: Index, change: &TokenChange) -> Option<()> {
         let (new, replace) = match change {
             TokenChange::Put { token, replace } => (token, *replace),
+            TokenChange::SetRights { .. } => unreachable!("no strategy sets rights"),
             TokenChange::Remove { name } => return self.tokens.remove(name).map(drop),
         };
         let is_in_the_way = |(_, old): &(Index, StoredToken)| match old.name == new.name {
@@ -293,8 +296,13 @@ impl Model {
                     OperationResult::Deleted { key, existed }
                 }
                 Operation::Get { .. } => {
-                    let found = keys.get(&key);
-                    let found = found.map(|found| (Index(found.revision), found.value.clone().into()));
+                    let found = match keys.get(&key) {
+                        Some(found) => ReadResult::Found {
+                            revision: Index(found.revision),
+                            value: found.value.clone().into(),
+                        },
+                        None => ReadResult::Missing,
+                    };
                     OperationResult::Got { key, found }
                 }
             });

@@ -5,19 +5,19 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use keva::limits::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENCE_MS_MIN};
 use keva::net::listener::Listener;
 use keva::net::socket::Tcp;
 use keva::net::source::Source;
 use keva::peer::frame::encode_frame;
 use keva::peer::greeting::Identity;
+use keva::peer::peers::{PEER_GREETINGS_MAX, PEER_READ_BYTES_PER_TURN_MAX, PEER_SILENCE_MS_MIN};
 use keva::peer::{PeerEvent, Peers};
 use keva::raft::entry::Entries;
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message, ReadContext};
 use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
 use keva::secrets::Keyring;
-use keva::server::clock::Clock;
+use keva::server::system::clock::Clock;
 use keva::util::time::Millis;
 use mio::{Events, Poll, Token};
 

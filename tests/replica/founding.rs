@@ -1,13 +1,14 @@
 //! Bootstrap, joining, and changes of the membership.
 
-use keva::limits::{JOIN_ERRORS_BEFORE_WARNING, JOIN_PAUSE_MS};
-use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, LEVEL, Member, Membership};
+use keva::limits::JOIN_PAUSE_MS;
+use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
-use keva::replica::bootstrap::{BootstrapConfig, PeerInfo};
+use keva::replica::cluster::bootstrap::{BootstrapConfig, JOIN_ERRORS_BEFORE_WARNING, PeerInfo};
+use keva::replica::cluster::join_list::ListClaim;
 use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
-use keva::replica::join_list::ListClaim;
 use keva::replica::replica::{Replica, ReplicaConfig};
 use keva::util::time::Millis;
 

@@ -14,7 +14,7 @@ use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::plan::{PeerHealth, check_applicant};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{Index, NodeId, ProcessId};
-use keva::replica::bootstrap::PeerInfo;
+use keva::replica::cluster::bootstrap::PeerInfo;
 use keva::replica::io::{Attribution, Consistency, Outcome, Request};
 use keva::util::time::LogicalTime;
 

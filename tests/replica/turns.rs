@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use keva::kv::command::{Command, Write};
 use keva::kv::version::VersionLimits;
-use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT, READ_BYTES_PER_TURN_MAX};
+use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT};
 use keva::replica::io::{
     Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, ScanId, Ticket,
 };
+use keva::replica::read_replies::READ_BYTES_PER_TURN_MAX;
 use keva::replica::replica::Replica;
+use keva::replica::submission::Caller;
 use keva::util::time::Millis;
 
 use crate::cluster::{TIMEOUT_MS, attributed, not_applied, put, read_of};
@@ -45,7 +47,7 @@ fn with_six_keys() -> Replica<MemoryStorage> {
 }
 
 fn submit(replica: &mut Replica<MemoryStorage>, ticket: u64, request: Request) {
-    replica.submit(Millis(0), Ticket(ticket), request, Millis(TIMEOUT_MS));
+    replica.submit(Caller::default(), Millis(0), Ticket(ticket), request, Millis(TIMEOUT_MS));
 }
 
 /// Large replies are spread over several turns, in the order of the requests.

@@ -4,18 +4,19 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::{HostNames, Member, NodeView};
+use keva::api::request::hosts::HostNames;
+use keva::api::status::view::{Member, NodeView};
 use keva::config::{Config, LimitSettings};
+use keva::limits::levels::LEVEL;
 use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
-use keva::metrics::StorageUse;
-use keva::raft::members::{self, Configuration, LEVEL};
+use keva::raft::members::{self, Configuration};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, Store, Ticket};
+use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
 use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
-use keva::server::clients::Clients;
+use keva::server::client::clients::Clients;
 use keva::server::node::{Node, Step};
 use keva::util::time::Millis;
 
@@ -102,6 +103,7 @@ fn start_node(
             seed: 1,
             founders: Some(founders),
             is_founding_unanimous: false,
+            may_suspect: false,
         },
         digest: 0,
         snapshot_log_bytes,
@@ -213,6 +215,16 @@ impl Client {
         pipe.send(&mut self.node, self.now, requests.as_bytes());
         self.run();
         pipe
+    }
+
+    /// Takes all regular connections with watches, and continues on a connection beyond the limit.
+    pub fn exceed_connection_limit(&mut self) {
+        self.feed(request("GET", "/v1/storage/key/k?watch", "", ""));
+        while self.node.clients.count() < memory_node::CONNECTIONS_MAX {
+            self.open(&request("GET", "/v1/storage/key/k?watch", "", ""));
+        }
+        self.sent.clear();
+        self.reconnect();
     }
 
     /// Closes the writing half of a connection from [`Client::open`].

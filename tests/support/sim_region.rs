@@ -5,8 +5,7 @@ use std::io;
 
 use keva::raft::storage::DiskSpace;
 use keva::raft::storage::Wake;
-use keva::storage::region::Writer;
-use keva::storage::{Directory, DiskChange, Helper, Region, Unreadable};
+use keva::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, Writer, inspect};
 
 use super::sim_disk::{HelperWork, NameChange, SimDisk, State};
 
@@ -200,6 +199,14 @@ impl Directory for SimDirectory {
         helpers.push(HelperWork::default());
         Ok(Box::new(SimHelper(self.0.clone(), helpers.len() - 1)))
     }
+
+    fn is_replaced(&self, _name: &str, _file: &Self::Writer) -> bool {
+        false
+    }
+
+    fn is_path_replaced(&self) -> bool {
+        false
+    }
 }
 
 impl SimRegion {
@@ -320,6 +327,14 @@ impl Helper<SimDirectory> for SimHelper {
         let number = self.0.work_mut().helpers[self.1].number;
         self.0.work(number);
         self.poll().expect("it was carried out")
+    }
+
+    fn inspect(
+        &mut self,
+        directory: &SimDirectory,
+        inspection: Inspection<<SimDirectory as Directory>::Writer>,
+    ) {
+        inspect(directory, inspection);
     }
 }
 

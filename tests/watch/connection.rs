@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::action::{Stream, StreamSource};
-use keva::api::{Action, Answer, Delivery, Submission};
+use keva::api::action::{Action, Delivery, Stream, StreamSource, Submission};
+use keva::api::responder::Answer;
 use keva::http::response::Response;
 use keva::raft::types::Index;
 use keva::replica::io::KeyRange;
@@ -224,7 +224,7 @@ fn parameters() {
         ("application/x-ndjson", Format::JsonLines),
         ("text/html, Application/X-NDJSON;q=0.9", Format::JsonLines),
         ("text/event-stream, application/x-ndjson", Format::ServerSentEvents),
-        ("text/event-stream;q=0.1, application/ndjson", Format::JsonLines),
+        ("text/event-stream;q=0.1, application/x-ndjson", Format::JsonLines),
         ("application/x-ndjson;q=0.5, text/event-stream", Format::ServerSentEvents),
         ("application/x-ndjson;q=0", Format::ServerSentEvents),
     ] {

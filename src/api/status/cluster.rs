@@ -5,7 +5,8 @@ use serde::{Serialize, Serializer};
 
 use crate::api::action::DONE;
 use crate::api::failure::not_applied;
-use crate::api::request::query::{bad_parameter, shortened};
+use crate::api::request::query::bad_parameter;
+use crate::api::request::target::shortened;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::problem::Problem;
@@ -46,7 +47,8 @@ impl HistoryJson {
 }
 
 /// The cluster as JSON.
-pub(crate) fn describe(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn describe(view: &NodeView<'_>) -> Response {
     let mut body = Vec::new();
     let mut serializer = serde_json::Serializer::pretty(&mut body);
     write(view, &mut serializer).expect("the status is valid JSON");
@@ -100,7 +102,8 @@ fn write<S: Serializer>(view: &NodeView<'_>, out: S) -> Result<S::Ok, S::Error> 
 }
 
 /// The leader's name as text.
-pub(crate) fn leader(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn leader(view: &NodeView<'_>) -> Response {
     let detail = "this node does not know a leader; try again in a moment, or see /v1/cluster";
     match view.leader() {
         Some(leader) => Response::new(Status::OK, TEXT, format!("{leader}\n")),

@@ -12,10 +12,11 @@ use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::response::Response;
 use crate::http::status::Status;
-use crate::metrics::{Histogram, TurnTimes};
+use crate::metrics::TurnTimes;
 use crate::os::records::ProcessUse;
 use crate::os::usage::process_use;
 use crate::replica::io::{CoordinationStatus, HistoryStatus, MemberStatus, RoleName};
+use crate::util::histogram::Histogram;
 
 /// The media type of the format.
 pub(super) const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -24,7 +25,8 @@ const PAGE_BYTES: usize = 16 << 10;
 const WRITE_TO_MEMORY: &str = "writing to a String cannot fail";
 
 /// The response with all metrics.
-pub(crate) fn metrics(view: &NodeView<'_>) -> Response {
+#[must_use]
+pub fn metrics(view: &NodeView<'_>) -> Response {
     let mut page = Page(String::with_capacity(PAGE_BYTES));
     describe_node(&mut page, view);
     describe_store(&mut page, view);

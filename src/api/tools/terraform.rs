@@ -20,8 +20,8 @@ use crate::api::keys::write::WriteResponder;
 use crate::api::request::HttpRequest;
 use crate::api::request::condition::refuse_conditions;
 use crate::api::request::headers::{check_body, check_method};
-use crate::api::request::query::{Query, bad_parameter, shortened};
-use crate::api::request::target::{Target, percent_decode};
+use crate::api::request::query::{Query, bad_parameter};
+use crate::api::request::target::{Target, percent_decode, shortened};
 use crate::api::responder::{Answer, ErrorForm, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
@@ -29,15 +29,15 @@ use crate::http::response::{JSON, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use crate::replica::io::{
-    Applied, Consistency, OperationResult, Outcome, Reply, Request, Store, TransactionResult,
+    Applied, Consistency, OperationResult, Outcome, ReadResult, Reply, Request, Store, TransactionResult,
 };
 use crate::secrets::TokenHash;
 
 /// Longest name of a Terraform state, in bytes. Its keys must fit in
 /// [`KEY_BYTES_MAX`](crate::limits::KEY_BYTES_MAX).
-pub const TERRAFORM_NAME_BYTES_MAX: usize = 512;
+pub(crate) const TERRAFORM_NAME_BYTES_MAX: usize = 512;
 /// Longest JSON of a Terraform lock, in bytes. The tools send about 200.
-pub const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
+pub(crate) const TERRAFORM_LOCK_BYTES_MAX: usize = 16 << 10;
 
 const PATH: &str = "/v1/terraform/";
 
@@ -361,7 +361,7 @@ fn take_over_lock(change: &StateChange, save: &mut Transaction, parent: String, 
 /// The response to a write.
 fn done(change: &StateChange, result: &TransactionResult) -> Response {
     let json = match result.results.first() {
-        Some(OperationResult::Got { found: Some((_, json)), .. }) => Some(&**json),
+        Some(OperationResult::Got { found: ReadResult::Found { value: json, .. }, .. }) => Some(&**json),
         _ => None,
     };
     let holder: Lock = json.and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default();

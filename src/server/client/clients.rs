@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use crate::api::{Action, Answer, Delivery};
+use crate::api::action::{Action, Delivery};
+use crate::api::responder::Answer;
 use crate::http::response::Response;
 use crate::limits::{
     CLIENT_WRITE_BYTES_PER_TURN_MAX, CLIENTS_READ_BYTES_PER_TURN_MAX, IDEMPOTENCY_MS_MIN, READ_BYTES_MAX,
@@ -17,7 +18,7 @@ use crate::net::socket::Readiness;
 use crate::net::throttle::Throttle;
 use crate::replica::io::Ticket;
 use crate::server::client::heartbeats::Heartbeats;
-pub use crate::server::client::pending::PendingRequest;
+use crate::server::client::pending::PendingRequest;
 use crate::server::client::socket::ClientSocket;
 use crate::server::client::{Call, ClientContext};
 use crate::server::system::clock::Standstill;
@@ -26,9 +27,9 @@ use crate::util::time::Millis;
 use crate::watch::Outlets;
 
 /// The maximum number of bytes read from one client in one turn, so that one client cannot delay the others.
-pub const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
+pub(crate) const CLIENT_READ_BYTES_PER_TURN_MAX: usize = 256 << 10;
 /// The maximum number of bytes of memory for all client connections, on a node with plenty of it.
-pub const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
+pub(crate) const CLIENTS_MEMORY_BYTES_MAX: usize = 128 << 20;
 /// When there are too many connections, one that has been idle for this many milliseconds may be closed.
 pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 
@@ -489,7 +490,7 @@ mod tests {
     use mio::{Events, Poll};
 
     use super::*;
-    use crate::api::Submission;
+    use crate::api::action::Submission;
     use crate::http::response::TEXT;
     use crate::http::status::Status;
     use crate::limits::CLIENTS_REFUSED_MAX;

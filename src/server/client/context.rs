@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, UNIX_EPOCH};
 
-use crate::api::{Access, HostNames};
+use crate::api::auth::access::Access;
+use crate::api::request::hosts::HostNames;
 use crate::config::LimitSettings;
 use crate::metrics::{Responses, Traffic};
 use crate::net::throttle::Throttle;
@@ -37,12 +38,7 @@ pub struct ClientContext {
 
 impl ClientContext {
     /// Logs a refused token, because an attacker may be guessing. The warning is throttled.
-    pub fn warn_of_token(&self, now: Millis, reason: &str) {
-        self.warn_of_token_from(now, None, reason);
-    }
-
-    /// Like [`ClientContext::warn_of_token`], with the client's IP address.
-    pub(crate) fn warn_of_token_from(&self, now: Millis, address: Option<&str>, reason: &str) {
+    pub(crate) fn warn_of_token(&self, now: Millis, address: Option<&str>, reason: &str) {
         if self.token_warnings.borrow_mut().permits(now) {
             log::warn!("refused a client's token from {}: {reason}", address.unwrap_or("an unknown address"));
         }

@@ -3,13 +3,17 @@
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
+use crate::api::action::{Action, Routed};
+use crate::api::auth::access::token_of;
+use crate::api::auth::credentials::LastToken;
+use crate::api::auth::grant::Grant;
 use crate::api::auth::member_list::MemberList;
 use crate::api::auth::own_cluster::ExpectedCluster;
+use crate::api::request::HttpRequest;
 use crate::api::request::headers::has_heartbeat;
 use crate::api::responder::ErrorForm;
 use crate::api::route::{complete, error_form, route};
 use crate::api::status::help_search::limit_searches;
-use crate::api::{Action, Grant, HttpRequest, LastToken, Routed, token_of};
 use crate::http::body::BodyDecoder;
 use crate::http::framing::{BodyLength, Framing, is_continue};
 use crate::http::head::{HeadScanner, RequestHead, malformed};
@@ -26,7 +30,7 @@ use crate::util::time::Millis;
 
 /// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
-pub const DRAIN_BYTES_MAX: usize = 64 << 10;
+pub(crate) const DRAIN_BYTES_MAX: usize = 64 << 10;
 
 /// A complete request, or one that is refused.
 #[derive(Debug)]
@@ -429,7 +433,7 @@ fn refuse_token(
     let refusal = context.access.refusal(token_of(head), problem);
     // The node logs a denial only when it has proved true.
     if let Action::Answer(Err(problem)) = &refusal {
-        context.warn_of_token_from(now, address, &problem.detail);
+        context.warn_of_token(now, address, &problem.detail);
     }
     refusal
 }

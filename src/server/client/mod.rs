@@ -2,14 +2,14 @@
 
 mod accepting;
 pub mod clients;
-pub(crate) mod connection;
+pub mod connection;
 mod context;
 mod heartbeats;
 pub(crate) mod inbox;
 mod memory;
-pub(crate) mod outbox;
+pub mod outbox;
 pub(crate) mod pace;
-mod pending;
+pub(super) mod pending;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};

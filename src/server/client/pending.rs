@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use crate::api::action::{Action, Effect};
-use crate::api::{Delivery, Grant};
+use crate::api::action::{Action, Delivery, Effect};
+use crate::api::auth::grant::Grant;
 use crate::net::slab::Key;
 use crate::server::client::outbox::CallId;
 use crate::util::fair_queue::ClientId;
@@ -32,7 +32,6 @@ pub struct PendingRequest {
 
 impl PendingRequest {
     /// The writer of the request's changes: the name of its token, or else the client's address.
-    #[doc(hidden)]
     #[must_use]
     pub fn writer(&self) -> &str {
         let token_name = self.grant.as_deref().and_then(Grant::token_name);

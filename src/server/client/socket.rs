@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::api::Answer;
 use crate::api::action::{Action, Effect, Submission};
+use crate::api::responder::Answer;
 use crate::http::status::Status;
 use crate::kv::command::Command;
 use crate::limits::VALUE_BYTES_MAX;
@@ -332,12 +332,12 @@ mod tests {
     use mio::net::TcpStream;
 
     use super::*;
-    use crate::api::{Action, Delivery, Submission};
+    use crate::api::action::{Action, Delivery, Submission};
     use crate::http::response::{Response, TEXT};
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
-    use crate::watch::{Format, Hub, Outlets, Subscription, WatchKind};
+    use crate::watch::{Format, Hub, Outlets, Subscriber, Subscription, WatchKind};
 
     const NOW: Millis = Millis(1_000);
     const TICKET: Ticket = Ticket(7);
@@ -357,6 +357,10 @@ mod tests {
 
         fn end(&mut self, _now: Millis, id: Ticket) {
             panic!("the changes of {id:?} have no end");
+        }
+
+        fn spare_bytes(&self) -> usize {
+            usize::MAX
         }
     }
 
@@ -461,7 +465,7 @@ mod tests {
         let range = KeyRange::prefix("");
         let kind = WatchKind::Stream(Format::ServerSentEvents);
         let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
-        world.hub.follow(NOW, TICKET, subscription, &world.history, &world.store);
+        world.hub.follow(Subscriber::default(), NOW, TICKET, subscription, &world.history, &world.store);
         world.turn(&mut socket, true);
 
         for _ in 0..2 {

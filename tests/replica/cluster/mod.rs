@@ -8,14 +8,16 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
-use keva::limits::{COMMIT_NEWS_PAUSE_MS, HISTORY_BYTES_DEFAULT};
-use keva::raft::members::{Configuration, LEVEL};
+use keva::limits::HISTORY_BYTES_DEFAULT;
+use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::raft::members::Configuration;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;
 use keva::raft::storage::Storage;
 use keva::raft::types::{Incarnation, Index, NodeId, ProcessId};
 use keva::replica::io::{ReplicaStatus, Reply, Ticket};
 use keva::replica::replica::{Replica, ReplicaConfig};
+use keva::server::setup::COMMIT_NEWS_PAUSE_MS;
 use keva::util::time::{LogicalTime, Millis};
 
 use support::members::{bootstrap, voters};
@@ -230,14 +232,11 @@ impl Cluster {
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
         let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config_among(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
+        config.raft.may_suspect = self.suspecting.contains(&id);
         config.bootstrap.own.leads = !self.tiebreakers.contains(&id);
         let storage = std::mem::take(&mut node.storage);
         node.started_at = now;
-        let mut replica = Replica::new(config, storage, Millis(0)).expect("a good disk");
-        if self.suspecting.contains(&id) {
-            replica.enable_suspicion();
-        }
-        node.replica = Some(replica);
+        node.replica = Some(Replica::new(config, storage, Millis(0)).expect("a good disk"));
 
         for other in self.others(id) {
             self.connect(id, other);
@@ -463,6 +462,7 @@ pub(crate) fn config_among(id: NodeId, founders: Configuration) -> ReplicaConfig
             seed: 1,
             founders: Some(founders),
             is_founding_unanimous: false,
+            may_suspect: false,
         },
         digest: 0,
         snapshot_log_bytes: u64::MAX,

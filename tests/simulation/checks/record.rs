@@ -95,6 +95,7 @@ pub(crate) fn tag_of(command: &Command) -> Option<u64> {
         | Command::KeepVersions { .. }
         | Command::LimitVersions(_)
         | Command::Expire { .. }
+        | Command::ExpireOutcomes { .. }
         | Command::Tick
         | Command::Token(_)
         | Command::Upgrade
@@ -181,6 +182,7 @@ impl Record {
         let is_internal = matches!(
             payload.write.command,
             Command::Expire { .. }
+                | Command::ExpireOutcomes { .. }
                 | Command::Tick
                 | Command::ExpireLeases { .. }
                 | Command::DropWaiters { .. }

@@ -1,8 +1,7 @@
 //! One turn of a node: runs the steps of `keva::server::node`, with checks before and after each. The process may pause
 //! or die between any two steps.
 
-use keva::api::Delivery;
-use keva::api::action::Effect;
+use keva::api::action::{Delivery, Effect};
 use keva::limits::STANDSTILL_MS;
 use keva::limits::levels::LEVEL_FIRST;
 use keva::net::source::Source;
@@ -477,7 +476,7 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::NotApplied(NotApplied::Behind) => env.mark(Mark::RefusedBehind),
         Outcome::NotApplied(NotApplied::LostPlace) => env.mark(Mark::PlaceLost),
         Outcome::NotApplied(_) => env.mark(Mark::WriteNotApplied),
-        Outcome::OutcomeUnknown => env.mark(Mark::WriteUnknown),
+        Outcome::OutcomeUnknown | Outcome::AnswerGone => env.mark(Mark::WriteUnknown),
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
         Outcome::Waiters(_) | Outcome::History(_) | Outcome::UpgradeNeeded => {}
