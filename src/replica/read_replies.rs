@@ -2,7 +2,6 @@
 //! is long.
 
 use crate::kv::key_marks::Keys;
-use crate::limits::levels::{COORDINATION_LEVEL, HISTORY_LEVEL};
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::Index;
 use crate::replica::io::{HistoryQuery, Item, KeyRange, Listing, Outcome, Reply, Request, ScanId};

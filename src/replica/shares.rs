@@ -3,7 +3,6 @@
 
 use crate::kv::item::ITEM_MEMORY_OVERHEAD_BYTES_MAX;
 use crate::kv::store::Store;
-use crate::limits::levels::HISTORY_LEVEL;
 use crate::limits::memory::{Share, Shares, high_water_bytes};
 use crate::limits::{APPEND_ENTRIES_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX};
 use crate::raft::members::Configuration;

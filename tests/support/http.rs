@@ -12,7 +12,7 @@ use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::raft::members::{self, Configuration};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket};
+use keva::replica::io::{Caller, InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket};
 use keva::replica::replica::ReplicaConfig;
 use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
@@ -173,7 +173,7 @@ impl Client {
     pub fn put_without_writer(&mut self, key: &str, value: &str) -> u64 {
         let ticket = Ticket(u64::MAX);
         let write = Request::Write(commands::put(key, value).into());
-        self.node.replica.submit(self.now, ticket, write, Millis::NEVER);
+        self.node.replica.submit(Caller::default(), self.now, ticket, write, Millis::NEVER);
         self.node.replica.drain_immediate(self.now, &mut Vec::new()).expect("memory works");
         self.node.replica.cancel(ticket);
         self.pass(1);

@@ -11,7 +11,6 @@
 
 use crate::kv::command::Command;
 use crate::kv::version::VersionLimits;
-use crate::limits::levels::HISTORY_LEVEL;
 use crate::limits::{VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use crate::raft::storage::{NodeStorage, StorageError};
 use crate::replica::leader::Leader;

@@ -34,7 +34,6 @@ use crate::kv::command::check_key;
 use crate::kv::idempotency::{decode_outcome, encode_outcome};
 use crate::kv::outcome::Applied;
 use crate::kv::payload::Payload;
-use crate::limits::levels::COORDINATION_LEVEL;
 use crate::raft::message::Message;
 use crate::raft::storage::NodeStorage;
 use crate::raft::types::{Index, NodeId, Term};
