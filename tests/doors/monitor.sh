@@ -107,22 +107,30 @@ check_heartbeat() {
     sends_heartbeat 4m
 }
 
+# start_wrapper NUMBER: runs the service on the host of that number, and notes the process in the caller's "wrappers".
+start_wrapper() {
+    unshare --uts sh -c "hostname web$1; exec '$KEVA_BIN' lock web/lock --service web -- sleep 1d" 2>>commands.log &
+    wrappers[$1]=$!
+    wait_until shows services "web$1 +(active|ready)"
+}
+
 # Both standbys stop, one after the other. The service is degraded both times.
 check_last_standby() {
     local number wrappers=()
-    for number in 1 2 3; do
-        unshare --uts sh -c "hostname web$number; exec '$KEVA_BIN' lock web/lock --service web -- sleep 1d" 2>>commands.log &
-        wrappers[number]=$!
-        wait_until shows services "web$number +(active|ready)"
-    done
+    for number in 1 2 3; do start_wrapper "$number"; done
+    # A standby counts only after its command has run there. The move ends the first wrapper.
+    keva service move web web2 >>commands.log 2>&1
+    wait "${wrappers[1]}" || true
+    start_wrapper 1
+
     kill "${wrappers[3]}"
     wait_until shows services 'web +degraded +yes'
     mails_once services 'web3 is gone'
-    kill "${wrappers[2]}"
-    wait_until shows services 'web +degraded +no'
-    mails_once services 'web2 is gone'
-
     kill "${wrappers[1]}"
+    wait_until shows services 'web +degraded +no'
+    mails_once services 'web1 is gone'
+
+    kill "${wrappers[2]}"
     wait "${wrappers[@]}" || true
     keva rm --prefix _services/web/ >>commands.log 2>&1
     patiently mails_once services 'backup +ok'
