@@ -18,15 +18,15 @@ use support::launch;
 
 /// Each release, its format level, and the hash that 0.8.0 computes for the state of its directories.
 const RELEASES: [(&str, u16, u64); 9] = [
-    ("c0db91e", 1, 0),
-    ("ecee644", 2, 0),
-    ("0d3dfb8", 3, 0),
-    ("ebea0d0", 4, 0),
-    ("ae888d8", 4, 0),
-    ("1115469", 4, 0),
-    ("995fbc9", 4, 0),
-    ("c7b09d3", 4, 0),
-    ("bd80092", 4, 0),
+    ("c0db91e", 1, 0xa14f_94bf_7eb5_343d),
+    ("ecee644", 2, 0xe671_f9a9_b6e8_44b2),
+    ("0d3dfb8", 3, 0x9fae_e53a_f9c7_e1be),
+    ("ebea0d0", 4, 0x56c2_9c2d_4a01_295f),
+    ("ae888d8", 4, 0x1243_8221_f5ea_30ea),
+    ("1115469", 4, 0x1330_17d7_2cc8_51b6),
+    ("995fbc9", 4, 0x8c01_0c19_03b9_365c),
+    ("c7b09d3", 4, 0x5ba7_dcd1_f4a4_706a),
+    ("bd80092", 4, 0x098f_25c8_74aa_d428),
 ];
 
 /// Clients without a token may read all keys, and write none.
