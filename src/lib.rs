@@ -11,7 +11,7 @@ pub mod help;
 pub mod http;
 pub mod kv;
 pub mod limits;
-pub mod logging;
+pub(crate) mod logging;
 pub mod metrics;
 pub mod net;
 mod os;

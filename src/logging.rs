@@ -44,7 +44,7 @@ const CLIPPED_END: &[u8] = b"...\n";
 ///
 /// # Errors
 /// Names the first invalid item.
-pub fn parse_level(text: &str) -> Result<Builder, String> {
+pub(crate) fn parse_level(text: &str) -> Result<Builder, String> {
     let mut builder = Builder::new();
     builder.filter_level(LevelFilter::Info);
     for item in text.split(',').map(str::trim) {
@@ -82,7 +82,7 @@ static NAMES: RwLock<Vec<(String, String)>> = RwLock::new(Vec::new());
 
 /// Sets the identities that replace node IDs in log lines. Recent older pairs are kept, because late lines
 /// may mention former members.
-pub fn set_names(names: Vec<(String, String)>) {
+pub(crate) fn set_names(names: Vec<(String, String)>) {
     let mut known = NAMES.write().unwrap_or_else(PoisonError::into_inner);
     known.retain(|old| !names.contains(old));
     known.splice(..0, names);
@@ -93,7 +93,7 @@ pub fn set_names(names: Vec<(String, String)>) {
 ///
 /// # Panics
 /// If logging was already started.
-pub fn start(mut builder: Builder) {
+pub(crate) fn start(mut builder: Builder) {
     let started = Instant::now();
     let quota = Mutex::new(LineQuota::default());
     let writer = LineWriter::new(standard_error());
@@ -200,7 +200,7 @@ fn message(level: Level, text: &str) -> String {
 }
 
 /// Writes a client command's warning to standard error, and blocks if that is a full pipe. Write errors are ignored.
-pub fn write_warning(text: &str) {
+pub(crate) fn write_warning(text: &str) {
     let _ = io::stderr().write_all(message(Level::Warn, text).as_bytes());
 }
 
@@ -266,7 +266,7 @@ impl LineQuota {
 
 /// Writes the program's final message. It waits briefly for a slow reader. If the reader is stuck, only the
 /// exit code remains.
-pub fn write_final_message(text: &str) {
+pub(crate) fn write_final_message(text: &str) {
     let mut writer = LineWriter::new(standard_error());
     writer.timeout = Duration::from_millis(FINAL_MESSAGE_MS_MAX);
     writer.put(message(Level::Error, text).as_bytes());

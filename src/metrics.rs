@@ -114,19 +114,19 @@ impl Responses {
     }
 
     /// Records the duration of a read or write that arrived at `since`.
-    pub fn add_work(&self, work: Work, since: Duration) {
+    pub(crate) fn add_work(&self, work: Work, since: Duration) {
         let durations = if work == Work::Read { &self.reads } else { &self.writes };
         let duration = self.time.get().saturating_sub(since);
         durations.borrow_mut().observe(duration);
     }
 
     /// How long reads and writes took.
-    pub fn by_work(&self) -> [(&'static str, Ref<'_, Histogram>); 2] {
+    pub(crate) fn by_work(&self) -> [(&'static str, Ref<'_, Histogram>); 2] {
         [("read", self.reads.borrow()), ("write", self.writes.borrow())]
     }
 
     /// The number of responses in each status class.
-    pub fn by_class(&self) -> impl Iterator<Item = (&'static str, u64)> {
+    pub(crate) fn by_class(&self) -> impl Iterator<Item = (&'static str, u64)> {
         // 1xx is never a final response.
         CLASSES.into_iter().zip(self.counts.iter().map(Cell::get)).skip(1)
     }

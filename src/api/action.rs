@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use crate::api::keys::listing_format::StreamedListing;
 use crate::api::auth::access::Denial;
+use crate::api::keys::listing_format::StreamedListing;
 use crate::api::request::headers::confirm_heartbeat;
 use crate::api::responder::{Answer, ErrorForm, KeyWaiter, ListWaiter, Page, Responder};
 use crate::http::head::RequestHead;
@@ -22,7 +22,7 @@ pub(crate) const DONE: &str = "{\"done\":\"true\"}";
 /// The result of routing the head of a request.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "most requests are the large variant")]
-pub enum Routed {
+pub(crate) enum Routed {
     /// The head alone determines the action. A body, if there is one, is skipped.
     Ready(Action),
     /// The route continues when the body has arrived.
@@ -30,7 +30,7 @@ pub enum Routed {
 }
 
 /// The second half of a route, which turns the body into an [`Action`].
-pub struct BodyReader {
+pub(crate) struct BodyReader {
     /// The maximum size of the body, in bytes.
     pub bytes_max: usize,
     pub(super) finish: Box<dyn FnOnce(Vec<u8>) -> Result<Action, Problem>>,
@@ -39,7 +39,7 @@ pub struct BodyReader {
 impl Routed {
     /// Asks for the request's body, of up to `bytes_max` bytes. Before calling this, check the rights that can be
     /// judged from the head alone, so that a client without them need not send its body.
-    pub fn needs_body(
+    pub(crate) fn needs_body(
         bytes_max: usize,
         finish: impl FnOnce(Vec<u8>) -> Result<Action, Problem> + 'static,
     ) -> Routed {
@@ -265,7 +265,7 @@ impl Action {
 
     /// Whether the response may come, or go on, long after the request.
     #[must_use]
-    pub fn follows_changes(&self) -> bool {
+    pub(crate) fn follows_changes(&self) -> bool {
         let Action::Submit(submission) = self else { return false };
         match &submission.delivery {
             Delivery::Once(_) => self.effect() == Effect::Wait,
@@ -352,7 +352,7 @@ impl Delivery {
     /// Whether this watch or long poll can start without a read barrier, on a node that has applied all entries up to
     /// `applied`.
     #[must_use]
-    pub fn begins_at_once(&self, applied: Index) -> bool {
+    pub(crate) fn begins_at_once(&self, applied: Index) -> bool {
         match self {
             Delivery::Once(_) => false,
             Delivery::Stream(stream) => match &stream.source {

@@ -62,6 +62,6 @@ pub(crate) mod failure;
 pub mod keys;
 pub mod request;
 pub mod responder;
-pub mod route;
+pub(crate) mod route;
 pub mod status;
 pub(crate) mod tools;

@@ -20,7 +20,7 @@ use crate::util::time::LogicalTime;
 pub type Answer = Result<Response, Problem>;
 
 /// Writes an error in the form that a certain client understands.
-pub type ErrorForm = fn(&Problem) -> Response;
+pub(crate) type ErrorForm = fn(&Problem) -> Response;
 
 /// The node's state, as routes see it. The check of rights covers only the request to the replica. A route whose
 /// response also reveals some of this state must declare that in [`Subject`](crate::api::action::Subject).
@@ -144,13 +144,13 @@ impl Page for PageFunction {
 ///
 /// # Errors
 /// The request has failed.
-pub fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> Answer {
+pub(crate) fn render(responder: &dyn Responder, reply: Reply, node: &dyn NodeState) -> Answer {
     if is_failure(&reply.outcome) { responder.fail(reply, node) } else { responder.respond(reply, node) }
 }
 
 /// Whether the request was not carried out, or its outcome is unknown.
 #[must_use]
-pub fn is_failure(outcome: &Outcome) -> bool {
+pub(crate) fn is_failure(outcome: &Outcome) -> bool {
     matches!(
         outcome,
         Outcome::NotApplied(_)
@@ -166,7 +166,7 @@ pub fn is_failure(outcome: &Outcome) -> bool {
 /// # Panics
 /// If the outcome is no failure.
 #[must_use]
-pub fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
+pub(crate) fn failure(outcome: &Outcome, node: &dyn NodeState) -> Problem {
     match outcome {
         Outcome::NotApplied(NotApplied::Behind) => behind(node.leader()),
         Outcome::NotApplied(NotApplied::GivenUp) => given_up(&node.view()),

@@ -57,7 +57,7 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
 /// # Errors
 /// The host name or path is unknown, the request is malformed, or a right is missing. The request had no
 /// effect, and the connection can be reused after the body is skipped.
-pub fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Routed, Problem> {
+pub(crate) fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Routed, Problem> {
     let HttpRequest { head, grant, .. } = *request;
     let routed = parse_target(head, hosts).and_then(|target| find(request, target));
 
@@ -87,7 +87,12 @@ pub fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Routed, Pro
 ///
 /// # Errors
 /// The body is invalid, or a right is missing. The request had no effect.
-pub fn complete(routed: Routed, body: Vec<u8>, access: &Access, grant: &Grant) -> Result<Action, Problem> {
+pub(crate) fn complete(
+    routed: Routed,
+    body: Vec<u8>,
+    access: &Access,
+    grant: &Grant,
+) -> Result<Action, Problem> {
     let mut action = match routed {
         Routed::Ready(action) => action,
         Routed::NeedsBody(BodyReader { finish, .. }) => finish(body)?,
@@ -100,7 +105,7 @@ pub fn complete(routed: Routed, body: Vec<u8>, access: &Access, grant: &Grant) -
 /// How errors are written for this request. `None`: as problem details. The head alone decides, because
 /// errors arise even before a request is routed.
 #[must_use]
-pub fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
+pub(crate) fn error_form(head: &RequestHead<'_, '_>) -> Option<ErrorForm> {
     if head.target == "/" && prefers_html(head) {
         return Some(page::console_error);
     }

@@ -53,7 +53,7 @@ pub(super) const DETAILED_CODES_VARIABLE: &str = "KEVA_DETAILED_EXIT_CODES";
 
 impl Failure {
     /// The operation failed.
-    pub fn failed(reason: impl ToString) -> Failure {
+    pub(crate) fn failed(reason: impl ToString) -> Failure {
         Failure { code: EXIT_FAILED, reason: reason.to_string() }
     }
 

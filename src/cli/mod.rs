@@ -58,10 +58,9 @@ mod usage_errors;
 mod wait_notice;
 
 pub use self::arguments::{Invocation, command_line};
-pub use self::backup::restore_tokens::warn_of_recovered_tokens;
-pub use self::backup::stopped_node::{
-    EarlierCluster, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys,
-};
+pub(crate) use self::backup::restore_tokens::warn_of_recovered_tokens;
+pub use self::backup::stopped_node::{EarlierCluster, SavedToken, StoppedNodes};
+pub(crate) use self::backup::stopped_node::{Founded, SavedKey, StoredKeys};
 pub use self::command_groups::COMMAND_GROUPS;
 pub use self::deliver::pull::undo::UndoList;
 pub(crate) use self::dispatch::NodeCommands;

@@ -76,7 +76,7 @@ impl Client {
     /// How many times the client has given up on its cluster and switched to another, such as one restored from a
     /// backup. Revisions from before a switch mean nothing in the new cluster.
     #[must_use]
-    pub fn cluster_switches(&self) -> u32 {
+    pub(crate) fn cluster_switches(&self) -> u32 {
         self.nodes.cluster_switches()
     }
 

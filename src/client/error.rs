@@ -80,13 +80,13 @@ impl Error {
     }
 
     #[must_use]
-    pub fn is_refused(&self, refusal: Refusal) -> bool {
+    pub(crate) fn is_refused(&self, refusal: Refusal) -> bool {
         self.kind == ErrorKind::Refused(refusal)
     }
 
     /// Whether the client lacks a valid token or a right.
     #[must_use]
-    pub fn is_denied(&self) -> bool {
+    pub(crate) fn is_denied(&self) -> bool {
         matches!(self.kind, ErrorKind::Refused(Refusal::Unauthorized | Refusal::Forbidden))
     }
 
@@ -98,7 +98,7 @@ impl Error {
 }
 
 /// Turns a `ConditionFailed` error into `Ok(None)`, for a caller that expects its condition to fail at times.
-pub fn if_condition_met<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(crate) fn if_condition_met<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Ok(value) => Ok(Some(value)),
         Err(error) if error.is_refused(Refusal::ConditionFailed) => Ok(None),

@@ -120,7 +120,7 @@ pub trait Host: Send + Sync + Debug {
 
 impl dyn Host + '_ {
     /// The time until `time`, or zero if it has passed.
-    pub fn time_left(&self, time: BootTime) -> Duration {
+    pub(crate) fn time_left(&self, time: BootTime) -> Duration {
         time.since(self.now())
     }
 
@@ -142,7 +142,7 @@ impl dyn Host + '_ {
     }
 
     /// A unique name: 128 random bits in hexadecimal.
-    pub fn random_name(&self) -> String {
+    pub(crate) fn random_name(&self) -> String {
         format!("{:032x}", self.random())
     }
 }

@@ -157,12 +157,12 @@ impl Call<'_> {
     }
 
     /// Like [`Call::get`], but a node answers from its local state, which may be stale.
-    pub fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
+    pub(crate) fn get_stale(&mut self, key: &str) -> Result<Option<Item>, Error> {
         found(self.fetch(Request::get(&key_path(key)).consistency(true))?)
     }
 
     /// Reads the value that the key had at `revision`.
-    pub fn get_at(&mut self, key: &str, revision: u64, is_stale: bool) -> Result<Item, Error> {
+    pub(crate) fn get_at(&mut self, key: &str, revision: u64, is_stale: bool) -> Result<Item, Error> {
         let request = Request::get(&key_path(key)).consistency(is_stale).parameter("rev", revision);
         self.execute(request).map(Item::of)
     }
@@ -251,7 +251,7 @@ impl Call<'_> {
     }
 
     /// Restarts the time to live of the keys with a prefix, and returns how many were renewed.
-    pub fn renew_prefix(&mut self, prefix: &str, ttl: Duration) -> Result<u64, Error> {
+    pub(crate) fn renew_prefix(&mut self, prefix: &str, ttl: Duration) -> Result<u64, Error> {
         let request = Request::renew(KEYS_PATH, ttl).parameter("prefix", prefix);
         let RenewedJson { renewed } = self.execute(request)?.parse()?;
         Ok(renewed)

@@ -26,9 +26,9 @@
 
 pub(crate) mod access;
 pub(crate) mod batch;
-pub mod call;
+pub(crate) mod call;
 pub(crate) mod cluster;
-pub mod error;
+pub(crate) mod error;
 pub(crate) mod history;
 pub mod host;
 pub mod keys;

@@ -10,10 +10,10 @@ use crate::client::host::BootTime;
 
 /// The default time from the command's exit until its remaining children get SIGKILL. It can be extended while they are
 /// cleaning up after a signal to stop.
-pub const CHILD_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const CHILD_GRACE: Duration = Duration::from_secs(5);
 /// A command that still runs this long after SIGINT or SIGQUIT counts as having survived the signal. This is systemd's
 /// default stop timeout.
-pub const SURVIVAL_TIME: Duration = Duration::from_secs(90);
+pub(crate) const SURVIVAL_TIME: Duration = Duration::from_secs(90);
 /// Processes that outlive SIGKILL for this long are stuck in the kernel, as on a hanging disk.
 pub const STUCK_AFTER: Duration = Duration::from_secs(2);
 
@@ -240,14 +240,14 @@ impl Shutdown {
     }
 
     #[must_use]
-    pub fn child_grace(&self) -> Duration {
+    pub(crate) fn child_grace(&self) -> Duration {
         self.grace.unwrap_or(CHILD_GRACE)
     }
 
     /// Whether SIGKILL for the command's children is postponed while they clean up. That is so if the command was asked
     /// to stop and has exited, unless a fixed deadline for SIGKILL is set, or the user has sent a second signal.
     #[must_use]
-    pub fn awaits_cleanup(&self) -> bool {
+    pub(crate) fn awaits_cleanup(&self) -> bool {
         self.kill_at.is_none() && self.orphans.is_some_and(|orphans| orphans.may_clean_up)
     }
 
@@ -265,14 +265,14 @@ impl Shutdown {
 
     /// Whether the shutdown is complete: all processes are gone, or may keep running.
     #[must_use]
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         matches!(self.stage, CommandStage::Detached | CommandStage::Gone)
     }
 
     /// The time until which the command is neither health-checked nor restarted, because it may be about to exit. After
     /// SIGINT or SIGQUIT this is the end of the grace period: a command that still runs then has survived the signal.
     #[must_use]
-    pub fn undisturbed_until(&self, default_grace: Duration) -> BootTime {
+    pub(crate) fn undisturbed_until(&self, default_grace: Duration) -> BootTime {
         match self.stage {
             _ if self.is_ending() => BootTime::NEVER,
             CommandStage::Asked { at } => at + self.grace.unwrap_or(default_grace),
@@ -282,7 +282,7 @@ impl Shutdown {
 
     /// The last signal that was forwarded to the command, as recorded by [`Shutdown::on_asked`].
     #[must_use]
-    pub fn last_signal(&self) -> Option<ExitSignal> {
+    pub(crate) fn last_signal(&self) -> Option<ExitSignal> {
         self.last_signal
     }
 
@@ -293,13 +293,13 @@ impl Shutdown {
 
     /// Whether `keva` itself has decided to end the command, for example through [`Shutdown::terminate`].
     #[must_use]
-    pub fn was_stopped(&self) -> bool {
+    pub(crate) fn was_stopped(&self) -> bool {
         self.must_terminate
     }
 
     /// Whether processes are left, although all have had SIGKILL for [`STUCK_AFTER`].
     #[must_use]
-    pub fn is_stuck(&self) -> bool {
+    pub(crate) fn is_stuck(&self) -> bool {
         self.is_stuck
     }
 

@@ -82,7 +82,7 @@ impl Rights {
 
 /// A hint for a prefix that looks like a pattern. It is not an error, because keys may contain any character.
 #[must_use]
-pub fn pattern_hint(prefix: &str) -> Option<String> {
+pub(crate) fn pattern_hint(prefix: &str) -> Option<String> {
     if prefix.contains("/,") {
         return Some(format!("'{prefix}' is one prefix with a comma in it; give each prefix separately"));
     }

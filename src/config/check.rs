@@ -488,7 +488,7 @@ fn is_negative(text: &str) -> bool {
 ///
 /// # Errors
 /// The rule that the identity breaks.
-pub fn check_identity(identity: &str) -> Result<(), String> {
+pub(crate) fn check_identity(identity: &str) -> Result<(), String> {
     check_name("identity", identity, IDENTITY_BYTES_MAX)
 }
 

@@ -9,7 +9,7 @@ use crate::util::loopback::is_localhost;
 
 /// How clients verify the nodes.
 #[derive(Clone, Default, Debug)]
-pub struct Trust {
+pub(crate) struct Trust {
     /// The secrets from which the nodes' keys and their CAs are derived.
     pub secrets: Keyring,
     /// The nodes show the operator's certificate.
@@ -21,7 +21,7 @@ pub struct Trust {
 impl Trust {
     /// The keys to pin. There are none for the operator's own certificate, which has another key.
     #[must_use]
-    pub fn pins(&self) -> Vec<Pin> {
+    pub(crate) fn pins(&self) -> Vec<Pin> {
         if self.has_own_certificate { Vec::new() } else { self.secrets.pins() }
     }
 }
@@ -29,7 +29,7 @@ impl Trust {
 /// The `host:port` at which clients reach a member. A node that learns its address from its peers has none until one
 /// has seen it. The node's name is used then, because such a node is named after its host.
 #[must_use]
-pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
+pub(crate) fn member_address(name: &str, address: &str, user_port: u16) -> String {
     let is_unknown = address.parse().is_ok_and(|address: IpAddr| address.is_unspecified());
     let host = if is_unknown { name } else { address };
     host_and_port(host, user_port)
@@ -39,7 +39,7 @@ pub fn member_address(name: &str, address: &str, user_port: u16) -> String {
 /// that is remote and not a member's, it is put first: it may be a proxy, or the only address that is valid outside the
 /// nodes' own network.
 #[must_use]
-pub fn nodes_for_clients(
+pub(crate) fn nodes_for_clients(
     answered: &str,
     members: impl Iterator<Item = String>,
     leads_to: impl Fn(&str) -> bool,

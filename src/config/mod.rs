@@ -20,24 +20,26 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings, pattern_hint};
+pub(crate) use self::access::pattern_hint;
+pub use self::access::{AccessSettings, ROOT, Rights, TokenSettings};
 pub(crate) use self::address::parse_address;
 use self::check::check_host_name;
-pub use self::check::check_identity;
+pub(crate) use self::check::check_identity;
 pub(crate) use self::clients::put_names_first;
-pub use self::clients::{Trust, member_address, nodes_for_clients};
+pub(crate) use self::clients::{Trust, member_address, nodes_for_clients};
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
-pub use self::path::ShellSyntax;
-pub use self::settings::{CertificateFiles, LimitSettings, StorageSettings};
+pub(crate) use self::path::ShellSyntax;
+pub(crate) use self::settings::CertificateFiles;
+pub use self::settings::{LimitSettings, StorageSettings};
 use self::suggestions::{nearest, quoted};
 use crate::limits::{KEVA_PORT_DEFAULT, NODES_MAX, USER_PORT_DEFAULT};
 use crate::secrets::{Keyring, is_public};
 
 /// The identity of a single node without a configuration file, whatever the host name. It matches the first
 /// node of the sample file. The node is renamed when it later starts with a configuration or with `--join`.
-pub const IDENTITY_DEFAULT: &str = "host1";
+pub(crate) const IDENTITY_DEFAULT: &str = "host1";
 /// The default data directory.
-pub const WORKING_DIRECTORY_DEFAULT: &str = "./keva-data";
+pub(crate) const WORKING_DIRECTORY_DEFAULT: &str = "./keva-data";
 /// If this file exists but no configuration file is named, the node logs a hint. It never reads the file.
 const CONFIG_FILE_USUAL: &str = "keva.toml";
 
@@ -302,7 +304,7 @@ impl Config {
 
     /// How clients verify the nodes.
     #[must_use]
-    pub fn trust(&self) -> Trust {
+    pub(crate) fn trust(&self) -> Trust {
         Trust {
             secrets: self.secrets.clone(),
             has_own_certificate: self.access.certificate_files.is_some(),
@@ -355,7 +357,7 @@ impl Config {
 
     /// All known names of the nodes: identities, addresses, this host's name, and the hosts from `--join`.
     #[must_use]
-    pub fn node_names(&self) -> Vec<String> {
+    pub(crate) fn node_names(&self) -> Vec<String> {
         let mut names = Vec::new();
         for node in &self.nodes {
             names.push(node.identity.clone());

@@ -64,14 +64,14 @@ impl NodeConfig {
 
     /// The first bind address that other hosts can reach.
     #[must_use]
-    pub fn open_address(&self) -> Option<IpAddr> {
+    pub(crate) fn open_address(&self) -> Option<IpAddr> {
         let addresses = self.bind_addresses.iter().chain(&self.user_bind_addresses);
         addresses.copied().find(|ip| !ip.is_loopback())
     }
 
     /// Whether clients on other hosts can reach it.
     #[must_use]
-    pub fn is_open_to_clients(&self) -> bool {
+    pub(crate) fn is_open_to_clients(&self) -> bool {
         !self.user_bind_addresses.iter().all(IpAddr::is_loopback)
     }
 

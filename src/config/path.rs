@@ -9,7 +9,7 @@ pub(super) const QUOTES: [char; 8] = ['"', '\'', '‘', '’', '‚', '“', '�
 
 /// Syntax in a value that only a shell would expand or remove.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ShellSyntax {
+pub(crate) struct ShellSyntax {
     /// The description, worded to follow the setting's name.
     pub problem: &'static str,
     /// The intended value, if it is known.
@@ -20,7 +20,7 @@ impl ShellSyntax {
     /// Looks for quotes around a value and, if it is a path, for other shell syntax. A file or directory with
     /// exactly this name is taken to be intended.
     #[must_use]
-    pub fn find(text: &str, is_path: bool) -> Option<ShellSyntax> {
+    pub(crate) fn find(text: &str, is_path: bool) -> Option<ShellSyntax> {
         let syntax = find_in(text, is_path)?;
         if Path::new(text).exists() {
             return None;

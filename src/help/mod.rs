@@ -166,13 +166,13 @@ pub fn text(topic: &str) -> Option<&'static str> {
 
 /// A topic as an HTML `article`.
 #[must_use]
-pub fn html(topic: &str) -> Option<&'static str> {
+pub(crate) fn html(topic: &str) -> Option<&'static str> {
     Some(find(topic)?.html())
 }
 
 /// The topics with their descriptions, one per line, below the titles of their groups.
 #[must_use]
-pub fn list() -> String {
+pub(crate) fn list() -> String {
     let mut text = String::new();
     for pages in groups() {
         text += &format!("\n{}:\n", pages[0].group.title());
@@ -186,7 +186,7 @@ pub fn list() -> String {
 /// A topic for a terminal with this many columns (0 if unknown), using 40 to 100 of them. Lines of code are
 /// left for the terminal to wrap, so that a copied command is still one line.
 #[must_use]
-pub fn for_terminal(topic: &str, columns: usize) -> Option<String> {
+pub(crate) fn for_terminal(topic: &str, columns: usize) -> Option<String> {
     Some(terminal::fit(find(topic)?.cells(), columns))
 }
 

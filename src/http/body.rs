@@ -19,7 +19,7 @@ const RESERVE_BYTES: usize = 2 << 10;
 
 /// Decodes one body incrementally.
 #[derive(Debug)]
-pub struct BodyDecoder {
+pub(crate) struct BodyDecoder {
     state: BodyState,
     /// The maximum size of the body, in bytes.
     limit: u64,
@@ -69,7 +69,7 @@ impl BodyDecoder {
     ///
     /// # Errors
     /// The announced length is above the limit.
-    pub fn new(length: BodyLength, limit: usize, keeps_bytes: bool) -> Result<BodyDecoder, Problem> {
+    pub(crate) fn new(length: BodyLength, limit: usize, keeps_bytes: bool) -> Result<BodyDecoder, Problem> {
         let limit = limit as u64;
         let (state, left) = match length {
             BodyLength::None | BodyLength::Bytes(0) => (BodyState::Done, 0),
@@ -93,13 +93,13 @@ impl BodyDecoder {
 
     /// Whether the whole body was read.
     #[must_use]
-    pub fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.state == BodyState::Done
     }
 
     /// Memory used for the body, in bytes.
     #[must_use]
-    pub fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
 
@@ -115,7 +115,7 @@ impl BodyDecoder {
 
     /// The body's bytes. Empty if the decoder skipped them.
     #[must_use]
-    pub fn into_bytes(self) -> Vec<u8> {
+    pub(crate) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
 
@@ -124,7 +124,7 @@ impl BodyDecoder {
     ///
     /// # Errors
     /// The body is malformed or too large. The connection must be closed.
-    pub fn decode(&mut self, input: &[u8]) -> Result<usize, Problem> {
+    pub(crate) fn decode(&mut self, input: &[u8]) -> Result<usize, Problem> {
         let mut used = 0;
         while used < input.len() && self.state != BodyState::Done {
             if matches!(self.state, BodyState::Plain | BodyState::Data) {

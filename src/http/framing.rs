@@ -8,7 +8,7 @@ use crate::http::status::Status;
 
 /// How the end of a body is found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum BodyLength {
+pub(crate) enum BodyLength {
     /// Neither `Content-Length` nor `Transfer-Encoding` is present, so there is no body.
     None,
     /// `Content-Length`.
@@ -19,7 +19,7 @@ pub enum BodyLength {
 
 /// How to read a request and what to do with its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Framing {
+pub(crate) struct Framing {
     /// Where the body ends.
     pub length: BodyLength,
     /// Whether the connection stays open.
@@ -31,7 +31,7 @@ pub struct Framing {
 impl BodyLength {
     /// Whether the body is known to be empty.
     #[must_use]
-    pub fn is_empty(self) -> bool {
+    pub(crate) fn is_empty(self) -> bool {
         matches!(self, BodyLength::None | BodyLength::Bytes(0))
     }
 }
@@ -41,7 +41,7 @@ impl Framing {
     ///
     /// # Errors
     /// The end of the request is ambiguous, or a header is malformed. The connection must be closed.
-    pub fn of(head: &RequestHead<'_, '_>) -> Result<Framing, Problem> {
+    pub(crate) fn of(head: &RequestHead<'_, '_>) -> Result<Framing, Problem> {
         check_host(head)?;
         let length = body_length(head)?;
         // HTTP/1.0 has no `100 Continue`, so a client that asks for it does not wait. With any other

@@ -17,7 +17,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Finds the end of a head. Each byte is scanned once, and each error is detected at a fixed position, so the
 /// result does not depend on how the input is split into reads.
 #[derive(Debug, Default)]
-pub struct HeadScanner {
+pub(crate) struct HeadScanner {
     /// Where the current line begins.
     line_start: usize,
     /// The number of bytes scanned so far.
@@ -27,7 +27,7 @@ pub struct HeadScanner {
 }
 
 /// Storage for the headers of one request.
-pub type HeaderSlots<'b> = [MaybeUninit<httparse::Header<'b>>; REQUEST_HEADERS_MAX];
+pub(crate) type HeaderSlots<'b> = [MaybeUninit<httparse::Header<'b>>; REQUEST_HEADERS_MAX];
 
 /// A parsed head that borrows from the input.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl HeadScanner {
     ///
     /// # Errors
     /// The bytes cannot be the start of a head, or the head is too long.
-    pub fn scan(&mut self, input: &mut Buffer) -> Result<Option<usize>, Problem> {
+    pub(crate) fn scan(&mut self, input: &mut Buffer) -> Result<Option<usize>, Problem> {
         loop {
             let bytes = input.as_slice();
             check_first_byte(bytes)?;
@@ -172,7 +172,7 @@ impl<'h, 'b> RequestHead<'h, 'b> {
     /// # Errors
     /// The header is given more than once.
     #[inline]
-    pub fn single(&self, name: &'static str) -> Result<Option<&'b [u8]>, Problem> {
+    pub(crate) fn single(&self, name: &'static str) -> Result<Option<&'b [u8]>, Problem> {
         let mut values = self.values(name);
         let first = values.next();
         let second = values.next();
@@ -184,14 +184,14 @@ impl<'h, 'b> RequestHead<'h, 'b> {
 }
 
 /// A 400 for a request that violates the HTTP syntax.
-pub fn malformed(detail: impl Into<std::borrow::Cow<'static, str>>) -> Problem {
+pub(crate) fn malformed(detail: impl Into<std::borrow::Cow<'static, str>>) -> Problem {
     Problem::bad_request("malformed-request", detail)
 }
 
 /// Whether the byte may be part of an HTTP token, such as a method or a header name (RFC 9110, section
 /// 5.6.2).
 #[must_use]
-pub fn is_token_byte(byte: u8) -> bool {
+pub(crate) fn is_token_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
 }
 

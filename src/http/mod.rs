@@ -6,11 +6,11 @@
 //! Not supported here: HTTP/2, minor versions above 1.1 (there are none), TLS, content codings, ranges,
 //! trailers (checked and dropped), upgrades.
 
-pub mod body;
-pub mod framing;
-pub mod head;
+pub(crate) mod body;
+pub(crate) mod framing;
+pub(crate) mod head;
 pub(crate) mod json;
-pub mod problem;
+pub(crate) mod problem;
 pub mod response;
 pub mod status;
 pub mod time;

@@ -7,7 +7,7 @@ use crate::http::status::Status;
 use crate::raft::types::Index;
 
 /// The media type of problem details.
-pub const PROBLEM_JSON: &str = "application/problem+json";
+pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 /// An error response. The request had no effect, except with [`Status::GATEWAY_TIMEOUT`]: then it may have
 /// taken effect, or may still do so.
@@ -34,7 +34,7 @@ impl Problem {
     }
 
     /// A 400.
-    pub fn bad_request(code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
+    pub(crate) fn bad_request(code: &'static str, detail: impl Into<Cow<'static, str>>) -> Problem {
         Problem::new(Status::BAD_REQUEST, code, detail)
     }
 
@@ -47,7 +47,7 @@ impl Problem {
     /// The problem as a response. The field `error` repeats `detail` under the name that the original Keva
     /// used.
     #[must_use]
-    pub fn to_response(&self) -> Response {
+    pub(crate) fn to_response(&self) -> Response {
         let detail = serde_json::to_string(&self.detail).expect("a string is JSON");
         let applied = if self.status == Status::GATEWAY_TIMEOUT { "unknown" } else { "no" };
         let Status { code: status, reason: title } = self.status;

@@ -10,7 +10,7 @@ use crate::http::time::write_time;
 use crate::raft::types::Index;
 
 /// JSON that Keva itself wrote.
-pub const JSON: &str = "application/json; charset=utf-8";
+pub(crate) const JSON: &str = "application/json; charset=utf-8";
 /// The content type of a stream with a JSON object on each line.
 pub(crate) const JSON_LINES: &str = "application/x-ndjson; charset=utf-8";
 /// Text, and values that are UTF-8.
@@ -28,7 +28,7 @@ const CHALLENGE: &[u8] = b"WWW-Authenticate: Basic realm=\"keva\", charset=\"UTF
 
 /// The [`Response::policy`] for data written by clients: browsers must not run it as a script or guess its
 /// type.
-pub const SANDBOX: &str = "sandbox";
+pub(crate) const SANDBOX: &str = "sandbox";
 
 /// A response before serialization. The common headers (`Content-Length`, `Connection`, `Date`, `Keva-Node`,
 /// `Keva-Leader`) are added when it is written.
@@ -88,7 +88,7 @@ pub struct StreamOptions {
 
 /// The `Connection` header of a response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Persistence {
+pub(crate) enum Persistence {
     /// No header: an HTTP/1.1 connection stays open by default.
     Implied,
     /// An HTTP/1.0 client sent `Connection: keep-alive`, and the response must confirm it.
@@ -133,7 +133,7 @@ impl Response {
 
     /// Writes the head, including its empty line. `date` is the `Date` header line, or empty. `names` holds
     /// the header lines `Keva-Node` and `Keva-Leader`.
-    pub fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
         write_all(["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date], out);
         if !self.status.is_bodiless() {

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimePrinter;
 
 /// Appends a time in seconds since 1970, like `2026-12-26T08:00:00Z` (RFC 3339).
-pub fn write_time(time_s: u64, out: &mut Vec<u8>) {
+pub(crate) fn write_time(time_s: u64, out: &mut Vec<u8>) {
     let time_s = i64::try_from(time_s).unwrap_or(i64::MAX);
     let time = Timestamp::from_second(time_s.min(Timestamp::MAX.as_second())).expect("it is in range");
     DateTimePrinter::new().print_timestamp(&time, out).expect("writing to a Vec cannot fail");
@@ -12,7 +12,7 @@ pub fn write_time(time_s: u64, out: &mut Vec<u8>) {
 
 /// Formats a time like `write_time`, and returns it as a string.
 #[must_use]
-pub fn time_text(time_s: u64) -> String {
+pub(crate) fn time_text(time_s: u64) -> String {
     let mut text = Vec::new();
     write_time(time_s, &mut text);
     String::from_utf8(text).expect("a time is ASCII")

@@ -15,7 +15,7 @@ use crate::raft::types::Index;
 
 /// What a renewal does in a given state.
 #[derive(Debug)]
-pub enum RenewalPlan<'a> {
+pub(crate) enum RenewalPlan<'a> {
     /// The renewal extends these keys, at least one, and has this outcome.
     Renew(Vec<(&'a str, Item)>, Applied),
     /// The renewal must write its value, like a put.
@@ -34,7 +34,7 @@ impl RenewalPlan<'_> {
 impl Store {
     /// What the renewal would do now.
     #[must_use]
-    pub fn plan_renewal<'a>(&'a self, renewal: &'a Renewal) -> RenewalPlan<'a> {
+    pub(crate) fn plan_renewal<'a>(&'a self, renewal: &'a Renewal) -> RenewalPlan<'a> {
         match &renewal.target {
             RenewalTarget::Key { key, condition } => self.plan_for_key(key, condition),
             RenewalTarget::Prefix { prefix } => self.plan_for_prefix(prefix),
@@ -184,7 +184,7 @@ impl Store {
 
     /// The keys whose lease the last step of [`Store::apply_some`] has set or ended.
     #[must_use]
-    pub fn lease_changes(&self) -> &[Arc<str>] {
+    pub(crate) fn lease_changes(&self) -> &[Arc<str>] {
         &self.lease_changes
     }
 }

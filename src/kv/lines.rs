@@ -156,7 +156,11 @@ impl Lines {
     }
 
     /// The IDs of all queued writes that came through one incarnation (run) of a node.
-    pub fn owners_in(&self, origin: NodeId, incarnation: Incarnation) -> impl Iterator<Item = WriteId> {
+    pub(crate) fn owners_in(
+        &self,
+        origin: NodeId,
+        incarnation: Incarnation,
+    ) -> impl Iterator<Item = WriteId> {
         let first = WriteId { origin, incarnation, seq: 0 };
         let last = WriteId { origin, incarnation, seq: u64::MAX };
         self.by_owner.range(first..=last).map(|(owner, _)| *owner)
@@ -164,7 +168,7 @@ impl Lines {
 
     /// The index at which the waiter with this write ID joined its queue.
     #[must_use]
-    pub fn joined_at(&self, owner: WriteId) -> Option<Index> {
+    pub(crate) fn joined_at(&self, owner: WriteId) -> Option<Index> {
         self.by_owner.get(&owner).copied()
     }
 

@@ -68,7 +68,7 @@ impl Applied {
 
     /// The size of the values that a transaction has read, in bytes.
     #[must_use]
-    pub fn read_bytes(&self) -> usize {
+    pub(crate) fn read_bytes(&self) -> usize {
         self.read_values().map(<[u8]>::len).sum()
     }
 

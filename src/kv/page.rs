@@ -127,12 +127,6 @@ impl Page {
         self.entries.is_empty()
     }
 
-    /// The total length of the keys, in bytes.
-    #[must_use]
-    pub fn key_bytes(&self) -> usize {
-        self.keys.len()
-    }
-
     /// The size that counts towards limits, in bytes: the keys, the requested values, and
     /// `LISTED_OVERHEAD_BYTES` per key.
     #[must_use]

@@ -33,7 +33,8 @@ use crate::util::time::LogicalTime;
 /// The size of the fixed header, in bytes.
 pub(crate) const HEADER_BYTES: usize = 34;
 /// How many bytes at the start of a payload cover its ID, its idempotency key, and the times that the leader sets.
-pub const PAYLOAD_HEAD_BYTES: usize = HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
+pub(crate) const PAYLOAD_HEAD_BYTES: usize =
+    HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
 /// The bit that marks a payload's time field as the client's deadline. Not every forwarded time is a deadline: a former
 /// leader that runs Keva 0.1.0 forwards its writes with their old proposal time. That release tolerates the bit,
@@ -276,7 +277,7 @@ pub fn id_of(payload: &[u8]) -> WriteId {
 /// # Panics
 /// When the bytes are not a payload.
 #[must_use]
-pub fn level_of(payload: &[u8]) -> u16 {
+pub(crate) fn level_of(payload: &[u8]) -> u16 {
     payload[TIME.end].into()
 }
 
@@ -285,7 +286,7 @@ pub fn level_of(payload: &[u8]) -> u16 {
 /// # Panics
 /// When the bytes are not a payload.
 #[must_use]
-pub fn idempotency_key_of(payload: &[u8]) -> &[u8] {
+pub(crate) fn idempotency_key_of(payload: &[u8]) -> &[u8] {
     let key_len = usize::from(payload[HEADER_BYTES - 1]);
     &payload[HEADER_BYTES..HEADER_BYTES + key_len]
 }

@@ -10,7 +10,7 @@ use crate::kv::range::KeyRange;
 use crate::kv::store::{PAGE_BYTES_MAX, Store};
 
 /// The maximum number of bytes of a value that a preview shows.
-pub const PREVIEW_BYTES_MAX: usize = 120;
+pub(crate) const PREVIEW_BYTES_MAX: usize = 120;
 /// The maximum number of bytes of keys that one page looks at, with [`LISTED_OVERHEAD_BYTES`] for each. That is 30,000
 /// keys of 40 bytes.
 pub const SCANNED_BYTES_MAX: usize = 3 << 20;

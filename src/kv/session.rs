@@ -34,7 +34,7 @@ pub struct Sessions {
 impl Sessions {
     /// Whether `id` is newer than every recorded write of its origin.
     #[must_use]
-    pub fn is_newer(&self, id: WriteId) -> bool {
+    pub(crate) fn is_newer(&self, id: WriteId) -> bool {
         let Some(newest) = self.newest.get(&id.origin) else { return true };
         (id.incarnation, id.seq) > *newest
     }

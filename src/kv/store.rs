@@ -177,7 +177,7 @@ impl Store {
     /// About how many keys, waiters and versions the last entry has handled, beyond the keys that it has
     /// changed.
     #[must_use]
-    pub fn scanned(&self) -> usize {
+    pub(crate) fn scanned(&self) -> usize {
         self.scanned
     }
 
@@ -274,7 +274,7 @@ impl Store {
     ///
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.
-    pub fn skip_to(&mut self, index: Index) {
+    pub(crate) fn skip_to(&mut self, index: Index) {
         assert!(
             index > self.applied_index && self.is_settled(),
             "can only skip forward from a settled state"
@@ -322,7 +322,7 @@ impl Store {
 
     /// The total size of all keys, values and content types, in bytes.
     #[must_use]
-    pub fn data_bytes(&self) -> u64 {
+    pub(crate) fn data_bytes(&self) -> u64 {
         self.items.bytes() - ITEM_HEADER_BYTES as u64 * self.key_count() - self.items.extra_bytes()
     }
 
@@ -506,7 +506,7 @@ impl Store {
     }
 
     /// Frees at most `keys_max` keys, and as many versions, of replaced states and ended scans.
-    pub fn free_discarded(&mut self, keys_max: usize) {
+    pub(crate) fn free_discarded(&mut self, keys_max: usize) {
         if let Some(versions) = self.views.discarded_versions.last_mut() {
             versions.free(keys_max);
         }
@@ -523,13 +523,13 @@ impl Store {
 
     /// The number of keys that [`Store::free_discarded`] has yet to free.
     #[must_use]
-    pub fn discarded_count(&self) -> u64 {
+    pub(crate) fn discarded_count(&self) -> u64 {
         self.views.discarded.iter().map(Items::count).sum()
     }
 
     /// Whether [`Store::free_discarded`] has something to do.
     #[must_use]
-    pub fn has_discarded(&self) -> bool {
+    pub(crate) fn has_discarded(&self) -> bool {
         !self.views.discarded.is_empty() || !self.views.discarded_versions.is_empty()
     }
 }

@@ -92,7 +92,7 @@ impl From<LoggedChange> for TokenChange {
 
 /// A token with the index of the entry that added its name, which tells it from an earlier token that had
 /// this name and was removed.
-pub type AddedToken = (Index, StoredToken);
+pub(crate) type AddedToken = (Index, StoredToken);
 
 /// All stored tokens. A clone is cheap, and later changes do not affect it. Clones share the tokens that did
 /// not change.
@@ -174,7 +174,7 @@ impl Tokens {
     }
 
     /// The tokens that `other` lacks, or has in another form.
-    pub fn missing_from<'a>(&'a self, other: &'a Tokens) -> impl Iterator<Item = &'a AddedToken> {
+    pub(crate) fn missing_from<'a>(&'a self, other: &'a Tokens) -> impl Iterator<Item = &'a AddedToken> {
         // `Arc` compares the pointers first.
         let differs =
             |(name, added): &(&String, &Arc<AddedToken>)| other.0.by_name.get(*name) != Some(*added);
@@ -183,7 +183,7 @@ impl Tokens {
 
     /// Whether one is an unchanged clone of the other. Takes constant time.
     #[must_use]
-    pub fn is_clone_of(&self, other: &Tokens) -> bool {
+    pub(crate) fn is_clone_of(&self, other: &Tokens) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 

@@ -89,13 +89,13 @@ pub struct VersionLimits {
 impl Position {
     /// The lowest position of an entry.
     #[must_use]
-    pub fn first_of(revision: Index) -> Position {
+    pub(crate) fn first_of(revision: Index) -> Position {
         Position { revision, number: 0 }
     }
 
     /// The highest position of an entry.
     #[must_use]
-    pub fn last_of(revision: Index) -> Position {
+    pub(crate) fn last_of(revision: Index) -> Position {
         Position { revision, number: u32::MAX }
     }
 

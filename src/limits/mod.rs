@@ -94,7 +94,7 @@ pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of bytes that a command adds to its key, value and content type: numbers, field names,
 /// conditions, the idempotency key, the attribution.
-pub const COMMAND_OVERHEAD_BYTES_MAX: usize = 1024;
+pub(crate) const COMMAND_OVERHEAD_BYTES_MAX: usize = 1024;
 /// Largest payload of a log entry, in bytes: a write of the largest key and value.
 pub const PAYLOAD_BYTES_MAX: usize =
     VALUE_BYTES_MAX + KEY_BYTES_MAX + CONTENT_TYPE_BYTES_MAX + COMMAND_OVERHEAD_BYTES_MAX;
@@ -116,7 +116,7 @@ pub const PAGE_KEYS_MAX: usize = 10_000;
 /// The maximum number of bytes of a key range that is read whole, at one revision. The limit applies both to the keys
 /// and values, counted as for a page, and to the response. The largest value fits, and the response is no larger than
 /// the memory that a node reserves for uses other than keys.
-pub const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
+pub(crate) const WHOLE_RANGE_BYTES_MAX: usize = VALUE_BYTES_MAX + (1 << 20);
 /// The maximum number of bytes of old versions of keys that are kept while a member's disk is full.
 pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
 /// The maximum number of bytes of old versions of keys that are kept while no voter with free disk space can lead.
@@ -130,16 +130,16 @@ pub const HISTORY_BYTES_MIN: usize = 64 << 10;
 pub const NODES_MAX: usize = 9;
 /// The maximum number of members in one configuration. While nodes are being replaced, it holds both the old and the
 /// new ones.
-pub const MEMBERS_MAX: usize = 2 * NODES_MAX;
+pub(crate) const MEMBERS_MAX: usize = 2 * NODES_MAX;
 /// The maximum number of peers that a node lists when it reports its links to other nodes, and also of peers whose
 /// reports it passes on. All fit in a frame's header.
 pub const REPORTED_PEERS_MAX: usize = MEMBERS_MAX - 1;
 /// Longest node identity, in bytes. Any host name fits.
 pub const IDENTITY_BYTES_MAX: usize = 255;
 /// The default port for other nodes.
-pub const KEVA_PORT_DEFAULT: u16 = 8370;
+pub(crate) const KEVA_PORT_DEFAULT: u16 = 8370;
 /// The default port for HTTP clients.
-pub const USER_PORT_DEFAULT: u16 = 8380;
+pub(crate) const USER_PORT_DEFAULT: u16 = 8380;
 
 /// The maximum number of bytes of entries in one AppendEntries, so that building it does not stall a turn. A larger
 /// entry is sent alone.
@@ -148,7 +148,7 @@ pub const APPEND_ENTRIES_BYTES_MAX: usize = 512 << 10;
 /// below [`PEER_SEND_BYTES_MAX`].
 pub const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// The maximum number of ReadIndex contexts that a leader keeps for each requesting node, to bound its memory.
-pub const READ_CONTEXTS_MAX: usize = 64;
+pub(crate) const READ_CONTEXTS_MAX: usize = 64;
 /// The maximum number of ReadIndex contexts that one node has open. Reads that arrive meanwhile share the next context.
 pub const READ_CONTEXTS_ASKED_MAX: usize = 8;
 /// The maximum number of bytes of forwarded proposals in one message. A larger proposal is sent alone.
@@ -164,7 +164,7 @@ pub(crate) const SMALL_WRITE_BYTES_MAX: usize = 4 << 10;
 pub const WRITES_IN_FLIGHT_MAX: usize = 16 << 10;
 /// The maximum number of payload bytes of forwarded writes that a leader holds while it cannot propose them. More are
 /// dropped.
-pub const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
+pub(crate) const FORWARDS_HELD_BYTES_MAX: usize = 64 << 20;
 /// The maximum number of bytes of committed entries applied in one turn, to keep turns short. At least one entry is
 /// always applied.
 pub const APPLY_BYTES_PER_TURN_MAX: usize = 4 << 20;
@@ -179,17 +179,17 @@ pub const REQUEST_HEAD_BYTES_MAX: usize = 16 << 10;
 /// and percent-encoding triples their length, so every page can be requested.
 pub const REQUEST_LINE_BYTES_MAX: usize = 4 * 3 * KEY_BYTES_MAX + (1 << 10);
 /// The maximum number of headers in a request. Above this, clients get 431. Browsers and proxies send far fewer.
-pub const REQUEST_HEADERS_MAX: usize = 64;
+pub(crate) const REQUEST_HEADERS_MAX: usize = 64;
 /// The maximum number of unanswered requests on one connection. Above this, the node stops reading from it.
 pub const PIPELINED_REQUESTS_MAX: usize = 64;
 /// After the last response, input is discarded until the client has been silent for this many milliseconds.
 /// Closing earlier could reset the connection before the client reads the response.
 pub const LINGER_MS: u64 = 5_000;
 /// Default of `request_timeout`, in milliseconds. It is longer than the default election timeout.
-pub const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
+pub(crate) const REQUEST_TIMEOUT_MS_DEFAULT: u64 = 5_000;
 /// A node trusts its copy of the stored tokens for this many milliseconds after it was known to be up to
 /// date.
-pub const TOKENS_TRUSTED_MS: u64 = 900;
+pub(crate) const TOKENS_TRUSTED_MS: u64 = 900;
 /// Longest request timeout, in milliseconds.
 pub const REQUEST_TIMEOUT_MS_MAX: u64 = 300_000;
 
@@ -203,22 +203,22 @@ pub const GREETING_BYTES_MAX: usize = 2 << 10;
 /// Longest version text or refusal reason in a greeting, in bytes.
 pub const GREETING_TEXT_BYTES_MAX: usize = 512;
 /// Milliseconds after dialling or accepting a peer link within which its handshake must finish.
-pub const GREETING_TIMEOUT_MS: u64 = 2_000;
+pub(crate) const GREETING_TIMEOUT_MS: u64 = 2_000;
 /// A broken peer link is dialled again at once, then after this many milliseconds. The pause doubles up to
 /// [`PEER_REDIAL_MS_MAX`].
-pub const PEER_REDIAL_MS_MIN: u64 = 5;
+pub(crate) const PEER_REDIAL_MS_MIN: u64 = 5;
 /// After a peer has been unreachable for this many milliseconds, the node tries its last seen address and
 /// asks other nodes for its address.
 pub const ADDRESS_TIMEOUT_MS: u64 = 10_000;
 /// Longest pause between two attempts to dial a peer, in milliseconds. A restarted peer is found within this
 /// time.
-pub const PEER_REDIAL_MS_MAX: u64 = 1_000;
+pub(crate) const PEER_REDIAL_MS_MAX: u64 = 1_000;
 /// A link that closes within this many milliseconds counts as a failed attempt, so the backoff keeps growing.
-pub const PEER_SETTLED_MS: u64 = 1_000;
+pub(crate) const PEER_SETTLED_MS: u64 = 1_000;
 /// A peer whose host acknowledges no data for this many heartbeat intervals is dialled again, within the bounds
 /// `PEER_SILENCE_MS_MIN` and `PEER_SILENCE_MS_MAX`. TCP doubles its retransmission timeout, and would notice late that
 /// the network is back.
-pub const PEER_SILENCE_HEARTBEATS: u64 = 3;
+pub(crate) const PEER_SILENCE_HEARTBEATS: u64 = 3;
 /// Longest time that a link waits for the peer's host to acknowledge data, in milliseconds: see
 /// [`PEER_SILENCE_HEARTBEATS`]. A host that sends nothing for this long and ignores keepalive probes also counts as
 /// gone.
@@ -226,19 +226,19 @@ pub const PEER_SILENCE_MS_MAX: u64 = 10_000;
 /// When links time out repeatedly, their timeout grows by up to this factor. The result stays below an
 /// election timeout. Otherwise, after a longer partition, queued heartbeats would make followers wait for a
 /// leader that has stepped down.
-pub const PEER_SILENCE_FACTOR_MAX: u64 = 3;
+pub(crate) const PEER_SILENCE_FACTOR_MAX: u64 = 3;
 
 /// Milliseconds that a client connection above the connection limit gets for its handshake and request, while further
 /// connections wait to be accepted.
-pub const SURPLUS_TIMEOUT_MS: u64 = 200;
+pub(crate) const SURPLUS_TIMEOUT_MS: u64 = 200;
 /// The maximum number of bytes read from all clients in one turn. Peers are served first, so this bounds how long they
 /// wait.
-pub const CLIENTS_READ_BYTES_PER_TURN_MAX: usize = 4 << 20;
+pub(crate) const CLIENTS_READ_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The maximum number of bytes written to one client in one turn, so that one client cannot delay the others.
-pub const CLIENT_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
+pub(crate) const CLIENT_WRITE_BYTES_PER_TURN_MAX: usize = 1 << 20;
 /// The maximum number of connections above the configured limit that are accepted to get an error. Further ones wait in
 /// the listen queue.
-pub const CLIENTS_REFUSED_MAX: usize = 64;
+pub(crate) const CLIENTS_REFUSED_MAX: usize = 64;
 /// The maximum number of bytes of unsent events for one watcher. Further events stay in the history until the watcher
 /// reads. A larger event is sent alone.
 pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
@@ -246,11 +246,11 @@ pub const WATCH_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// each change examined.
 pub const WATCH_BYTES_PER_TURN_MAX: usize = 4 << 20;
 /// The cost of examining one change, in bytes of `WATCH_BYTES_PER_TURN_MAX`.
-pub const WATCH_CHANGE_BYTES: usize = 64;
+pub(crate) const WATCH_CHANGE_BYTES: usize = 64;
 /// The maximum number of streams written and long polls answered in one turn. Each needs a system call.
-pub const WATCHERS_PER_TURN_MAX: usize = 256;
+pub(crate) const WATCHERS_PER_TURN_MAX: usize = 256;
 /// The maximum number of changes that one lagging watcher examines before the next watcher is served.
-pub const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
+pub(crate) const WATCH_CHANGES_PER_SLICE_MAX: usize = 1024;
 /// A watch stream that was idle for this many milliseconds gets a keepalive: a comment line with the revision. Users
 /// rely on one within 15 seconds.
 pub const WATCH_COMMENT_MS: u64 = 10_000;
@@ -263,40 +263,40 @@ pub const WATCH_COMMENT_GRID_MS: u64 = 250;
 pub const BACKUP_PIECE_BYTES: usize = 64 << 10;
 /// The maximum number of watches and long polls on one node. Above this, clients get 503. Every connection must be able
 /// to watch.
-pub const WATCHERS_MAX: usize = 128 << 10;
+pub(crate) const WATCHERS_MAX: usize = 128 << 10;
 /// Longest time that a request may wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 300_000;
 /// The maximum number of bytes read with one system call.
-pub const READ_BYTES_MAX: usize = 64 << 10;
+pub(crate) const READ_BYTES_MAX: usize = 64 << 10;
 /// Interval between two rounds of maintenance, in milliseconds.
 pub const MAINTENANCE_PAUSE_MS: u64 = 1_000;
 /// A process that has not polled its sockets for this many milliseconds was stalled. Even an idle process
 /// polls in every round of maintenance.
 pub const STANDSTILL_MS: u64 = 2 * MAINTENANCE_PAUSE_MS;
 /// Longest clean shutdown, in milliseconds. Then the process exits, even if requests are still waiting.
-pub const SHUTDOWN_MS_MAX: u64 = 8_000;
+pub(crate) const SHUTDOWN_MS_MAX: u64 = 8_000;
 /// During a clean shutdown, an idle connection stays open for this many milliseconds. A request that is
 /// already on its way then gets a reply instead of an unknown outcome.
 pub const SHUTDOWN_GRACE_MS: u64 = 200;
 /// The maximum number of entries in each list of problem peers, such as nodes whose link was refused by either side, or
 /// nodes of another cluster that began with the same data (`keva recover`). It bounds the memory that unknown nodes can
 /// use.
-pub const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
+pub(crate) const REFUSALS_REMEMBERED_MAX: usize = 3 * NODES_MAX;
 
 /// The maximum number of unsent bytes for one peer. Above this, the link is reset and the protocol starts again on a
 /// new one.
-pub const PEER_SEND_BYTES_MAX: usize = 64 << 20;
+pub(crate) const PEER_SEND_BYTES_MAX: usize = 64 << 20;
 
 /// Largest snapshot content, in bytes. A larger one is handled like a full disk. Snapshot files are
 /// memory-mapped: a 32-bit process has at most 4 GiB of address space, and maps two snapshots while one
 /// replaces the other.
-pub const SNAPSHOT_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 1 << 30 } else { 1 << 42 };
+pub(crate) const SNAPSHOT_BYTES_MAX: u64 = if cfg!(target_pointer_width = "32") { 1 << 30 } else { 1 << 42 };
 /// Bytes in one snapshot chunk: the unit of checksums, of messages and, unless the log grows fast, of syncs.
 /// Larger chunks slow down the log's syncs.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
 /// Backoff after a peer refuses entries or a snapshot, in milliseconds. It doubles with each further refusal, up to
 /// `REFUSAL_PAUSE_MS_MAX`.
-pub const REFUSAL_PAUSE_MS_MIN: u64 = 100;
+pub(crate) const REFUSAL_PAUSE_MS_MIN: u64 = 100;
 /// Bytes of a new snapshot that one turn normally writes. This needs at most one sync.
 pub const SNAPSHOT_SLICE_BYTES: usize = 256 << 10;
 /// The maximum number of bytes of a new snapshot that one turn writes while the log grows fast.
@@ -305,14 +305,14 @@ pub const SNAPSHOT_PART_BYTES_MAX: usize = 1 << 20;
 /// keeps up.
 pub const SNAPSHOT_BYTES_PER_LOG_BYTE: usize = 4;
 /// A node that must read at least this many bytes at startup logs that, so that it does not seem to hang.
-pub const RECOVERY_NOTICE_BYTES_MIN: u64 = 64 << 20;
+pub(crate) const RECOVERY_NOTICE_BYTES_MIN: u64 = 64 << 20;
 /// With much data, a snapshot is taken when the log reaches the size of the data divided by this number. While the
 /// snapshot is written and verified, the disk holds two snapshots, and the log grows further by up to the size of the
 /// data divided by [`SNAPSHOT_BYTES_PER_LOG_BYTE`].
-pub const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
+pub(crate) const SNAPSHOT_DATA_BYTES_PER_LOG_BYTE: u64 = 3;
 /// While a peer catches up from a snapshot, the next snapshot waits until the log has this many eighths of
 /// the data size. With two snapshots and further log growth, disk use stays within three times the data.
-pub const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
+pub(crate) const SNAPSHOT_DELAY_EIGHTHS: u64 = 5;
 /// The maximum number of doublings of the backoff after snapshots fail verification. A retry comes after a pause, or
 /// earlier if the log has grown enough. Each further failure doubles the pause and the required growth, up to 17
 /// minutes and 64 MiB.
@@ -321,7 +321,7 @@ pub const SNAPSHOT_DAMAGE_DOUBLINGS_MAX: u32 = 10;
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 1 << 20;
 /// Bytes of entries that stay in the log although the snapshot covers them, so that a slightly lagging peer
 /// needs no snapshot.
-pub const LOG_MARGIN_BYTES: u64 = 4 << 20;
+pub(crate) const LOG_MARGIN_BYTES: u64 = 4 << 20;
 /// Interval between a new node's join requests, in milliseconds.
 pub const JOIN_PAUSE_MS: u64 = 250;
 /// A member that has been silent for this many milliseconds is replaced by a new node with the same identity.
@@ -329,7 +329,7 @@ pub const JOIN_PAUSE_MS: u64 = 250;
 pub const REPLACEMENT_SILENCE_MS: u64 = 30_000;
 /// Bytes per second that the scrubber reads to verify files. The rate is low so that requests are not
 /// delayed.
-pub const SCRUB_BYTES_PER_SECOND: usize = 1 << 20;
+pub(crate) const SCRUB_BYTES_PER_SECOND: usize = 1 << 20;
 
 /// Default size of a log segment file, in bytes. A larger record gets a segment of its own size.
 pub const SEGMENT_BYTES: usize = 4 << 20;
@@ -342,16 +342,16 @@ pub const SEGMENT_BYTES_UNIT: usize = 4096;
 
 /// Default of `client_connections`. It stays well below the 1,024 open files that most systems allow a
 /// process.
-pub const CLIENT_CONNECTIONS_DEFAULT: usize = 512;
+pub(crate) const CLIENT_CONNECTIONS_DEFAULT: usize = 512;
 /// Largest `client_connections`.
 pub const CLIENT_CONNECTIONS_MAX: usize = 65_536;
 /// Smallest `request_timeout`, in milliseconds.
 pub const REQUEST_TIMEOUT_MS_MIN: u64 = 10;
 /// Default of `idle_timeout`: milliseconds for a client to begin its next request before its connection is
 /// closed.
-pub const IDLE_TIMEOUT_MS_DEFAULT: u64 = 120_000;
+pub(crate) const IDLE_TIMEOUT_MS_DEFAULT: u64 = 120_000;
 /// Default of `head_timeout`: milliseconds for a client to send a whole request head.
-pub const HEAD_TIMEOUT_MS_DEFAULT: u64 = 10_000;
+pub(crate) const HEAD_TIMEOUT_MS_DEFAULT: u64 = 10_000;
 /// Smallest idle, head or stall timeout, in milliseconds.
 pub const CLIENT_TIMEOUT_MS_MIN: u64 = 100;
 /// Largest idle, head or stall timeout, in milliseconds.

@@ -51,7 +51,7 @@ impl Buffer {
     }
 
     /// The underlying vector, for writing in place. The caller must only append.
-    pub fn tail(&mut self) -> &mut Vec<u8> {
+    pub(crate) fn tail(&mut self) -> &mut Vec<u8> {
         self.compact(0);
         &mut self.bytes
     }

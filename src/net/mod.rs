@@ -5,10 +5,10 @@
 
 pub mod buffer;
 pub mod listener;
-pub mod resolver;
-pub mod slab;
+pub(crate) mod resolver;
+pub(crate) mod slab;
 pub mod socket;
 pub mod source;
-pub mod throttle;
+pub(crate) mod throttle;
 #[cfg(feature = "tls")]
-pub mod tls_socket;
+pub(crate) mod tls_socket;

@@ -25,7 +25,7 @@ const FAILURES_BEFORE_LOOKUP: u32 = 3;
 
 /// A peer's host and port, with the socket addresses that they resolve to.
 #[derive(Debug)]
-pub struct PeerAddress {
+pub(crate) struct PeerAddress {
     host: String,
     port: u16,
     addresses: Vec<SocketAddr>,
@@ -51,7 +51,7 @@ pub struct PeerAddress {
 impl PeerAddress {
     /// Creates the address of a peer. `host` is an IP address or a name.
     #[must_use]
-    pub fn new(host: &str, port: u16) -> PeerAddress {
+    pub(crate) fn new(host: &str, port: u16) -> PeerAddress {
         let addresses = known_addresses(host, port);
         PeerAddress {
             host: host.into(),
@@ -71,7 +71,7 @@ impl PeerAddress {
 
     /// Logs lookups only at debug level, up to the first that succeeds. This keeps a name that is tried again and again
     /// from filling the log.
-    pub fn mute_first_lookup(&mut self) {
+    pub(crate) fn mute_first_lookup(&mut self) {
         self.is_failure_logged = true;
         self.is_muted = true;
     }
@@ -79,7 +79,7 @@ impl PeerAddress {
     /// All addresses of the name, if they may belong to several hosts: there is more than one IPv4 address, or more
     /// than one IPv6 address.
     #[must_use]
-    pub fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
+    pub(crate) fn of_several_hosts(&self) -> Option<&[SocketAddr]> {
         let ips: BTreeSet<IpAddr> = self.addresses.iter().map(SocketAddr::ip).collect();
         let ipv4_count = ips.iter().filter(|ip| ip.is_ipv4()).count();
         let ipv6_count = ips.len() - ipv4_count;
@@ -87,13 +87,13 @@ impl PeerAddress {
     }
 
     /// Looks the name up again when the backoff allows it, although no attempt has failed.
-    pub fn refresh(&mut self) {
+    pub(crate) fn refresh(&mut self) {
         self.failures = FAILURES_BEFORE_LOOKUP;
     }
 
     /// The host, as given to [`PeerAddress::new`].
     #[must_use]
-    pub fn host(&self) -> &str {
+    pub(crate) fn host(&self) -> &str {
         &self.host
     }
 
@@ -113,50 +113,50 @@ impl PeerAddress {
 
     /// Whether it was created with this host and port.
     #[must_use]
-    pub fn is(&self, host: &str, port: u16) -> bool {
+    pub(crate) fn is(&self, host: &str, port: u16) -> bool {
         self.host == host && self.port == port
     }
 
     /// The socket address to try next. `None` until the name is resolved.
     #[must_use]
-    pub fn current(&self) -> Option<SocketAddr> {
+    pub(crate) fn current(&self) -> Option<SocketAddr> {
         self.addresses.get(self.current).copied()
     }
 
     /// Whether the host is known to have the address `ip`.
     #[must_use]
-    pub fn is_at(&self, ip: IpAddr) -> bool {
+    pub(crate) fn is_at(&self, ip: IpAddr) -> bool {
         self.addresses.iter().any(|address| address.ip() == ip.to_canonical())
     }
 
     /// Whether attempts have been failing for at least `timeout_ms`.
     #[must_use]
-    pub fn has_timed_out(&self, now: Millis, timeout_ms: u64) -> bool {
+    pub(crate) fn has_timed_out(&self, now: Millis, timeout_ms: u64) -> bool {
         self.trying_since.is_some_and(|since| now - since >= timeout_ms)
     }
 
     /// Starts the timer for `has_timed_out`, unless it is already running. It spans all attempts to connect to this
     /// address.
-    pub fn begin_attempt(&mut self, now: Millis) {
+    pub(crate) fn begin_attempt(&mut self, now: Millis) {
         if self.trying_since.is_none() {
             self.trying_since = Some(now);
         }
     }
 
     /// Notes that the current socket address failed. Moves to the next one, and from the last back to the first.
-    pub fn handle_failure(&mut self, now: Millis) {
+    pub(crate) fn handle_failure(&mut self, now: Millis) {
         self.failures = self.failures.saturating_add(1);
         self.begin_attempt(now);
         self.current = if self.addresses.is_empty() { 0 } else { (self.current + 1) % self.addresses.len() };
     }
 
     /// Resets the timer for `has_timed_out`. Earlier failures still count towards the next lookup.
-    pub fn reset_timeout(&mut self) {
+    pub(crate) fn reset_timeout(&mut self) {
         self.trying_since = None;
     }
 
     /// Notes that the current socket address works, and is tried first from now on.
-    pub fn handle_success(&mut self) {
+    pub(crate) fn handle_success(&mut self) {
         self.failures = 0;
         self.trying_since = None;
         self.lookup_pause = RESOLVE_PAUSE_MS_MIN;
@@ -169,7 +169,7 @@ impl PeerAddress {
     }
 
     /// Starts a lookup if one is due, and collects its result. Returns whether a lookup is still in progress.
-    pub fn poll_lookup(&mut self, now: Millis) -> bool {
+    pub(crate) fn poll_lookup(&mut self, now: Millis) -> bool {
         if self.answer.is_none() && self.wants_lookup(now) {
             match start_lookup(self.host.clone(), self.port) {
                 Ok(answer) => self.answer = Some(answer),

@@ -5,12 +5,12 @@
 
 /// Bits in a [`Key`], the same on every architecture. The other two bits of a 32-bit poll token give the kind
 /// of key.
-pub const KEY_BITS: u32 = 30;
+pub(crate) const KEY_BITS: u32 = 30;
 /// The low bits of a key, which hold the generation.
 const GENERATION_BITS: u32 = 12;
 const GENERATION_MASK: u32 = (1 << GENERATION_BITS) - 1;
 /// The capacity of a [`Slab`].
-pub const SLAB_VALUES_MAX: usize = 1 << (KEY_BITS - GENERATION_BITS);
+pub(crate) const SLAB_VALUES_MAX: usize = 1 << (KEY_BITS - GENERATION_BITS);
 
 /// The index of a slot in a [`Slab`], followed by the generation of its value.
 ///
@@ -34,7 +34,7 @@ impl Key {
 
 /// A table that assigns a key to each inserted value.
 #[derive(Debug)]
-pub struct Slab<T> {
+pub(crate) struct Slab<T> {
     slots: Vec<Slot<T>>,
     /// The keys of the empty slots.
     free: Vec<Key>,
@@ -56,7 +56,7 @@ impl<T> Default for Slab<T> {
 impl<T> Slab<T> {
     /// The number of values.
     #[must_use]
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
@@ -64,7 +64,7 @@ impl<T> Slab<T> {
     ///
     /// # Panics
     /// If the table already has [`SLAB_VALUES_MAX`] values. Callers limit connections to far fewer.
-    pub fn insert(&mut self, value: T) -> Key {
+    pub(crate) fn insert(&mut self, value: T) -> Key {
         if let Some(key) = self.free.pop() {
             self.slots[key.slot()].value = Some(value);
             return key;
@@ -78,19 +78,19 @@ impl<T> Slab<T> {
 
     /// The value under `key`, unless it was removed.
     #[must_use]
-    pub fn get(&self, key: Key) -> Option<&T> {
+    pub(crate) fn get(&self, key: Key) -> Option<&T> {
         let slot = self.slots.get(key.slot())?;
         if slot.key == key { slot.value.as_ref() } else { None }
     }
 
     /// Like [`Slab::get`], but mutable.
-    pub fn get_mut(&mut self, key: Key) -> Option<&mut T> {
+    pub(crate) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         let slot = self.slots.get_mut(key.slot())?;
         if slot.key == key { slot.value.as_mut() } else { None }
     }
 
     /// Removes the value and invalidates its key.
-    pub fn remove(&mut self, key: Key) -> Option<T> {
+    pub(crate) fn remove(&mut self, key: Key) -> Option<T> {
         let slot = self.slots.get_mut(key.slot())?;
         if slot.key != key {
             return None;
@@ -103,13 +103,13 @@ impl<T> Slab<T> {
     }
 
     /// All values with their keys, in slot order.
-    pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
         self.slots.iter().filter_map(|slot| Some((slot.key, slot.value.as_ref()?)))
     }
 
     /// The keys of all values, in slot order.
     #[must_use]
-    pub fn keys(&self) -> Vec<Key> {
+    pub(crate) fn keys(&self) -> Vec<Key> {
         self.iter().map(|(key, _)| key).collect()
     }
 }

@@ -22,7 +22,7 @@ impl Default for Throttle {
 
 impl Throttle {
     /// Whether a message may be logged at `now`. If so, the next pause starts.
-    pub fn permits(&mut self, now: Millis) -> bool {
+    pub(crate) fn permits(&mut self, now: Millis) -> bool {
         if now < self.not_before {
             return false;
         }

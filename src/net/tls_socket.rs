@@ -31,7 +31,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// A socket whose caller reads and writes plain HTTP, whether or not the client uses TLS. The client's first
 /// byte decides.
 #[derive(Debug)]
-pub struct TlsSocket {
+pub(crate) struct TlsSocket {
     socket: Box<dyn Socket>,
     protocol: Protocol,
 }
@@ -66,7 +66,7 @@ struct Session {
 impl TlsSocket {
     /// Wraps a newly accepted connection.
     #[must_use]
-    pub fn new(socket: Box<dyn Socket>, config: Arc<ServerConfig>) -> TlsSocket {
+    pub(crate) fn new(socket: Box<dyn Socket>, config: Arc<ServerConfig>) -> TlsSocket {
         TlsSocket { socket, protocol: Protocol::Unknown(config) }
     }
 }

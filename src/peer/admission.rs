@@ -24,7 +24,7 @@ impl Peers {
     ///
     /// A change closes the links with guests, so that greetings are exchanged again. That is how a joining
     /// node learns of the cluster, and how a removed node learns of its removal.
-    pub fn set_membership(&mut self, now: Millis, membership: Option<Membership>) {
+    pub(crate) fn set_membership(&mut self, now: Millis, membership: Option<Membership>) {
         let before = self.identity.membership;
         if before == membership {
             return;

@@ -30,7 +30,7 @@ use crate::util::pack::unpack_first;
 /// The version of the link protocol. Nodes with different versions cannot talk to each other, so do not
 /// change it. Add fields, which older nodes ignore, or tie a new feature to a
 /// [`LEVEL`](crate::limits::levels::LEVEL).
-pub const PROTOCOL_VERSION: u16 = 7;
+pub(crate) const PROTOCOL_VERSION: u16 = 7;
 
 const MAGIC: [u8; 4] = *b"KEVA";
 const PREFIX_BYTES: usize = 16;

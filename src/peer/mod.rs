@@ -49,5 +49,5 @@ mod status;
 mod succession;
 
 pub use peers::{PeerEvent, Peers};
-pub use related_clusters::two_clusters;
+pub(crate) use related_clusters::two_clusters;
 pub use status::PeerLinkStatus;

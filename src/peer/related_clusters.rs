@@ -20,7 +20,7 @@ pub(crate) const RELATIVES_TIMEOUT_MS: u64 = 3 * ADDRESS_TIMEOUT_MS;
 /// The message that tells the operator what to do after `keva recover` has made two clusters of one. `names` lists the
 /// nodes of the other cluster.
 #[must_use]
-pub fn two_clusters(names: &str) -> String {
+pub(crate) fn two_clusters(names: &str) -> String {
     format!(
         "keva recover has made two clusters of one: this one, and that of {names}. Writes to one do not \
          reach the other. Keep the cluster that your clients use. On each node of the other cluster: stop \
@@ -38,7 +38,7 @@ pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
 
 impl Peers {
     /// The names of the recently seen nodes of other clusters that began with the same data as this one.
-    pub fn related_nodes(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn related_nodes(&self) -> impl Iterator<Item = &str> {
         self.related_nodes.keys().map(String::as_str)
     }
 

@@ -176,7 +176,12 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// On the follower, when its committed entry differs.
-    pub fn compare_configuration(&mut self, peer: NodeId, config_index: Index, crc: u32) -> Result<bool> {
+    pub(crate) fn compare_configuration(
+        &mut self,
+        peer: NodeId,
+        config_index: Index,
+        crc: u32,
+    ) -> Result<bool> {
         let is_pair = if self.is_leader() { self.has_peer(peer) } else { self.leader() == Some(peer) };
         if config_index > self.commit_index || !is_pair {
             return Ok(false);

@@ -300,7 +300,7 @@ impl Entries {
 
     /// Converts the batch into its encoded bytes, without copying them.
     #[must_use]
-    pub fn into_shared_bytes(self) -> Arc<Vec<u8>> {
+    pub(crate) fn into_shared_bytes(self) -> Arc<Vec<u8>> {
         match self.bytes {
             EntryBytes::Own(bytes) => Arc::new(bytes),
             EntryBytes::Shared(bytes) => bytes,

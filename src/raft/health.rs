@@ -55,7 +55,7 @@ impl<S: Storage> Raft<S> {
 
     /// On the leader: whether this peer has not answered for an election timeout.
     #[must_use]
-    pub fn is_silent(&self, now: Millis, peer: NodeId) -> bool {
+    pub(crate) fn is_silent(&self, now: Millis, peer: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return true };
         let Some(progress) = leader.progress.get(&peer) else { return true };
         now - progress.last_contact >= self.config.election_timeout_ms
@@ -63,14 +63,14 @@ impl<S: Storage> Raft<S> {
 
     /// On the leader: the latest time since which a majority of the voters has responded.
     #[must_use]
-    pub fn majority_heard_at(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn majority_heard_at(&self, now: Millis) -> Option<Millis> {
         let Role::Leader(leader) = &self.role else { return None };
         Some(leader.reached(self.configuration(), now, |peer| peer.last_contact))
     }
 
     /// Whether a sync on this node has been running for an election timeout or longer.
     #[must_use]
-    pub fn is_disk_stalled(&self, now: Millis) -> bool {
+    pub(crate) fn is_disk_stalled(&self, now: Millis) -> bool {
         let Some(began) = self.durability.syncing_since() else { return false };
         now - began >= self.config.election_timeout_ms
     }

@@ -6,7 +6,7 @@ use crate::raft::types::Index;
 
 /// The batches in flight, oldest first, each with its last index and its size in bytes.
 #[derive(Clone, Debug, Default, Hash)]
-pub struct InFlight {
+pub(crate) struct InFlight {
     batches: VecDeque<(Index, usize)>,
     bytes: usize,
 }
@@ -14,25 +14,25 @@ pub struct InFlight {
 impl InFlight {
     /// The number of batches.
     #[must_use]
-    pub fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.batches.len()
     }
 
     /// The total size of the batches, in bytes.
     #[must_use]
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adds a batch that ends at `last`, after all others.
-    pub fn add(&mut self, last: Index, bytes: usize) {
+    pub(crate) fn add(&mut self, last: Index, bytes: usize) {
         self.batches.push_back((last, bytes));
         self.bytes += bytes;
     }
 
     /// Removes the batches that end at or before `index`. Acknowledgements are cumulative, because links and
     /// the log preserve order.
-    pub fn free_to(&mut self, index: Index) {
+    pub(crate) fn free_to(&mut self, index: Index) {
         while let Some((_, bytes)) = self.batches.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;
         }

@@ -129,7 +129,7 @@ pub struct Membership {
 impl Membership {
     /// Whether `other` is a different cluster that descends from the same data (`keva recover`).
     #[must_use]
-    pub fn is_related(self, other: Membership) -> bool {
+    pub(crate) fn is_related(self, other: Membership) -> bool {
         if self.cluster == other.cluster {
             return false;
         }
@@ -167,7 +167,7 @@ impl Member {
 
     /// Sets the address at which a peer sees the node, unless the address is already known. Returns whether
     /// it was set.
-    pub fn see_at(&mut self, address: &str) -> bool {
+    pub(crate) fn see_at(&mut self, address: &str) -> bool {
         let is_unknown = self.address == ADDRESS_UNKNOWN;
         if is_unknown {
             self.address = address.to_owned();
@@ -178,7 +178,7 @@ impl Member {
     /// Whether this is a spare: a learner that is promoted when a voter is removed or a second spare joins (see
     /// `plan`). In a cluster with only one voter, a learner does not count as a spare: it waits for a third node.
     #[must_use]
-    pub fn is_spare(&self, members: &[Member]) -> bool {
+    pub(crate) fn is_spare(&self, members: &[Member]) -> bool {
         let voters: Vec<&Member> = members.iter().filter(|member| member.votes).collect();
         let is_complete = voters.len() > 1 && voters.len() % 2 == 1;
         let awaits_vote = self.may_vote && !self.votes;
@@ -288,7 +288,7 @@ impl Configuration {
 
     /// The heartbeat interval in milliseconds, derived from the shortest election timeout of any member.
     #[must_use]
-    pub fn heartbeat_interval_ms(&self) -> u64 {
+    pub(crate) fn heartbeat_interval_ms(&self) -> u64 {
         let shortest = self.members.iter().map(|member| member.wait_time_ms).min().unwrap_or_default();
         (shortest / HEARTBEATS_PER_ELECTION_TIMEOUT).clamp(1, HEARTBEAT_INTERVAL_MS_MAX)
     }
@@ -384,7 +384,7 @@ pub fn configuration_entry<S: Storage>(storage: &S, up_to: Index) -> Result<Opti
 ///
 /// # Errors
 /// When the stored data is corrupt.
-pub fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>> {
+pub(crate) fn list_crc<S: Storage>(storage: &S, index: Index) -> Result<Option<u32>> {
     let is_in_log = storage.log_start().index < index && index <= storage.last_index();
     if !is_in_log {
         return Ok(None);

@@ -218,7 +218,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
+    pub(crate) fn raise_level(&mut self, now: Millis, level: u16, bytes: usize) -> Result<bool> {
         let mut next = self.members.latest.clone();
         next.level = next.level.max(level);
 

@@ -93,7 +93,7 @@ pub(crate) mod election_timer;
 pub mod entry;
 mod failure_detector;
 mod health;
-pub mod in_flight;
+pub(crate) mod in_flight;
 mod invariants;
 pub mod members;
 mod membership;
@@ -101,7 +101,7 @@ pub mod message;
 mod out_of_space;
 mod peers;
 pub mod plan;
-pub mod progress;
+pub(crate) mod progress;
 pub mod quorum;
 #[allow(clippy::module_inception, reason = "the type Raft lives in the file named after it")]
 pub mod raft;

@@ -37,7 +37,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When storage fails.
-    pub fn could_store(&mut self, bytes: usize) -> Result<bool> {
+    pub(crate) fn could_store(&mut self, bytes: usize) -> Result<bool> {
         if self.out_of_space.is_some() {
             return Ok(false);
         }

@@ -72,7 +72,7 @@ impl<S: Storage> Raft<S> {
 
     /// Reports that a client of the peer waits for an entry that is now committed, so the peer gets the commit index
     /// without delay.
-    pub fn handle_waiting_client(&mut self, peer: NodeId) {
+    pub(crate) fn handle_waiting_client(&mut self, peer: NodeId) {
         if let Some(progress) = self.role.progress_mut(peer) {
             progress.has_waiting_client = true;
         }
@@ -177,7 +177,7 @@ impl<S: Storage> Raft<S> {
 
     /// Handles the report that this node's own disk is an older copy: makes the storage start over, and
     /// returns the error that stops the node.
-    pub fn handle_rolled_back(&mut self) -> StorageError {
+    pub(crate) fn handle_rolled_back(&mut self) -> StorageError {
         let reason = "this node has lost data: it was started on an older copy of the working directory";
         self.storage.start_over(reason.into())
     }

@@ -161,7 +161,7 @@ impl Progress {
     /// Whether the peer has recently caught up with the log, so that writes would not have to wait for it
     /// (thesis, section 4.2.1).
     #[must_use]
-    pub fn keeps_up(&self) -> bool {
+    pub(crate) fn keeps_up(&self) -> bool {
         self.met_target || self.match_index >= self.target
     }
 
@@ -179,7 +179,7 @@ impl Progress {
 
     /// Whether sending is paused because the peer recently refused data.
     #[must_use]
-    pub fn is_backing_off(&self) -> bool {
+    pub(crate) fn is_backing_off(&self) -> bool {
         self.backoff.is_paused()
     }
 

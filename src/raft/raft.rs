@@ -350,7 +350,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub fn propose_large(
+    pub(crate) fn propose_large(
         &mut self,
         payload: &mut Vec<u8>,
         purpose: Purpose,
@@ -493,7 +493,7 @@ impl<S: Storage> Raft<S> {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn keep_committed(&mut self, index: Index) -> Result<()> {
+    pub(crate) fn keep_committed(&mut self, index: Index) -> Result<()> {
         let index = index.max(self.commit_index_to_keep);
         self.commit_index_to_keep = index;
         let is_kept = index <= self.hard_state.commit_index;

@@ -39,7 +39,7 @@ impl<S: Storage> Raft<S> {
     /// On the leader: the read index for a request that `from` has sent in `term`, if no heartbeat round is needed.
     /// The request itself confirms the leadership if `from` and the leader form a majority.
     #[must_use]
-    pub fn read_index_with(&self, from: NodeId, term: Term) -> Option<Index> {
+    pub(crate) fn read_index_with(&self, from: NodeId, term: Term) -> Option<Index> {
         let is_confirmation = term == self.term() && !self.rolled_back.contains(&from);
         if is_confirmation && self.has_committed_in_term() && self.is_majority_with(from) {
             return Some(self.commit_index);

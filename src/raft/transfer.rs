@@ -221,7 +221,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether this node is a leader with a full disk that may soon transfer leadership to a peer with space.
     #[must_use]
-    pub fn may_transfer_for_space(&self, now: Millis) -> bool {
+    pub(crate) fn may_transfer_for_space(&self, now: Millis) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         if !self.storage.is_full() {
             return false;

@@ -65,7 +65,7 @@ impl<S: Storage> Raft<S> {
 
     /// Whether `node` is a member other than this node.
     #[must_use]
-    pub fn has_peer(&self, node: NodeId) -> bool {
+    pub(crate) fn has_peer(&self, node: NodeId) -> bool {
         self.members.peers().contains(&node)
     }
 

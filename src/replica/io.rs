@@ -3,15 +3,19 @@
 pub use crate::kv::attribution::Attribution;
 use crate::kv::command::Write;
 pub use crate::kv::history::{Change, ChangeKind, History};
-pub use crate::kv::history_page::{HistoryPage, HistoryQuery, HistoryScope, ListedChange};
+pub(crate) use crate::kv::history_page::HistoryPage;
+pub use crate::kv::history_page::{HistoryQuery, HistoryScope, ListedChange};
 pub use crate::kv::item::Item;
-pub use crate::kv::lines::{LinesPage, ListedWaiter};
+pub(crate) use crate::kv::lines::{LinesPage, ListedWaiter};
 pub use crate::kv::outcome::{Applied, OperationResult, ReadResult, Refusal, TransactionResult};
-pub use crate::kv::page::{Listed, Page};
+pub use crate::kv::page::Listed;
+pub(crate) use crate::kv::page::Page;
 pub use crate::kv::range::KeyRange;
-pub use crate::kv::selection::{Filter, Folder, SelectedPage, Selection, Values};
+pub(crate) use crate::kv::selection::Folder;
+pub use crate::kv::selection::{Filter, SelectedPage, Selection, Values};
 pub use crate::kv::store::Store;
-pub use crate::kv::tokens::{AddedToken, StoredToken, TokenChange, Tokens};
+pub(crate) use crate::kv::tokens::{AddedToken, Tokens};
+pub use crate::kv::tokens::{StoredToken, TokenChange};
 pub use crate::kv::version::{Before, Position};
 pub use crate::kv::views::ScanId;
 use crate::raft::members::Member;
@@ -95,7 +99,7 @@ pub enum Request {
 impl Request {
     /// The request to submit before a scan of `range`. Once it is answered, the state is fresh enough for the scan.
     #[must_use]
-    pub fn before_scan(range: &KeyRange, consistency: Consistency) -> Request {
+    pub(crate) fn before_scan(range: &KeyRange, consistency: Consistency) -> Request {
         match consistency {
             Consistency::Linearizable => Request::Barrier,
             // A dummy read: the replica answers it as soon as no entry is partly applied. It needs no right

@@ -47,7 +47,7 @@ pub struct Recovered {
 /// The names of the access tokens in the state. If the node was lagging, they may include tokens that the cluster had
 /// already removed.
 #[must_use]
-pub fn token_names(state: &Store) -> Vec<String> {
+pub(crate) fn token_names(state: &Store) -> Vec<String> {
     state.tokens().iter().map(|(_, token)| token.name.clone()).collect()
 }
 
@@ -89,7 +89,7 @@ pub fn last_write_time(storage: &impl Storage, state: &Store) -> Option<u64> {
 
 /// The cluster that the data belongs to. `None` if the files do not record it, as in format version 1.
 #[must_use]
-pub fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
+pub(crate) fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
     members_of(storage).ok().map(|configuration| configuration.cluster)
 }
 
@@ -121,7 +121,7 @@ pub fn recover(
 
 /// A revision above all that a cluster can have issued, given one of its latest revisions.
 #[must_use]
-pub fn leap_from(revision: Index) -> Index {
+pub(crate) fn leap_from(revision: Index) -> Index {
     Index((revision.0 / RECOVERY_LEAP + 1) * RECOVERY_LEAP)
 }
 
@@ -129,7 +129,7 @@ pub fn leap_from(revision: Index) -> Index {
 ///
 /// # Errors
 /// When the disk fails or has no space. Nothing has changed then.
-pub fn found(
+pub(crate) fn found(
     storage: &mut impl NodeStorage,
     configuration: &Configuration,
     mut state: Store,

@@ -27,7 +27,7 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Answers a write without attempting it.
-    pub fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
+    pub(crate) fn refuse_write(&mut self, ticket: Ticket, write: &Write, reason: NotApplied) {
         if let Some(key) = &write.idempotency_key {
             self.writes.refused_keys.insert(ticket, key.as_bytes().into());
         }

@@ -116,14 +116,14 @@ impl<S: NodeStorage> Replica<S> {
 
     /// When this node last heard from a leader. On the leader: from a majority.
     #[must_use]
-    pub fn last_contact(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn last_contact(&self, now: Millis) -> Option<Millis> {
         self.raft.majority_heard_at(now).or(self.leader_heard_at)
     }
 
     /// Whether this node knows of committed entries that it has not applied, or the leader reports that it
     /// lags.
     #[must_use]
-    pub fn is_catching_up(&self) -> bool {
+    pub(crate) fn is_catching_up(&self) -> bool {
         let is_own_lag = |trouble: &Trouble| trouble.id == self.raft.id() && trouble.lag.is_some();
         self.store.applied_index() < self.raft.commit_index()
             || self.raft.falls_behind()

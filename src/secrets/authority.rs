@@ -28,7 +28,7 @@ impl Authority {
 
     /// The certificate as PEM.
     #[must_use]
-    pub fn to_pem(&self) -> String {
+    pub(crate) fn to_pem(&self) -> String {
         pem("CERTIFICATE", &self.certificate)
     }
 }

@@ -103,7 +103,7 @@ impl Keyring {
     /// The secret behind the nodes' TLS key. It is the oldest one, so it stays in use until all nodes and
     /// clients have the new one.
     #[must_use]
-    pub fn for_clients(&self) -> Option<&Secret> {
+    pub(crate) fn for_clients(&self) -> Option<&Secret> {
         self.0.last()
     }
 
@@ -149,7 +149,7 @@ impl fmt::Display for Keyring {
 ///
 /// # Errors
 /// The file's metadata cannot be read.
-pub fn is_public(path: &Path) -> io::Result<bool> {
+pub(crate) fn is_public(path: &Path) -> io::Result<bool> {
     Ok(fs::metadata(path)?.mode() & 0o004 != 0)
 }
 

@@ -31,14 +31,15 @@ pub use self::access_file::AccessFile;
 pub(crate) use self::access_file::DefaultScheme;
 pub use self::access_notes::AccessNotes;
 pub(crate) use self::access_notes::{split_name, with_name};
-pub use self::authority::Authority;
 #[cfg(feature = "tls")]
 pub(crate) use self::inspection::{certified_names, inspect_certificate};
-pub use self::keyring::{Keyring, is_public};
+pub use self::keyring::Keyring;
+pub(crate) use self::keyring::is_public;
 #[cfg(not(feature = "tls"))]
 pub(crate) use self::no_inspection::{certified_names, inspect_certificate};
-pub use self::pin::{Pin, sha256_base64};
-pub use self::secret::{Secret, SecretId};
+pub(crate) use self::pin::{Pin, sha256_base64};
+pub use self::secret::Secret;
+pub(crate) use self::secret::SecretId;
 pub use self::token::{Token, TokenHash};
 pub(crate) use self::validity::CertificateState;
 pub use self::validity::Validity;

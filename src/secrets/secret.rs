@@ -57,7 +57,7 @@ impl Secret {
 
     /// The pre-shared key for connections between nodes.
     #[must_use]
-    pub fn peer_key(&self) -> [u8; 32] {
+    pub(crate) fn peer_key(&self) -> [u8; 32] {
         self.derive("peers 1")
     }
 

@@ -19,7 +19,7 @@ use rustls::{
     CertificateError, CipherSuite, ClientConfig, ClientConnection, DigitallySignedStruct, Error, OtherError,
     RootCertStore, SignatureScheme, StreamOwned,
 };
-pub use rustls::{ServerConfig, ServerConnection};
+pub(crate) use rustls::{ServerConfig, ServerConnection};
 
 use crate::os::files::AUTHORITIES_FILES;
 use crate::secrets::certificate::NODE_NAME;
@@ -29,7 +29,7 @@ use crate::secrets::validity::Validity;
 use crate::secrets::x509::Certificate;
 
 /// A blocking TLS connection to a node.
-pub type ClientStream = StreamOwned<ClientConnection, TcpStream>;
+pub(crate) type ClientStream = StreamOwned<ClientConnection, TcpStream>;
 
 const MISMATCH: &str = "the key does not belong to the first certificate in the file; put the node's own \
      certificate first, and use its key";
@@ -68,7 +68,10 @@ const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy 
 ///
 /// # Errors
 /// The name of the unusable file, and what to do.
-pub fn server_from_files(certificate: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Validity), String> {
+pub(crate) fn server_from_files(
+    certificate: &Path,
+    key: &Path,
+) -> Result<(Arc<ServerConfig>, Validity), String> {
     let chain_pem = read_certificates(certificate)?;
     let key_pem = read_key(key)?;
     let server = server(&chain_pem, &key_pem).map_err(|problem| {

@@ -33,7 +33,7 @@ impl Token {
     /// The token that proves possession of the secret. It counts as root, cannot be removed, and is never
     /// written to a file.
     #[must_use]
-    pub fn of_secret(secret: &Secret) -> Token {
+    pub(crate) fn of_secret(secret: &Secret) -> Token {
         Token::new(secret.derive("secret token 1"))
     }
 

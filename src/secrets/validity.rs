@@ -19,7 +19,7 @@ pub struct Validity {
 impl Validity {
     /// [`Validity::problem`] at the current time of this host.
     #[must_use]
-    pub fn problem_now(self) -> Option<&'static str> {
+    pub(crate) fn problem_now(self) -> Option<&'static str> {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         self.problem(since_1970.as_secs())
     }

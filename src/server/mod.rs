@@ -26,7 +26,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mio::{Events, Poll, Token, Waker};
 
-pub use self::setup::{BatchSizes, NodeSetup, RunError};
+pub(crate) use self::setup::RunError;
+pub use self::setup::{BatchSizes, NodeSetup};
 use crate::net::socket::Tcp;
 use crate::net::source::Source;
 use crate::os;
@@ -52,7 +53,7 @@ pub(crate) const POLL_EVENTS_MAX: usize = 1024;
 /// # Errors
 /// If the storage or an essential system call fails, or a second signal forces the stop. The process must
 /// then exit without using the storage again.
-pub(crate) fn run<S: NodeStorage>(
+pub fn run<S: NodeStorage>(
     mut setup: NodeSetup<'_, S>,
     mut listeners: Listeners,
     mut signals: Signals,

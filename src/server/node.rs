@@ -193,7 +193,7 @@ impl<S: NodeStorage> Node<S> {
     ///
     /// # Errors
     /// See [`Node::do_step`].
-    pub fn do_turn(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
+    pub(crate) fn do_turn(&mut self, clock: &dyn Fn() -> Millis) -> Result<(), StorageError> {
         loop {
             self.do_step(clock)?;
             if self.step == Step::Read {

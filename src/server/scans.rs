@@ -85,7 +85,7 @@ impl Scans {
 
     /// The number of listings that were aborted because the store could no longer keep the revision that they listed.
     #[must_use]
-    pub fn aborted_listings(&self) -> u64 {
+    pub(crate) fn aborted_listings(&self) -> u64 {
         self.aborted_listings
     }
 
@@ -127,7 +127,7 @@ impl Scans {
     ///
     /// # Errors
     /// [`LISTINGS_MAX`] are being sent, or the node is stopping.
-    pub fn begin_listing<S: NodeStorage>(
+    pub(crate) fn begin_listing<S: NodeStorage>(
         &mut self,
         ticket: Ticket,
         replica: &mut Replica<S>,

@@ -269,7 +269,7 @@ impl Reason {
     /// Whether a run that ends for this reason can count as failed. That includes exit code 0, because a service is not
     /// expected to exit soon after its start.
     #[must_use]
-    pub fn is_failure(self) -> bool {
+    pub(crate) fn is_failure(self) -> bool {
         !matches!(self, Reason::Signal | Reason::Claimed | Reason::Lost | Reason::Vanished)
     }
 }
@@ -280,7 +280,7 @@ impl Report {
     }
 
     #[must_use]
-    pub fn is_ahead(&self, now: u64) -> bool {
+    pub(crate) fn is_ahead(&self, now: u64) -> bool {
         is_ahead(self.since, now)
     }
 }
@@ -305,13 +305,13 @@ impl Record {
 
     /// Records how a run has ended, unless the record already has the end of a run that began later. Runs of a job can
     /// overlap.
-    pub fn set_end(&mut self, end: End) {
+    pub(crate) fn set_end(&mut self, end: End) {
         if self.last_end.as_ref().is_none_or(|last| last.revision <= end.revision) {
             self.last_end = Some(end);
         }
     }
 
-    pub fn on_vanished(&mut self, run: OpenRun) {
+    pub(crate) fn on_vanished(&mut self, run: OpenRun) {
         let OpenRun { process, began_at, revision } = run;
         self.set_end(End {
             reason: Reason::Vanished,
@@ -340,7 +340,7 @@ impl Record {
 
     /// Whether this host has failed three times within five minutes.
     #[must_use]
-    pub fn is_in_crash_loop(&self, now: u64) -> bool {
+    pub(crate) fn is_in_crash_loop(&self, now: u64) -> bool {
         self.recent_failures(now) >= CRASH_LOOP_FAILURES
     }
 
@@ -366,7 +366,7 @@ impl Record {
 
     /// Whether this host has failed twice within 15 minutes, and its last failure is recent.
     #[must_use]
-    pub fn is_flapping(&self, now: u64) -> bool {
+    pub(crate) fn is_flapping(&self, now: u64) -> bool {
         // Wrappers of 0.5.0 record even exit code 0 after a long run as a failure.
         let is_clean = |end: &End| end.reason == Reason::SUCCESS && end.ran_s >= Some(LONG_RUN_S);
         let Some(&last) = self.failures.last() else { return false };
@@ -382,7 +382,7 @@ impl Record {
 
     /// Whether the record contains a time in the future, which would hide a late job or repeated failures.
     #[must_use]
-    pub fn is_ahead(&self, now: u64) -> bool {
+    pub(crate) fn is_ahead(&self, now: u64) -> bool {
         let mut times = self.failures.clone();
         times.extend(self.active_at);
         times.extend(self.last_end.as_ref().and_then(|end| end.at));

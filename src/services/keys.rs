@@ -7,12 +7,13 @@ use crate::util::text::decode;
 
 pub const FOLDER: &str = "_services/";
 /// The maximum number of keys that one request for verdicts reads.
-pub const KEYS_MAX: usize = 1000;
+pub(crate) const KEYS_MAX: usize = 1000;
 const VALUE_BYTES_MAX: usize = 1024;
-pub const JUDGED_BYTES_MAX: usize = KEYS_MAX * VALUE_BYTES_MAX;
+pub(crate) const JUDGED_BYTES_MAX: usize = KEYS_MAX * VALUE_BYTES_MAX;
 /// The maximum length of the name of a service or a host.
-pub const NAME_LEN_MAX: usize = 64;
-pub const NAME_RULE: &str = "the name of a service has 1 to 64 letters, digits, dots, dashes and underscores";
+pub(crate) const NAME_LEN_MAX: usize = 64;
+pub(crate) const NAME_RULE: &str =
+    "the name of a service has 1 to 64 letters, digits, dots, dashes and underscores";
 
 /// The value of a key in the folder of a service.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,7 +24,7 @@ pub enum Fact {
 }
 
 #[must_use]
-pub fn is_name(name: &str) -> bool {
+pub(crate) fn is_name(name: &str) -> bool {
     (1..=NAME_LEN_MAX).contains(&name.len()) && name.chars().all(is_plain)
 }
 
@@ -34,7 +35,7 @@ pub fn folder_of(service: &str) -> String {
 
 /// Splits `_services/SERVICE/NAME` into the service and the name. Neither is validated.
 #[must_use]
-pub fn split_key(key: &str) -> Option<(&str, &str)> {
+pub(crate) fn split_key(key: &str) -> Option<(&str, &str)> {
     let rest = key.strip_prefix(FOLDER)?;
     Some(rest.split_once('/').unwrap_or((rest, "")))
 }

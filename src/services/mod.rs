@@ -40,19 +40,16 @@ mod takeover;
 mod text;
 mod verdict;
 
-pub use self::facts::{
-    AwaitedMount, CRASH_LOOP_FAILURES, Candidacy, End, JobCall, JobRecord, Kind, LockUse, Marks, OnlyNode,
-    OpenRun, Ping, Reason, Record, Report, ReportedState, Setup,
-};
+pub(crate) use self::facts::{AwaitedMount, Candidacy, End, JobCall, JobRecord, OnlyNode, OpenRun, Setup};
+pub use self::facts::{CRASH_LOOP_FAILURES, Kind, LockUse, Marks, Reason, Record, Report, ReportedState};
 pub(crate) use self::facts::{FLAPPING_GAP_MAX_S, LONG_RUN_S, address_checksum, short_checksum};
 pub(crate) use self::failed_start::{HostRuns, counts_failed_start};
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
 pub(crate) use self::keys::host_of;
-pub use self::keys::{
-    FOLDER, Fact, JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, folder_of, is_name, split_key,
-};
-pub use self::overview::{HostState, HostVerdict, Overview, ServiceProblem, ServiceState, Verdict};
-pub use self::ranks::Rank;
+pub use self::keys::{FOLDER, Fact, folder_of};
+pub(crate) use self::keys::{JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, is_name, split_key};
+pub use self::overview::{HostState, Overview, ServiceState, Verdict};
+pub(crate) use self::ranks::Rank;
 pub(crate) use self::ranks::{Unfitness, check_fitness, failures_count_from};
 pub(crate) use self::reasons::{describe, describe_awaited_mount};
 pub use self::verdict::judge;

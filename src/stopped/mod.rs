@@ -171,7 +171,7 @@ fn salvage_failure(error: StorageError, allow_loss: bool) -> Failure {
 ///
 /// # Errors
 /// As [`LogStorage::open`].
-pub fn open_files(
+pub(crate) fn open_files(
     files: DataDir,
     identity: &str,
     segment_bytes: usize,

@@ -32,7 +32,7 @@ const SAVE_ADVICE: &str = "save the readable keys: see keva help 'Save damaged f
 /// # Errors
 /// When the files cannot be used, or the old cluster still has a majority. Without `is_forced`, also when the new
 /// cluster would delete files that were set aside.
-pub fn recover_data(path: &Path, is_confirmed: bool, is_forced: bool) -> Result<(), Failure> {
+pub(crate) fn recover_data(path: &Path, is_confirmed: bool, is_forced: bool) -> Result<(), Failure> {
     let directory = DataDir::open_to_read(path).map_err(Failure::usage)?;
     let (text, tokens) = if is_confirmed {
         check_before_writing(directory, is_forced)?;

@@ -104,7 +104,7 @@ impl DataDir {
 
     /// Whether the directory has any file of a node, even if no node could start there.
     #[must_use]
-    pub fn has_data(path: &Path) -> bool {
+    pub(crate) fn has_data(path: &Path) -> bool {
         let Ok(entries) = fs::read_dir(path) else { return false };
         for entry in entries.flatten() {
             let name = entry.file_name();

@@ -70,7 +70,7 @@ fn compare(found: &str, identity: &str, path: &str) -> Result<(), StorageError> 
 /// The name of the node that owns the working directory, if it can be read. Opening the directory reports why
 /// not.
 #[must_use]
-pub fn owner(working_directory: &Path) -> Option<String> {
+pub(crate) fn owner(working_directory: &Path) -> Option<String> {
     let path = working_directory.join(IDENTITY_NAME);
     let bytes = read_small(&path).ok()?;
     parse(&bytes, &path.to_string_lossy()).ok()

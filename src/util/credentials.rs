@@ -23,7 +23,7 @@ pub(crate) const CONTENT_INSTEAD_OF_PATH: &str =
 
 /// Replaces each token and each secret in the text.
 #[must_use]
-pub fn hide_credentials(text: &str) -> String {
+pub(crate) fn hide_credentials(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(character) = rest.chars().next() {

@@ -17,13 +17,13 @@ const STICKY_BIT: u32 = 0o1000;
 
 /// Largest file of settings, secrets, certificates or credentials, in bytes. A larger one was named by
 /// mistake.
-pub const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a file that has at most [`SMALL_FILE_BYTES_MAX`] bytes.
 ///
 /// # Errors
 /// The file cannot be opened or read. [`ErrorKind::FileTooLarge`] if it is longer.
-pub fn read_small(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_small(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(SMALL_FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > SMALL_FILE_BYTES_MAX {
@@ -36,7 +36,7 @@ pub fn read_small(path: &Path) -> io::Result<Vec<u8>> {
 
 /// The path with `suffix` appended: a name for a temporary file on the same file system.
 #[must_use]
-pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     PathBuf::from(name)
@@ -46,7 +46,7 @@ pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 ///
 /// # Errors
 /// The name exists, even as a symbolic link, or the file cannot be created.
-pub fn create_private(path: &Path) -> io::Result<File> {
+pub(crate) fn create_private(path: &Path) -> io::Result<File> {
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn probe_new_file(path: &Path) -> io::Result<Metadata> {
 /// Locks the file that was opened at `path`. Returns `false` if another process has the lock, or has renamed or removed
 /// the file before it released the lock. On a file system without locks, the lock counts as taken successfully.
 #[must_use]
-pub fn claim(file: &File, path: &Path) -> bool {
+pub(crate) fn claim(file: &File, path: &Path) -> bool {
     if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
         return false;
     }
@@ -72,7 +72,7 @@ pub fn claim(file: &File, path: &Path) -> bool {
 
 /// Whether `path` still names this file.
 #[must_use]
-pub fn has_name(file: &File, path: &Path) -> bool {
+pub(crate) fn has_name(file: &File, path: &Path) -> bool {
     let Ok(opened) = file.metadata() else { return false };
     let Ok(named) = path.symlink_metadata() else { return false };
     opened.ino() == named.ino()
@@ -82,7 +82,7 @@ pub fn has_name(file: &File, path: &Path) -> bool {
 ///
 /// # Errors
 /// This user or this file system cannot make the change.
-pub fn inherit_permissions(file: &File, old: &Metadata) -> io::Result<()> {
+pub(crate) fn inherit_permissions(file: &File, old: &Metadata) -> io::Result<()> {
     let current = file.metadata()?;
     if current.uid() != old.uid() || current.gid() != old.gid() {
         fchown(file, Some(old.uid()), Some(old.gid()))?;
@@ -95,7 +95,7 @@ pub fn inherit_permissions(file: &File, old: &Metadata) -> io::Result<()> {
 
 /// Why a complete file did not take the place of another.
 #[derive(Debug)]
-pub struct ReplaceError {
+pub(crate) struct ReplaceError {
     /// The error of the system.
     pub cause: io::Error,
     /// The old content may be lost, so the caller must keep the new file.
@@ -119,7 +119,7 @@ impl ReplaceError {
 ///
 /// # Errors
 /// The file cannot be put there. `from` is unchanged, unless only the last sync has failed.
-pub fn replace(from: &Path, to: &Path) -> Result<(), ReplaceError> {
+pub(crate) fn replace(from: &Path, to: &Path) -> Result<(), ReplaceError> {
     match fs::rename(from, to) {
         Ok(()) => sync_name(to).map_err(ReplaceError::touched),
         Err(error) => replace_without_rename(from, to, error),
@@ -158,7 +158,7 @@ fn is_sticky(directory: &Path) -> bool {
 ///
 /// # Errors
 /// A file cannot be read or written.
-pub fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
+pub(crate) fn overwrite(from: &Path, to: &Path) -> Result<(), ReplaceError> {
     let mut source = File::open(from).map_err(ReplaceError::untouched)?;
     let mut target = File::options().write(true).open(to).map_err(ReplaceError::untouched)?;
     let old_bytes = target.metadata().map_err(ReplaceError::untouched)?.len();
@@ -200,7 +200,7 @@ fn reserve(file: &mut File, old_bytes: u64, new_bytes: u64) -> io::Result<()> {
 ///
 /// # Errors
 /// The sync fails.
-pub fn sync(file: &File) -> io::Result<()> {
+pub(crate) fn sync(file: &File) -> io::Result<()> {
     match os::files::sync_where_possible(file) {
         Err(error) if matches!(error.kind(), ErrorKind::Unsupported | ErrorKind::InvalidInput) => Ok(()),
         result => result,
@@ -212,7 +212,7 @@ pub fn sync(file: &File) -> io::Result<()> {
 /// # Errors
 /// The sync fails. A directory that is unreadable or does not support syncing is not an error, because the
 /// file itself is complete.
-pub fn sync_name(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_name(path: &Path) -> io::Result<()> {
     match File::open(directory_of(path)).and_then(|directory| os::files::sync_where_possible(&directory)) {
         Err(error) if is_unsupported(&error) => Ok(()),
         result => result,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The inclusive upper bounds of the buckets. A last bucket without a bound holds all longer durations.
-pub const BUCKETS: [Duration; 13] = [
+pub(crate) const BUCKETS: [Duration; 13] = [
     Duration::from_micros(100),
     Duration::from_micros(250),
     Duration::from_micros(500),
@@ -36,7 +36,7 @@ impl Histogram {
 
     /// Each upper bound with the number of durations up to it. The last bound is `None`, and counts all
     /// durations.
-    pub fn cumulative(&self) -> impl Iterator<Item = (Option<Duration>, u64)> {
+    pub(crate) fn cumulative(&self) -> impl Iterator<Item = (Option<Duration>, u64)> {
         let ends = BUCKETS.into_iter().map(Some).chain([None]);
         ends.zip(self.counts).scan(0, |total, (end, count)| {
             *total += count;

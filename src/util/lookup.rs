@@ -18,7 +18,7 @@ const INTERFACES_MAX: usize = 8;
 ///
 /// # Errors
 /// If the name cannot be resolved.
-pub fn socket_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+pub(crate) fn socket_addresses(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let found: Vec<SocketAddr> = (host, port).to_socket_addrs()?.collect();
     if !found.iter().any(lacks_interface) {
         return Ok(found);

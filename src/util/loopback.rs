@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 /// Whether `address` is a loopback IP address. Host names never count, because their address may change.
 #[must_use]
-pub fn is_loopback(address: &str) -> bool {
+pub(crate) fn is_loopback(address: &str) -> bool {
     address.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

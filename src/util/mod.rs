@@ -1,20 +1,20 @@
 //! Small helpers that do not depend on the rest of Keva.
 
-pub mod bytes;
+pub(crate) mod bytes;
 pub(crate) mod cache;
 pub(crate) mod cache_folder;
 pub(crate) mod columns;
 pub(crate) mod compressed;
-pub mod credentials;
+pub(crate) mod credentials;
 pub mod entropy;
 pub(crate) mod fair_queue;
 pub mod files;
 pub mod hash;
-pub mod histogram;
+pub(crate) mod histogram;
 pub(crate) mod holder_name;
 pub(crate) mod json_syntax;
 pub mod lookup;
-pub mod loopback;
+pub(crate) mod loopback;
 pub mod pack;
 pub mod percent;
 pub mod rng;

@@ -71,7 +71,7 @@ pub(crate) fn pack_in_pieces(value: &impl Serialize, visit: impl FnMut(&[u8])) {
 
 /// The bytes that an element adds to [`pack_elements`].
 #[must_use]
-pub fn element_len(element: &impl Serialize) -> usize {
+pub(crate) fn element_len(element: &impl Serialize) -> usize {
     LENGTH_BYTES + pack(element).len()
 }
 
@@ -79,7 +79,7 @@ pub fn element_len(element: &impl Serialize) -> usize {
 ///
 /// # Panics
 /// When an element has 4 GiB or more.
-pub fn pack_elements<'a, T: Serialize + 'a>(elements: impl IntoIterator<Item = &'a T>) -> Vec<u8> {
+pub(crate) fn pack_elements<'a, T: Serialize + 'a>(elements: impl IntoIterator<Item = &'a T>) -> Vec<u8> {
     let mut out = Vec::new();
     for element in elements {
         let bytes = pack(element);
@@ -92,7 +92,7 @@ pub fn pack_elements<'a, T: Serialize + 'a>(elements: impl IntoIterator<Item = &
 
 /// Decodes a list. `None` unless [`pack_elements`] writes exactly these bytes.
 #[must_use]
-pub fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) -> Option<Vec<T>> {
+pub(crate) fn unpack_elements<'a, T: Deserialize<'a> + Serialize>(mut bytes: &'a [u8]) -> Option<Vec<T>> {
     let mut elements = Vec::new();
     while !bytes.is_empty() {
         let (length, rest) = bytes.split_first_chunk::<LENGTH_BYTES>()?;

@@ -17,7 +17,7 @@ const IN_VALUE: &AsciiSet = &IN_PATH.remove(b':').add(b'~');
 /// Clients resolve the path segments `.` and `..` (RFC 3986, section 5.2.4), and many proxies merge repeated
 /// slashes. So if the text has such a segment, its slashes are encoded too. If it is only `.` or `..`, its
 /// dots are encoded.
-pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
+pub(crate) fn percent_encode(text: &str, out: &mut Vec<u8>) {
     let encoded = match text {
         "." | ".." => IN_DOTS,
         _ if has_odd_segment(text) => IN_COMPONENT,
@@ -27,7 +27,7 @@ pub fn percent_encode(text: &str, out: &mut Vec<u8>) {
 }
 
 /// Appends a value that may have any bytes, as one word. Colons stay, because they are common in addresses.
-pub fn percent_encode_value(value: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn percent_encode_value(value: &[u8], out: &mut Vec<u8>) {
     append(value, IN_VALUE, out);
 }
 

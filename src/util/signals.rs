@@ -2,7 +2,7 @@
 
 use rustix::process::{Pid, Signal};
 
-pub use crate::os::signals::ENDING;
+pub(crate) use crate::os::signals::ENDING;
 use crate::os::signals::{ignored_by, ignored_here, real_time_signals};
 
 /// The signal with this number.
@@ -15,12 +15,12 @@ pub(crate) fn signal_of(number: i32) -> Option<Signal> {
 
 /// The signals that were already ignored when this process started, as SIGHUP is under `nohup`.
 #[derive(Clone, Copy, Debug)]
-pub struct IgnoredSignals(u64);
+pub(crate) struct IgnoredSignals(u64);
 
 impl IgnoredSignals {
     /// Reads the signals that this process ignores. Without `/proc`, no signal counts as ignored.
     #[must_use]
-    pub fn read() -> IgnoredSignals {
+    pub(crate) fn read() -> IgnoredSignals {
         IgnoredSignals(ignored_here())
     }
 
@@ -31,7 +31,7 @@ impl IgnoredSignals {
 
     /// Whether `signal` is ignored.
     #[must_use]
-    pub fn contains(self, signal: Signal) -> bool {
+    pub(crate) fn contains(self, signal: Signal) -> bool {
         let bit = signal.as_raw() - 1;
         (self.0 >> bit) & 1 != 0
     }

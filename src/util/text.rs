@@ -103,7 +103,7 @@ pub(crate) fn check_line_ends(text: &str) -> Result<(), TextError> {
 
 /// Escapes the characters that could control a terminal. Tabs and line ends stay.
 #[must_use]
-pub fn for_terminal(text: &str) -> String {
+pub(crate) fn for_terminal(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for character in text.replace("\r\n", "\n").chars() {
         if character.is_control() && !matches!(character, '\t' | '\n') {

@@ -113,7 +113,7 @@ impl Hub {
 
     /// Whether another watcher can be added.
     #[must_use]
-    pub fn has_capacity(&self) -> bool {
+    pub(crate) fn has_capacity(&self) -> bool {
         self.count() < WATCHERS_MAX
     }
 

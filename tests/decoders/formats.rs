@@ -20,7 +20,7 @@ use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
 use keva::peer::greeting::Greeting;
 use keva::peer::seal::Seal;
 use keva::raft::entry::EntryKind;
-use keva::raft::members::{Configuration, Member};
+use keva::raft::members::Configuration;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::types::{EntryId, Index, NodeId, Term};
 use keva::secrets::{Keyring, Secret};

@@ -234,7 +234,11 @@ fn one(rng: &mut Rng, corpus: &[Vec<u8>]) -> bool {
         envelopes.into_iter().map(|envelope| (envelope.term, envelope.message)).collect()
     };
     let (decoded, is_mid_frame) = decode(&[&again]);
-    assert_eq!((contents(decoded), is_mid_frame), (contents(envelopes), Ok(false)), "it survives another trip");
+    assert_eq!(
+        (contents(decoded), is_mid_frame),
+        (contents(envelopes), Ok(false)),
+        "it survives another trip"
+    );
     match end {
         Ok(is_mid_frame) => !is_mid_frame,
         Err(error) => {

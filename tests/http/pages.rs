@@ -2,7 +2,7 @@
 
 use keva::api::action::Action;
 use keva::api::status::cluster::{no_such_node, render_remove, render_transfer};
-use keva::api::status::health::{render_ready, health_lines};
+use keva::api::status::health::{health_lines, render_ready};
 use keva::api::status::view::{Member, NodeView};
 use keva::api::status::{cluster, page};
 use keva::http::response::Response;

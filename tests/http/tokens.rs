@@ -5,7 +5,7 @@ use std::rc::Rc;
 use keva::api::auth::access::Access;
 use keva::api::request::hosts::HostNames;
 use keva::config::{ROOT, Rights};
-use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::limits::levels::LEVEL;
 use keva::secrets::TokenHash;
 use keva::server::client::ClientContext;
 use serde_json::{Value, json};

@@ -1,7 +1,6 @@
 //! When forgotten values leave the files of a node, and what that costs. The node is the only voter, on a simulated disk.
 
 use keva::kv::command::{Command, Write};
-use keva::limits::levels::LEVEL;
 use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS, SNAPSHOT_CHUNK_BYTES};
 use keva::raft::members::Member;
 use keva::raft::message::{Envelope, Message};

@@ -1,7 +1,7 @@
 //! Bootstrap, joining, and changes of the membership.
 
 use keva::limits::JOIN_PAUSE_MS;
-use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::limits::levels::LEVEL;
 use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;

@@ -100,11 +100,15 @@ fn a_leader_that_dies_between_the_two_entries_leaves_no_deleted_value() {
     // The first message with two entries is that of the raise.
     let (sender, lost) = mpsc::channel();
     cluster.lose(move |envelope| match &envelope.message {
-        Message::AppendEntries { entries, .. } if entries.iter().count() > 1 => sender.send(envelope.clone()).is_ok(),
+        Message::AppendEntries { entries, .. } if entries.iter().count() > 1 => {
+            sender.send(envelope.clone()).is_ok()
+        }
         _ => false,
     });
     cluster.start_all();
-    cluster.run_until("the raise", |cluster| cluster.ids().iter().any(|id| cluster.replica(*id).level() == LEVEL_MIN));
+    cluster.run_until("the raise", |cluster| {
+        cluster.ids().iter().any(|id| cluster.replica(*id).level() == LEVEL_MIN)
+    });
 
     let mut envelope = lost.try_recv().expect("the leader has sent the raise");
     let Message::AppendEntries { entries, .. } = &mut envelope.message else { unreachable!("just matched") };

@@ -4,7 +4,6 @@ use std::sync::atomic::Ordering;
 
 use keva::kv::command::Command;
 use keva::kv::version::VersionLimits;
-use keva::limits::levels::LEVEL;
 use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
 use keva::raft::types::{Index, NodeId};
 use keva::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};

@@ -12,8 +12,11 @@ use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::raft::members::{self, Configuration};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{Caller, InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket};
+use keva::replica::io::{
+    InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket,
+};
 use keva::replica::replica::ReplicaConfig;
+use keva::replica::submission::Caller;
 use keva::server::BatchSizes;
 use keva::server::client::ClientContext;
 use keva::server::client::clients::Clients;

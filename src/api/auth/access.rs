@@ -114,7 +114,7 @@ impl Access {
 
     /// Sets how clients verify the nodes' certificates. This goes into the access files that clients get.
     #[must_use]
-    pub fn with_trust(self, trust: Trust) -> Access {
+    pub(crate) fn with_trust(self, trust: Trust) -> Access {
         Access { trust, ..self }
     }
 
@@ -143,7 +143,7 @@ impl Access {
 
     /// Sets the tokens that the cluster stores. Returns whether they have changed. Only changed tokens get a
     /// new grant.
-    pub fn set_stored(&self, stored: &Tokens) -> bool {
+    pub(crate) fn set_stored(&self, stored: &Tokens) -> bool {
         if !self.asks_for_tokens() || self.stored.borrow().is_clone_of(stored) {
             return false;
         }
@@ -194,13 +194,13 @@ impl Access {
 
     /// Whether authentication is on.
     #[must_use]
-    pub fn asks_for_tokens(&self) -> bool {
+    pub(crate) fn asks_for_tokens(&self) -> bool {
         self.local.is_some()
     }
 
     /// Whether tokens from other hosts are accepted only over TLS.
     #[must_use]
-    pub fn tokens_need_tls(&self) -> bool {
+    pub(crate) fn tokens_need_tls(&self) -> bool {
         self.plaintext.is_some()
     }
 
@@ -208,7 +208,7 @@ impl Access {
     ///
     /// # Errors
     /// The response for the client's requests in progress.
-    pub fn check_undiminished(&self, grant: &Grant) -> Result<(), Problem> {
+    pub(crate) fn check_undiminished(&self, grant: &Grant) -> Result<(), Problem> {
         let Some(current) = self.current(grant)? else { return Ok(()) };
         let Some(before) = &grant.rights else { return Ok(()) };
 
@@ -253,7 +253,7 @@ impl Access {
     ///
     /// # Errors
     /// The token is unknown, or was sent in plaintext. Such a request is never treated as anonymous.
-    pub fn admit(
+    pub(crate) fn admit(
         &self,
         head: &RequestHead<'_, '_>,
         is_private: bool,
@@ -306,7 +306,7 @@ impl Access {
 
     /// Whether a denial still holds: its token has the same rights as when it was refused, or is still unknown.
     #[must_use]
-    pub fn upholds(&self, denial: &Denial) -> bool {
+    pub(crate) fn upholds(&self, denial: &Denial) -> bool {
         self.rights_of(denial.token) == denial.rights
     }
 
@@ -317,7 +317,7 @@ impl Access {
 
 /// The hash of the request's token, if it has one in a valid form.
 #[must_use]
-pub fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
+pub(crate) fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
     let credentials = head.single("authorization").ok()??;
     LastToken::default().hash_of(credentials)
 }

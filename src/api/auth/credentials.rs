@@ -14,7 +14,7 @@ const KEPT_BYTES_MAX: usize = 256;
 /// Caches the last credentials of a connection, with the hash of their token. Clients repeat them in each request, and
 /// hashing them again would take a twentieth of a read's time on a processor without SHA-256 instructions.
 #[derive(Default)]
-pub struct LastToken(Option<(Box<[u8]>, TokenHash)>);
+pub(crate) struct LastToken(Option<(Box<[u8]>, TokenHash)>);
 
 impl LastToken {
     /// The hash of the token in these credentials, if they have one in a valid form.

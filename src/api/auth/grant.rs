@@ -55,7 +55,7 @@ pub(crate) enum Source {
 impl Grant {
     /// Whether the request carried a valid token.
     #[must_use]
-    pub fn has_token(&self) -> bool {
+    pub(crate) fn has_token(&self) -> bool {
         self.token_name().is_some()
     }
 
@@ -93,7 +93,7 @@ impl Grant {
 
     /// Whether a change to the stored tokens can end this grant.
     #[must_use]
-    pub fn is_revocable(&self) -> bool {
+    pub(crate) fn is_revocable(&self) -> bool {
         matches!(self.source(), Some(Source::DerivedRoot | Source::Cluster(_)))
     }
 

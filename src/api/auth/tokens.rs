@@ -173,7 +173,11 @@ impl Responder for ChangeResponder {
 ///
 /// # Errors
 /// The name or the hash belongs to one of these.
-pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange) -> Result<(), Problem> {
+pub(crate) fn check_token_change(
+    access: &Access,
+    stored: &Tokens,
+    change: &TokenChange,
+) -> Result<(), Problem> {
     for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
         let has_name = |name: &str| *source == Source::File && name == local_name;
         match change {
@@ -203,7 +207,7 @@ pub fn check_token_change(access: &Access, stored: &Tokens, change: &TokenChange
 
 /// All tokens that this node accepts, except those that prove possession of the secret.
 #[must_use]
-pub fn render_tokens(access: &Access, stored: &Tokens) -> Response {
+pub(crate) fn render_tokens(access: &Access, stored: &Tokens) -> Response {
     let all = Rights::all();
     let mut tokens = Vec::new();
     for (_, StoredToken { name, sha256, read, write }) in stored.iter() {

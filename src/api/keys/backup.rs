@@ -47,7 +47,7 @@ pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
 
 /// Writes a backup in chunks.
 #[derive(Debug)]
-pub struct BackupWriter {
+pub(crate) struct BackupWriter {
     /// The cluster time at the start of the backup.
     time: LogicalTime,
     checksum: u32,
@@ -57,7 +57,7 @@ impl BackupWriter {
     /// Writes the first line: the last applied revision, the number of keys, the cluster, the size of its
     /// history, and the stored tokens.
     #[must_use]
-    pub fn begin(
+    pub(crate) fn begin(
         revision: Index,
         keys: u64,
         cluster: Option<ClusterId>,
@@ -84,7 +84,7 @@ impl BackupWriter {
     }
 
     /// Writes the line of one key and returns its length in bytes.
-    pub fn item(&self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
+    pub(crate) fn item(&self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
         let start = out.len();
         out.extend_from_slice(b"{\"put\":");
         write_string(key, out);
@@ -104,7 +104,7 @@ impl BackupWriter {
 
     /// Adds `piece`, everything written since the last call, to the checksum. If `is_last`, appends the
     /// checksum line.
-    pub fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
+    pub(crate) fn end_piece(&mut self, piece: &mut Vec<u8>, is_last: bool) {
         self.checksum = crc32c::crc32c_append(self.checksum, piece);
         if is_last {
             writeln!(piece, "{{\"crc32c\":\"{:08x}\"}}", self.checksum).expect(WRITE_TO_MEMORY);

@@ -22,7 +22,7 @@ impl Subscription {
     /// Whether this subscription can start without a read barrier, on a node that has applied all entries up to
     /// `applied`.
     #[must_use]
-    pub fn begins_at_once(&self, applied: Index) -> bool {
+    pub(crate) fn begins_at_once(&self, applied: Index) -> bool {
         // A `since` that this node has not applied yet needs a barrier, even for a stale read.
         self.consistency == Consistency::Stale && self.since.is_none_or(|since| since <= applied)
     }
@@ -86,7 +86,7 @@ fn error_for_resuming_event_source(problem: &Problem) -> Response {
 /// reconnects after `retry` milliseconds, whereas after an error status it would never reconnect
 /// (WHATWG HTML, section 9.2.3).
 #[must_use]
-pub fn reconnect_later() -> Response {
+pub(crate) fn reconnect_later() -> Response {
     ended_stream("retry: 1000\n\n")
 }
 

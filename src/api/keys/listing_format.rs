@@ -29,7 +29,7 @@ use crate::util::time::LogicalTime;
 
 /// The format of a listing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ListingForm {
+pub(crate) enum ListingForm {
     /// One percent-encoded key per line.
     Text,
     /// A JSON object, or in a stream one for each key.
@@ -59,7 +59,7 @@ impl StreamedListing {
 /// Adds the `ETag` to the response for a listing. The `ETag` of a listing is the store's revision, so every write
 /// changes it. It is weak, because text and JSON share it and because remaining TTLs decrease without a write.
 #[must_use]
-pub fn tagged(response: Response, revision: Index) -> Response {
+pub(crate) fn tagged(response: Response, revision: Index) -> Response {
     Response { etag: Some(revision), is_negotiated: true, ..response.at(revision) }
 }
 
@@ -102,7 +102,7 @@ pub(super) fn json_page(
 
 /// Writes the stream of a [`StreamedListing`] in pieces.
 #[derive(Debug)]
-pub struct ListingWriter {
+pub(crate) struct ListingWriter {
     form: ListingForm,
     with_values: bool,
     revision: Index,
@@ -115,7 +115,7 @@ pub struct ListingWriter {
 impl ListingWriter {
     /// Creates a writer for the state at `revision` and `time`, and a client with these rights.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         listing: &StreamedListing,
         revision: Index,
         time: LogicalTime,
@@ -132,7 +132,7 @@ impl ListingWriter {
     }
 
     /// Writes the line of one key and returns its length in bytes.
-    pub fn item(&mut self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
+    pub(crate) fn item(&mut self, key: &str, item: &Item, out: &mut Vec<u8>) -> usize {
         let start = out.len();
         match self.form {
             ListingForm::Text => percent_encode(key, out),
@@ -146,7 +146,7 @@ impl ListingWriter {
     }
 
     /// Writes what follows the last key.
-    pub fn end(&self, out: &mut Vec<u8>) {
+    pub(crate) fn end(&self, out: &mut Vec<u8>) {
         if self.form == ListingForm::Json {
             write_count(self.revision, self.count, out);
         }

@@ -1,13 +1,13 @@
 //! The routes that read, write and follow keys.
 
-pub mod backup;
+pub(crate) mod backup;
 pub(crate) mod content_type;
 mod coordination;
-pub mod follow;
+pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod key;
 pub(crate) mod listing;
-pub mod listing_format;
+pub(crate) mod listing_format;
 mod selection;
 pub(crate) mod transaction;
 pub mod transaction_json;

@@ -195,7 +195,7 @@ fn describe_syntax(text: &str, error: &serde_json::Error) -> String {
 ///
 /// # Errors
 /// 400 if it has too many operations, 413 if it is too long.
-pub fn check_transaction(command: &Command) -> Result<(), Problem> {
+pub(crate) fn check_transaction(command: &Command) -> Result<(), Problem> {
     command.check().map_err(|error| match error {
         CommandError::TransactionTooLong => bad(Status::CONTENT_TOO_LARGE, error.to_string()),
         _ => bad(Status::BAD_REQUEST, error.to_string()),

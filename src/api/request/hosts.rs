@@ -34,7 +34,7 @@ impl HostNames {
     /// The variants of a host name: with and without its domain, and with `.local` (multicast DNS). An IP
     /// address has none.
     #[must_use]
-    pub fn forms_of(name: &str) -> Vec<String> {
+    pub(crate) fn forms_of(name: &str) -> Vec<String> {
         if is_address(name.as_bytes()) {
             return vec![name.to_owned()];
         }
@@ -95,7 +95,7 @@ impl HostNames {
     ///
     /// # Errors
     /// 403 for such a write.
-    pub fn refuse_cross_site(&self, head: &RequestHead<'_, '_>) -> Result<(), Problem> {
+    pub(crate) fn refuse_cross_site(&self, head: &RequestHead<'_, '_>) -> Result<(), Problem> {
         let writes = matches!(head.method, "POST" | "PUT" | "DELETE" | "LOCK" | "UNLOCK");
         if !writes || !self.is_cross_site(head) {
             return Ok(());

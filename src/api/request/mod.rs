@@ -3,8 +3,8 @@
 pub(crate) mod condition;
 pub(crate) mod headers;
 pub mod hosts;
-pub mod query;
-pub mod target;
+pub(crate) mod query;
+pub(crate) mod target;
 
 use crate::api::auth::access::Access;
 use crate::api::auth::grant::Grant;
@@ -13,7 +13,7 @@ use crate::http::head::RequestHead;
 
 /// All that a route knows before the body is read.
 #[derive(Clone, Copy, Debug)]
-pub struct HttpRequest<'a> {
+pub(crate) struct HttpRequest<'a> {
     /// The method, the target and the headers.
     pub head: &'a RequestHead<'a, 'a>,
     /// Whether a body follows.

@@ -11,14 +11,14 @@ use crate::replica::io::Consistency;
 
 /// The parameters of one request: names and values.
 #[derive(Debug)]
-pub struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+pub(crate) struct Query<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
 impl<'a> Query<'a> {
     /// Parses the text after the question mark. `known` lists the allowed names.
     ///
     /// # Errors
     /// A parameter is not in `known`, is given twice or is wrongly encoded.
-    pub fn parse(text: &'a str, known: &[&str]) -> Result<Query<'a>, Problem> {
+    pub(crate) fn parse(text: &'a str, known: &[&str]) -> Result<Query<'a>, Problem> {
         let mut query = Query(Vec::new());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -41,7 +41,7 @@ impl<'a> Query<'a> {
 
     /// The value of a parameter. It is empty if only the name was given.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<&str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
     }
 
@@ -55,7 +55,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The flag has another value.
-    pub fn flag(&self, name: &str) -> Result<bool, Problem> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None => Ok(false),
             Some("" | "true" | "1") => Ok(true),
@@ -69,7 +69,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// One of them is given.
-    pub fn refuse_with(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
+    pub(crate) fn refuse_with(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
         match others.iter().find(|other| self.get(other).is_some()) {
             Some(other) => {
                 Err(bad_parameter(format!("{other} cannot be used with {name}; leave one of them out")))
@@ -82,7 +82,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// One of them is given.
-    pub fn refuse_without(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
+    pub(crate) fn refuse_without(&self, name: &str, others: &[&str]) -> Result<(), Problem> {
         match others.iter().find(|other| self.get(other).is_some()) {
             Some(other) => {
                 let detail =
@@ -97,7 +97,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// It is not a duration or out of bounds.
-    pub fn timeout_ms(&self) -> Result<Option<u64>, Problem> {
+    pub(crate) fn timeout_ms(&self) -> Result<Option<u64>, Problem> {
         self.duration_ms("timeout", "5s", REQUEST_TIMEOUT_MS_MAX)
     }
 
@@ -105,7 +105,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// It is not a duration or out of bounds.
-    pub fn wait_ms(&self) -> Result<Option<u64>, Problem> {
+    pub(crate) fn wait_ms(&self) -> Result<Option<u64>, Problem> {
         self.duration_ms("wait", "30s", WAIT_MS_MAX)
     }
 
@@ -127,7 +127,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// It is not a number or out of bounds.
-    pub fn limit(&self) -> Result<usize, Problem> {
+    pub(crate) fn limit(&self) -> Result<usize, Problem> {
         let Some(text) = self.get("limit") else { return Ok(PAGE_KEYS_DEFAULT) };
         if let Ok(limit) = text.parse::<usize>()
             && (1..=PAGE_KEYS_MAX).contains(&limit)
@@ -146,7 +146,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The value is neither `linearizable` nor `stale`.
-    pub fn consistency(&self) -> Result<Consistency, Problem> {
+    pub(crate) fn consistency(&self) -> Result<Consistency, Problem> {
         match self.get("consistency") {
             None | Some("linearizable") => Ok(Consistency::Linearizable),
             Some("stale") => Ok(Consistency::Stale),
@@ -161,7 +161,7 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// It is not a duration or out of bounds.
-    pub fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
+    pub(crate) fn ttl_ms(&self) -> Result<Option<u64>, Problem> {
         let Some(text) = self.get("ttl") else { return Ok(None) };
         match parse_ttl_ms(text) {
             Some(ttl_ms) => Ok(Some(ttl_ms)),
@@ -172,13 +172,13 @@ impl<'a> Query<'a> {
 
 /// A time to live in milliseconds: 1 to [`TTL_MS_MAX`].
 #[must_use]
-pub fn parse_ttl_ms(text: &str) -> Option<u64> {
+pub(crate) fn parse_ttl_ms(text: &str) -> Option<u64> {
     parse_duration_ms(text).filter(|ms| (1..=TTL_MS_MAX).contains(ms))
 }
 
 /// The error message for an invalid time to live. `name` is the parameter or field that had it.
 #[must_use]
-pub fn bad_ttl(name: &str, text: &str) -> String {
+pub(crate) fn bad_ttl(name: &str, text: &str) -> String {
     let max = TTL_MS_MAX / (24 * 3600 * 1000);
     let text = shortened(text);
     format!(
@@ -188,7 +188,7 @@ pub fn bad_ttl(name: &str, text: &str) -> String {
 }
 
 /// A 400 about a parameter's value.
-pub fn bad_parameter(detail: impl Into<Cow<'static, str>>) -> Problem {
+pub(crate) fn bad_parameter(detail: impl Into<Cow<'static, str>>) -> Problem {
     Problem::bad_request("bad-parameter", detail)
 }
 

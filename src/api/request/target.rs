@@ -10,7 +10,7 @@ use crate::limits::KEY_BYTES_MAX;
 
 /// A request target without its authority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Target<'a> {
+pub(crate) struct Target<'a> {
     /// From the first `/` up to the question mark, still encoded.
     pub path: &'a str,
     /// The text after the first question mark, still encoded.
@@ -22,7 +22,7 @@ impl<'a> Target<'a> {
     ///
     /// # Errors
     /// The target has another form, or a fragment.
-    pub fn parse(target: &'a str) -> Result<Target<'a>, Problem> {
+    pub(crate) fn parse(target: &'a str) -> Result<Target<'a>, Problem> {
         if target.contains('#') {
             return Err(bad_target("the request target contains #; in a key, write it as %23"));
         }
@@ -36,7 +36,7 @@ impl<'a> Target<'a> {
 /// The host and port of a request, or nothing if it names none. An absolute target takes precedence over
 /// `Host` (RFC 9112, section 3.2.2).
 #[must_use]
-pub fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
+pub(crate) fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
     match split_absolute(head.target) {
         Ok((authority, _)) => authority.as_bytes(),
         Err(_) => head.values("host").next().unwrap_or_default(),
@@ -77,7 +77,7 @@ pub(crate) fn no_such_path(path: &str) -> Problem {
 
 /// Truncates text from a client for use in a message.
 #[must_use]
-pub fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 80;
     match text.char_indices().nth(CHARS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -94,7 +94,7 @@ fn bad_target(detail: &'static str) -> Problem {
 /// # Errors
 /// A percent sign is not followed by two hexadecimal digits, or the result is not UTF-8; the detail names
 /// `what`.
-pub fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
+pub(crate) fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
     if !text.contains('%') {
         return Ok(Cow::Borrowed(text));
     }
@@ -131,7 +131,7 @@ fn leading_hex_byte(text: &str) -> Option<u8> {
 ///
 /// # Errors
 /// It is empty, too long, not UTF-8 or wrongly encoded.
-pub fn parse_key(encoded: &str) -> Result<String, Problem> {
+pub(crate) fn parse_key(encoded: &str) -> Result<String, Problem> {
     let key = percent_decode(encoded, "the key")?;
     if key.is_empty() {
         let detail = "the key is missing; the URL is /v1/storage/key/ followed by the key";

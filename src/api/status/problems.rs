@@ -184,7 +184,7 @@ fn removal(view: &NodeView<'_>, separated: &[&str]) -> String {
 
 /// The response to a request that needs consensus, after `keva recover` may have replaced this cluster.
 #[must_use]
-pub fn given_up(view: &NodeView<'_>) -> Problem {
+pub(crate) fn given_up(view: &NodeView<'_>) -> Problem {
     let separated = view.separated();
     let names = separated.join(", ");
     let command = removal(view, &separated);

@@ -73,7 +73,7 @@ impl<'a> NodeView<'a> {
 
     /// This node's name.
     #[must_use]
-    pub fn own_identity(&self) -> &str {
+    pub(crate) fn own_identity(&self) -> &str {
         self.identity(self.status.id).unwrap_or("this node")
     }
 

@@ -96,7 +96,7 @@ impl SavedTokens {
 
 /// Tells the user which tokens are valid after `keva recover`. `names` are the tokens that the node stores, or `None`
 /// if they are unreadable.
-pub fn warn_of_recovered_tokens(names: Option<&[String]>) {
+pub(crate) fn warn_of_recovered_tokens(names: Option<&[String]>) {
     let Some(names) = names else {
         warn(
             "the keys and tokens of this node cannot be read; run keva check for details, or use another \

@@ -17,7 +17,7 @@ use crate::os::interfaces::{AssignedAddress, Interface, Network, full_length};
 
 /// The shortest TTL of a lock with floating IP addresses. An address must expire before its lock does. Its shortest
 /// lifetime is a second, and the kernel often takes another second to remove it.
-pub const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
+pub(crate) const ADDRESS_TTL_MIN: Duration = Duration::from_millis(2_500);
 /// How often the state of the interfaces and their addresses are read from the kernel.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the holder tells the local network that a floating IP address is on this host. The announcements never

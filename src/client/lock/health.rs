@@ -109,7 +109,7 @@ impl Health {
 
     /// Resets the count of failed health checks. The next check is due after the interval, but no sooner than in a
     /// second.
-    pub fn postpone(&mut self, now: BootTime) {
+    pub(crate) fn postpone(&mut self, now: BootTime) {
         self.due_at = now + self.interval.max(RETRY_PAUSE_MAX);
         self.failures = 0;
     }

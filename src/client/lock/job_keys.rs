@@ -53,7 +53,7 @@ impl JobPlan {
     }
 
     #[must_use]
-    pub fn lease_key(&self) -> String {
+    pub(crate) fn lease_key(&self) -> String {
         self.prefix() + LEASE_SUFFIX
     }
 

@@ -22,7 +22,7 @@ impl ElectionMargin {
     /// The TTL that the lock needs to survive a leader election, if each disk sync takes `sync_time`. `None` if the
     /// present TTL is enough, or if the disk is not slow.
     #[must_use]
-    pub fn ttl_needed(self, sync_time: Duration) -> Option<Duration> {
+    pub(crate) fn ttl_needed(self, sync_time: Duration) -> Option<Duration> {
         let outage = DETECTION_TIME + ELECTION_SYNCS * sync_time;
         if sync_time < SLOW_SYNC_MIN || outage <= self.outage_max {
             return None;

@@ -34,18 +34,21 @@ mod tenure;
 mod tenure_tests;
 mod waiting;
 
-pub use self::addresses::{ADDRESS_TTL_MIN, AddressEvent, FloatingAddresses, Obstacle};
-pub use self::health::{CheckOutcome, Health};
+pub(crate) use self::addresses::ADDRESS_TTL_MIN;
+pub use self::addresses::{AddressEvent, FloatingAddresses, Obstacle};
+pub(crate) use self::health::CheckOutcome;
+pub use self::health::Health;
 pub use self::held_key::HeldKey;
-pub use self::job_keys::{JOB_LEASE_TTL, JobLease, JobPlan};
+pub(crate) use self::job_keys::JobLease;
+pub use self::job_keys::{JOB_LEASE_TTL, JobPlan};
 pub use self::job_run::{JobEnd, JobRun, JobStart};
 pub use self::lock_key::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
 pub(crate) use self::lock_key::{own_name, unique_value};
-pub use self::margin::ElectionMargin;
+pub(crate) use self::margin::ElectionMargin;
 pub use self::mount_key::{Admission, MountKey};
 pub use self::preference::Preference;
 pub use self::standby::{Candidate, Standby, StandbyEvent, WaitEnd};
-pub use self::stop::{StopSchedule, StopStep};
+pub use self::stop::StopSchedule;
 pub use self::tenure::{
     Hindrance, RANK_POLL_INTERVAL, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOptions,
     TenureOutcome, TenureStep,

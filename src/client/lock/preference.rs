@@ -31,7 +31,7 @@ impl Preference {
     }
 
     #[must_use]
-    pub fn is_this_host(&self) -> bool {
+    pub(crate) fn is_this_host(&self) -> bool {
         self.is_this_host
     }
 

@@ -97,7 +97,7 @@ pub struct TenureFacts {
 impl TenureFacts {
     /// Whether the lock may still be used.
     #[must_use]
-    pub fn is_safe(&self, now: BootTime) -> bool {
+    pub(crate) fn is_safe(&self, now: BootTime) -> bool {
         self.renewer == RenewerStage::Renewing && now < self.deadlines.give_up_at
     }
 

@@ -79,7 +79,7 @@ impl Rollout {
 
     /// Deletes the reports that earlier processes have left under the same host name and path. If a report belongs to a
     /// running host with the same name, that host writes it again.
-    pub fn delete_earlier_reports(
+    pub(crate) fn delete_earlier_reports(
         &self,
         call: &mut Call<'_>,
         member: &Member,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// the cluster, the host has time to roll back and report why, before its report expires.
 pub const REPORT_TTL: Duration = Duration::from_secs(15);
 /// How much of the end of a failed command's output is kept.
-pub const OUTPUT_BYTES_MAX: usize = 2 << 10;
+pub(crate) const OUTPUT_BYTES_MAX: usize = 2 << 10;
 
 /// Identifies one `keva pull` or `keva env` that takes part in a rollout. A restart does not change this identity.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]

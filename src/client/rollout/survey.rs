@@ -85,7 +85,7 @@ impl Survey {
     }
 
     /// Makes the verdict wait for each host that has a record among `values`.
-    pub fn expect_recorded_hosts(&mut self, rollout: &Rollout, values: &Values) {
+    pub(crate) fn expect_recorded_hosts(&mut self, rollout: &Rollout, values: &Values) {
         let folder = rollout.record_folder();
         let reporting: BTreeSet<&Member> = self.hosts.iter().map(|host| &host.member).collect();
         for (key, value) in values {
@@ -117,7 +117,7 @@ impl Survey {
     }
 
     #[must_use]
-    pub fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.hosts.iter().map(|host| &host.member).collect::<BTreeSet<_>>().len()
     }
 
@@ -130,7 +130,7 @@ impl Survey {
 
     /// Whether a host will not get the change without the operator.
     #[must_use]
-    pub fn has_failure(&self) -> bool {
+    pub(crate) fn has_failure(&self) -> bool {
         self.hosts.iter().any(|host| host.has_failed() || host.state == Some(HostState::Stopped))
     }
 
@@ -159,7 +159,7 @@ fn process_of(name: &str) -> &str {
 
 impl HostProgress {
     #[must_use]
-    pub fn is_pending(&self) -> bool {
+    pub(crate) fn is_pending(&self) -> bool {
         self.state.as_ref().is_some_and(HostState::is_pending)
     }
 

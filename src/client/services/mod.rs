@@ -22,7 +22,8 @@ mod reporter;
 mod roster;
 
 pub use self::own_status::OwnStatus;
-pub use self::placement::{Goal, Placement, Progress, Withdrawal};
+pub(crate) use self::placement::Withdrawal;
+pub use self::placement::{Goal, Placement, Progress};
 pub use self::ranking::{Ranking, Yielding};
 pub(crate) use self::reporter::reported_name;
 pub use self::reporter::{REPORT_INTERVAL, Reporter, Round};

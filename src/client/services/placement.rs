@@ -170,7 +170,7 @@ impl Placement {
 
     /// Where the service ran at the last reading, for the operator.
     #[must_use]
-    pub fn whereabouts(&self) -> String {
+    pub(crate) fn whereabouts(&self) -> String {
         match (&self.origin, &self.active) {
             (_, None) if self.is_unknown => String::from("the active host is unknown"),
             (_, None) => String::from("active on no host"),

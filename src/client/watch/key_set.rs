@@ -18,7 +18,7 @@ use crate::client::watch::stream::{Event, WatchChange, Watched};
 
 /// The maximum number of bytes of keys and values in a set. A larger set means that the prefix or the directory is
 /// wrong.
-pub const SET_BYTES_MAX: usize = 1 << 30;
+pub(crate) const SET_BYTES_MAX: usize = 1 << 30;
 /// How many times the full listing at the start of a watch may begin without completing, before the client gives up.
 const LISTINGS_MAX: u32 = 10;
 
@@ -87,7 +87,7 @@ impl KeySet {
 }
 
 impl Call<'_> {
-    pub fn read_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
+    pub(crate) fn read_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
         self.first_set(prefix, false)
     }
 

@@ -4,6 +4,7 @@ mod key_set;
 mod progress;
 mod stream;
 
-pub use self::key_set::{KeySet, SET_BYTES_MAX, Update, Values};
-pub use self::progress::EventKind;
-pub use self::stream::{Event, WatchChange, Watched};
+pub(crate) use self::key_set::SET_BYTES_MAX;
+pub use self::key_set::{KeySet, Update, Values};
+pub(crate) use self::progress::EventKind;
+pub use self::stream::{WatchChange, Watched};

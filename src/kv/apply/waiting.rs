@@ -35,7 +35,7 @@ impl Store {
 
     /// One page of the lock and slot queues whose names are in a range. No queue is split between pages.
     #[must_use]
-    pub fn lines_page(&self, range: &KeyRange, limit: usize) -> LinesPage {
+    pub(crate) fn lines_page(&self, range: &KeyRange, limit: usize) -> LinesPage {
         self.lines.page(range, limit, PAGE_BYTES_MAX)
     }
 

@@ -85,14 +85,14 @@ impl Renewal {
     /// Whether the client sent this renewal as a write of a value. Long polls that wait for any write of the
     /// key are told of it.
     #[must_use]
-    pub fn is_rewrite(&self) -> bool {
+    pub(crate) fn is_rewrite(&self) -> bool {
         matches!(self.target, RenewalTarget::Value { .. })
     }
 }
 
 /// The part of a key up to its last slash, including that slash.
 #[must_use]
-pub fn slot_prefix(key: &str) -> Option<&str> {
+pub(crate) fn slot_prefix(key: &str) -> Option<&str> {
     let slash = key.rfind('/')?;
     Some(&key[..=slash])
 }

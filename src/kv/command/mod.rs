@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv::attribution::Attribution;
 pub use crate::kv::command::condition::{Condition, Matcher, Requirement};
-pub use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
+pub(crate) use crate::kv::command::coordination::slot_prefix;
+pub use crate::kv::command::coordination::{Acquisition, Renewal, RenewalTarget};
 pub use crate::kv::command::rules::{CommandError, check_key};
 pub(super) use crate::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
 use crate::kv::command::rules::{

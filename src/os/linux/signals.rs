@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal};
 
 /// The terminating signals that a healthy process can receive. Fault signals such as SIGSEGV are excluded,
 /// and so is SIGPIPE, which Rust ignores from the start.
-pub const ENDING: [Signal; 14] = [
+pub(crate) const ENDING: [Signal; 14] = [
     Signal::TERM,
     Signal::INT,
     Signal::HUP,

@@ -23,7 +23,7 @@ const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
 impl<S: NodeStorage> Replica<S> {
     /// Whether this client's write has joined a queue, and waits there.
     #[must_use]
-    pub fn is_in_line(&self, ticket: Ticket) -> bool {
+    pub(crate) fn is_in_line(&self, ticket: Ticket) -> bool {
         self.waits.has_ticket(ticket)
     }
 

@@ -31,7 +31,7 @@ enum ClosingRank {
 impl Clients {
     /// Whether another connection can be accepted, if only as one of the few that are allowed beyond the connection
     /// limit. May close connections to make that possible.
-    pub fn can_accept(&mut self, now: Millis) -> bool {
+    pub(crate) fn can_accept(&mut self, now: Millis) -> bool {
         let capacity = self.connections_max + CLIENTS_REFUSED_MAX;
         if self.table.count() >= capacity {
             // If the surplus connections that are done stayed open, thousands of clients that never disconnect would

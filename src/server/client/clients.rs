@@ -183,7 +183,7 @@ impl Clients {
     }
 
     /// The next request to start, with its ticket. Connections are served round-robin.
-    pub fn take_call(&mut self) -> Option<(Ticket, Action)> {
+    pub(crate) fn take_call(&mut self) -> Option<(Ticket, Action)> {
         let may_pipeline = self.waiting.len() < self.table.count() + PIPELINED_IN_PROGRESS_MAX;
         while self.descriptions_left > 0
             && let Some(key) = self.with_calls.pop_front()
@@ -236,7 +236,7 @@ impl Clients {
     ///
     /// # Panics
     /// If the ticket is unknown. Call this right after taking the request or its reply.
-    pub fn expect_reply(&mut self, ticket: Ticket, delivery: Delivery) {
+    pub(crate) fn expect_reply(&mut self, ticket: Ticket, delivery: Delivery) {
         let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
         waiting.delivery = Some(delivery);
         let key = waiting.client;
@@ -245,7 +245,7 @@ impl Clients {
 
     /// Takes the [`Delivery`] that was recorded for a request. `None` if the client has disconnected or is
     /// receiving a stream.
-    pub fn take_delivery(&mut self, ticket: Ticket) -> Option<Delivery> {
+    pub(crate) fn take_delivery(&mut self, ticket: Ticket) -> Option<Delivery> {
         self.waiting.get_mut(&ticket)?.delivery.take()
     }
 

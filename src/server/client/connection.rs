@@ -106,7 +106,7 @@ impl ClientConnection {
     }
 
     /// Sets whether the client's traffic crosses the network unencrypted.
-    pub fn set_plaintext(&mut self, is_plaintext: bool) {
+    pub(crate) fn set_plaintext(&mut self, is_plaintext: bool) {
         self.inbox.is_plaintext = is_plaintext;
     }
 
@@ -116,7 +116,7 @@ impl ClientConnection {
     }
 
     /// Sets whether the client uses TLS.
-    pub fn set_tls(&mut self, is_tls: bool) {
+    pub(crate) fn set_tls(&mut self, is_tls: bool) {
         self.inbox.is_tls = is_tls;
     }
 
@@ -264,7 +264,7 @@ impl ClientConnection {
 
     /// The time of the last activity, if the connection is idle between requests.
     #[must_use]
-    pub fn idle_since(&self) -> Option<Millis> {
+    pub(crate) fn idle_since(&self) -> Option<Millis> {
         let is_busy = self.inbox.has_body() || self.inbox.has_partial_head() || !self.outbox.is_empty();
         if is_busy || self.wants_shutdown_write() {
             return None;
@@ -275,7 +275,7 @@ impl ClientConnection {
     /// Whether a connection over the limit can be closed: its response was sent, or no request arrived in
     /// time.
     #[must_use]
-    pub fn is_closable_surplus(&self, now: Millis) -> bool {
+    pub(crate) fn is_closable_surplus(&self, now: Millis) -> bool {
         let is_late = now - self.began >= SURPLUS_TIMEOUT_MS && !self.outbox.had_request();
         self.is_surplus && (self.wants_shutdown_write() || is_late)
     }

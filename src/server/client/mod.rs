@@ -14,4 +14,4 @@ pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};
 pub use context::ClientContext;
-pub use outbox::CallId;
+pub(crate) use outbox::CallId;

@@ -56,7 +56,7 @@ impl Clock {
 /// process or the host was suspended, or a turn was very slow. In the meantime clients may have given up, and
 /// others may have written newer values.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Standstill {
+pub(crate) struct Standstill {
     /// When the node last read its sockets.
     last_read_at: Millis,
     /// The length of the last standstill.
@@ -72,7 +72,7 @@ pub struct Standstill {
 impl Standstill {
     /// Notes that the node reads its sockets, and must be called each time. Returns [`Standstill::standstill_ms`] for
     /// the requests that it reads now.
-    pub fn update(&mut self, now: Millis) -> u64 {
+    pub(crate) fn update(&mut self, now: Millis) -> u64 {
         let before = std::mem::replace(&mut self.last_read_at, now);
         if now - before > STANDSTILL_MS {
             // Requests from before the previous standstill may still be queued. Earlier standstills are
@@ -92,7 +92,7 @@ impl Standstill {
     /// How long a request that was read at `read_at` may have waited unread while the node was suspended or stalled, in
     /// milliseconds.
     #[must_use]
-    pub fn standstill_ms(&self, read_at: Millis) -> u64 {
+    pub(crate) fn standstill_ms(&self, read_at: Millis) -> u64 {
         if read_at <= self.last_backlog_read_at { self.standstill_ms } else { 0 }
     }
 }

@@ -5,5 +5,5 @@ pub mod listeners;
 pub(crate) mod memory;
 pub mod signals;
 #[cfg(feature = "tls")]
-pub mod tls_acceptor;
+pub(crate) mod tls_acceptor;
 pub(super) mod yielding;

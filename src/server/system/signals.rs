@@ -61,7 +61,7 @@ impl Signals {
 
     /// Whether a signal has requested a stop since the last call. Signals that arrive together count as one.
     /// `is_stopping`: an earlier signal has already requested it.
-    pub fn take_stop(&mut self, is_stopping: bool) -> bool {
+    pub(crate) fn take_stop(&mut self, is_stopping: bool) -> bool {
         let mut wants_stop = false;
         for number in self.source.pending() {
             let name = signal_name(number).unwrap_or("a signal");

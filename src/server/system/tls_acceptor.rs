@@ -28,7 +28,7 @@ type ChangeTimes = (SystemTime, i64, i64);
 /// Offers TLS to new clients. If the operator replaces the certificate files, they are reloaded within a
 /// minute.
 #[derive(Debug)]
-pub struct TlsAcceptor {
+pub(crate) struct TlsAcceptor {
     server: Arc<ServerConfig>,
     files: Option<CertificateFiles>,
     /// The validity period of the certificate in the files.
@@ -51,7 +51,7 @@ impl TlsAcceptor {
     ///
     /// # Errors
     /// If the operator's certificate cannot be used.
-    pub fn new(config: &Config) -> Result<Option<TlsAcceptor>, String> {
+    pub(crate) fn new(config: &Config) -> Result<Option<TlsAcceptor>, String> {
         let files = config.access.certificate_files.clone();
         let changed = match &files {
             Some(files) => change_times(files),
@@ -88,7 +88,7 @@ impl TlsAcceptor {
 
     /// Lets a new client choose between HTTP and HTTPS. `address` is the local address that the client
     /// connected to.
-    pub fn accept(
+    pub(crate) fn accept(
         &mut self,
         now: Millis,
         socket: Box<dyn Socket>,

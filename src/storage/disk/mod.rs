@@ -6,6 +6,6 @@ pub(crate) mod dry_run;
 pub(crate) mod inspection;
 pub(crate) mod loss;
 mod queue;
-pub mod region;
+pub(crate) mod region;
 pub(crate) mod stamp;
 pub(crate) mod write_behind;

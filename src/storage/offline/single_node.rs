@@ -31,7 +31,7 @@ pub fn open_single_node(path: &Path) -> Option<LogStorage<DryRun<DataDir>>> {
 
 /// Whether the directory belongs to a stopped node that has never voted, followed a leader, or stored data.
 #[must_use]
-pub fn is_unused(path: &Path) -> bool {
+pub(crate) fn is_unused(path: &Path) -> bool {
     let Some(files) = dry_run(path) else { return false };
     let Ok((storage, _)) = LogStorage::open_without_repair(files, Rng::new(0)) else { return false };
 
@@ -50,7 +50,7 @@ fn dry_run(path: &Path) -> Option<DryRun<DataDir>> {
 ///
 /// # Errors
 /// When the disk fails, or a node runs there.
-pub fn rename(path: &Path, identity: &str) -> Result<(), StorageError> {
+pub(crate) fn rename(path: &Path, identity: &str) -> Result<(), StorageError> {
     let directory = DataDir::open(path)?;
     create_identity(&WriteBehind::new(directory), identity)
 }

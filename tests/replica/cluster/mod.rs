@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use keva::kv::command::Command;
 use keva::kv::payload::Payload;
 use keva::limits::HISTORY_BYTES_DEFAULT;
-use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::limits::levels::LEVEL;
 use keva::raft::members::Configuration;
 use keva::raft::message::{Envelope, Message};
 use keva::raft::raft::Config;

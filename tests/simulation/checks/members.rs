@@ -87,11 +87,7 @@ impl Members {
                 self.gone.insert(gone.id, (gone.clone(), self.configurations.len()));
             }
         }
-        self.configurations.push(CommittedConfiguration {
-            tick,
-            index: entry.index(),
-            members,
-        });
+        self.configurations.push(CommittedConfiguration { tick, index: entry.index(), members });
     }
 
     pub(crate) fn committed(&self) -> &[Member] {
