@@ -43,7 +43,6 @@ use crate::config::{NodeArguments, WORKING_DIRECTORY_DEFAULT};
 
 /// The subcommands.
 #[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "flattened types have their own documentation")]
 pub enum Command {
     /// Check all files of a stopped node for damage, without changing them
     Check {
@@ -203,7 +202,6 @@ Examples (they take effect in new shells):
 
 /// The shells for which there is a completion script.
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(missing_docs, reason = "the names are clear")]
 pub enum Shell {
     Bash,
     Zsh,

@@ -9,7 +9,6 @@ pub struct Status {
     pub reason: &'static str,
 }
 
-#[allow(missing_docs, reason = "the names are the reason phrases")]
 impl Status {
     pub const OK: Status = Status::new(200, "OK");
     pub const NO_CONTENT: Status = Status::new(204, "No Content");

@@ -9,7 +9,7 @@
 //!    candidate, and no split vote.
 //! 4. With pre-votes from a majority, that voter starts an ordinary election.
 //!
-//! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those of older releases,
+//! If this fails, the election timers fire as usual. Nodes that do not suspect, such as those with a `wait_time`,
 //! refuse the pre-votes until their election timeout has passed.
 
 use crate::raft::failure_detector::FailureDetector;

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// A host with this many failures within five minutes is in a crash loop, and reports rarely. Nodes of 0.5.0 use
-/// the same two numbers to detect a crash loop, so they must not change.
+/// A host with this many failures within five minutes is in a crash loop, and reports rarely. Nodes of each
+/// release use the same two numbers to detect a crash loop, so they must not change.
 pub const CRASH_LOOP_FAILURES: usize = 3;
 const CRASH_LOOP_S: u64 = 5 * 60;
 /// A host flaps if two of its failures are at most this far apart.

@@ -8,8 +8,8 @@
 //! | any plain name | a [`Ping`]: a script has ended |
 //!
 //! A verdict's state says whether the work is being done, and whether an operator must act. `survives` says whether
-//! another host is ready to take over. Nodes of 0.5.0 call a new key or state `unknown`, so the formats can only get
-//! new fields.
+//! another host is ready to take over. Nodes of the last release call a new key or state `unknown`, so the formats can
+//! only get new fields.
 //!
 //! A service is `ok` only if the reports prove it. A verdict shows a problem at once, without a grace period, because
 //! scripts use it to decide whether a host may reboot. It uses the wall clock, so no replicated state may depend on it.

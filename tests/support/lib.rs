@@ -1,10 +1,5 @@
 //! What several test programs share: clusters of real processes, simulated disks, clients and checkers.
-#![allow(
-    missing_docs,
-    clippy::len_without_is_empty,
-    clippy::new_without_default,
-    reason = "only tests use this library"
-)]
+#![allow(clippy::len_without_is_empty, clippy::new_without_default, reason = "only tests use this library")]
 
 pub mod browser;
 pub mod built;

@@ -67,8 +67,7 @@ pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
     head.values("keva-heartbeat").any(|value| value == b"?1")
 }
 
-/// Echoes the header `Keva-Heartbeat` in the response. The client needs that confirmation, because earlier releases
-/// ignore the header.
+/// Echoes the header `Keva-Heartbeat` in the response. A client relies on heartbeats only after that.
 pub(crate) fn confirm_heartbeat(response: &mut Response) {
     response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));
 }

@@ -7,7 +7,6 @@ use clap::Args;
 use crate::cli::failure::Failure;
 
 // The option `--force`. This is no doc comment, because clap could use it as the description of a command.
-#[allow(missing_docs, reason = "see above")]
 #[derive(Args, Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Force {
     /// Go on even if keva suspects a mistake
