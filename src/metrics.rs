@@ -10,7 +10,8 @@
 //!    - To count something about requests, add a `Cell<u64>` to [`Responses`] and increment it where the
 //!      event happens.
 //!    - For the state of the replica or the disk, add a field to
-//!      [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or [`StorageUse`]. All three types are part of
+//!      [`ReplicaStatus`](crate::replica::io::ReplicaStatus) or [`StorageUse`](crate::replica::io::StorageUse).
+//!      All three types are part of
 //!      the view already. The tests build a `ReplicaStatus` too, as `cargo check --all-targets` shows.
 //!    - To count something in the state machine, add a field to `kv::store::Store`, keep it in
 //!      `Store::replace`, and report it in `ReplicaStatus`. It also counts the entries that are applied again

@@ -55,6 +55,15 @@
 //!    build the response in `api/keys/write.rs`.
 //! 4. Add samples of the new level as `tests/decoders/formats.rs` describes. `cargo check --all-targets`
 //!    shows the models in the tests that must learn the command.
+//!
+//! [`Action`]: action::Action
+//! [`Action::once`]: action::Action::once
+//! [`Action::stream`]: action::Action::stream
+//! [`Action::wait`]: action::Action::wait
+//! [`Action::Describe`]: action::Action::Describe
+//! [`Action::Answer`]: action::Action::Answer
+//! [`Responder`]: responder::Responder
+//! [`Routed::needs_body`]: action::Routed::needs_body
 
 pub mod action;
 pub mod auth;

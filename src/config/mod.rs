@@ -29,6 +29,7 @@ pub(crate) use self::clients::put_names_first;
 pub(crate) use self::clients::{Trust, member_address, nodes_for_clients};
 pub use self::node::{NodeConfig, host_and_port, parse_host_and_port};
 pub(crate) use self::path::ShellSyntax;
+#[cfg(feature = "tls")]
 pub(crate) use self::settings::CertificateFiles;
 pub use self::settings::{LimitSettings, StorageSettings};
 use self::suggestions::{nearest, quoted};

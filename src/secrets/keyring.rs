@@ -102,6 +102,7 @@ impl Keyring {
 
     /// The secret behind the nodes' TLS key. It is the oldest one, so it stays in use until all nodes and
     /// clients have the new one.
+    #[cfg(feature = "tls")]
     #[must_use]
     pub(crate) fn for_clients(&self) -> Option<&Secret> {
         self.0.last()

@@ -1,6 +1,8 @@
 //! The validity period of a certificate, and what a client finds when it verifies one.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
+#[cfg(feature = "tls")]
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// A certificate is due for renewal only within this many seconds of its end: seven days.
 const RENEWAL_SECONDS: u64 = 7 * 86_400;
@@ -18,6 +20,7 @@ pub struct Validity {
 
 impl Validity {
     /// [`Validity::problem`] at the current time of this host.
+    #[cfg(feature = "tls")]
     #[must_use]
     pub(crate) fn problem_now(self) -> Option<&'static str> {
         let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

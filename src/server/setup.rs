@@ -86,7 +86,7 @@ impl Default for BatchSizes {
 
 /// Why a node ended without a clean shutdown.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RunError {
+pub enum RunError {
     /// The storage failed. Nothing was sent after the failure.
     #[error("{}", explain(.0))]
     Storage(#[from] StorageError),

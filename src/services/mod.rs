@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `HOST` | a [`Record`]: the host is expected, and this is its past |
 //! | `HOST:PID:RANDOM` | a [`Report`]: a process lives, and this is its state |
-//! | any plain name | a [`Ping`]: a script has ended |
+//! | any plain name | a [`Ping`](facts::Ping): a script has ended |
 //!
 //! A verdict's state says whether the work is being done, and whether an operator must act. `survives` says whether
 //! another host is ready to take over. Nodes of the last release call a new key or state `unknown`, so the formats can

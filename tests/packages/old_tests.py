@@ -1,7 +1,7 @@
-"""Runs the examples of a release's manual with today's packages for Python and Node.js, for the stage "old-tests".
+"""Runs the examples of a release's manual with today's packages for Python and Node.js.
 
-The arguments are the release's source with today's src/packages in it, and the directory of the JavaScript tools.
-KEVA_BIN is the program for the nodes.
+The arguments are the release's source with today's src/packages in it, and the directory of the JavaScript
+tools. KEVA_BIN is the program for the nodes.
 """
 
 import importlib

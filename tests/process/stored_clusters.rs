@@ -67,10 +67,14 @@ pub(crate) fn assert_deleted_values_kept(cluster: &Cluster, are_kept: bool) {
     assert_eq!(put(&mut client, "code", "deleted today").status, 200);
     assert_eq!(client.ask("DELETE", "/v1/storage/key/code", &[], b"").status, 200);
 
-    let history =
-        client.ask("GET", "/v1/storage/keys?history&values", &[("Accept", "application/json")], b"");
-    assert_eq!(history.status, 200, "{history:?}");
-    for value in ["deleted before the snapshot", "deleted after the snapshot", "deleted today"] {
+    for (key, value) in [
+        ("password", "deleted before the snapshot"),
+        ("pin", "deleted after the snapshot"),
+        ("code", "deleted today"),
+    ] {
+        let target = format!("/v1/storage/keys?history&values&prefix={key}");
+        let history = client.ask("GET", &target, &[("Accept", "application/json")], b"");
+        assert_eq!(history.status, 200, "{history:?}");
         assert_eq!(history.text().contains(value), are_kept, "{value}: {}", history.text());
     }
 }

@@ -285,7 +285,7 @@ fn a_new_process_is_listed_at_once() {
     cluster.start(first);
     cluster.crash(leader);
     let leader = next_leader(&mut cluster);
-    assert_eq!(listed(&cluster, leader), (Some(process_id), 1));
+    assert_eq!(listed(&cluster, leader), (Some(process_id), LEVEL));
 }
 
 /// A peer's latest process has only called this node, and an earlier one answers when this node dials. The peer is asked

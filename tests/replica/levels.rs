@@ -116,11 +116,11 @@ fn a_leader_that_dies_between_the_two_entries_leaves_no_deleted_value() {
     *entries = Entries::decode(first).expect("it is whole");
     let first_id = entries.last();
     let leader = envelope.from;
+    cluster.end(leader);
+    cluster.heal();
     for to in cluster.others(leader) {
         cluster.inject(Envelope { to, ..envelope.clone() });
     }
-    cluster.crash(leader);
-    cluster.heal();
 
     let next = cluster.await_leader();
     assert_eq!(states(&mut cluster), [RAISED; 2]);

@@ -21,6 +21,10 @@ use crate::util::text::decode;
 /// The options with which `keva ca`, `keva token` and `keva access` find the cluster's secret.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[group(required = true, multiple = true)]
+#[cfg_attr(
+    not(feature = "tls"),
+    expect(unreachable_pub, reason = "only `keva ca` makes it part of `Command`")
+)]
 pub struct ClusterFiles {
     /// The cluster's configuration file, which names the secret file
     #[arg(long, value_name = "FILE", env = "KEVA_CONFIG_FILE", hide_env_values = true)]
@@ -36,7 +40,7 @@ impl ClusterFiles {
     ///
     /// # Errors
     /// A file is unreadable or invalid.
-    pub fn read(&self) -> Result<Config, Failure> {
+    pub(crate) fn read(&self) -> Result<Config, Failure> {
         Config::from_files(self.config_file.as_deref(), self.secret_file.as_deref()).map_err(Failure::usage)
     }
 
