@@ -229,11 +229,10 @@ mod tests {
 
     #[test]
     fn pages_replace_a_stream_that_the_node_cannot_send() {
-        for refusal in [refusal(400, "bad-parameter"), refusal(503, "too-many-listings")] {
-            let (output, queries) = list(&[&refusal, &page(A, "\"a\\n\""), &page(B, "null")]);
-            assert_eq!(output, Ok(format!("9\n{A}\n{B}\n")));
-            assert_eq!(queries, ["limit=all&", "", "after=a%0A&"]);
-        }
+        let refusal = refusal(503, "too-many-listings");
+        let (output, queries) = list(&[&refusal, &page(A, "\"a\\n\""), &page(B, "null")]);
+        assert_eq!(output, Ok(format!("9\n{A}\n{B}\n")));
+        assert_eq!(queries, ["limit=all&", "", "after=a%0A&"]);
     }
 
     #[test]

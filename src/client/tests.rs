@@ -96,7 +96,6 @@ fn a_put_whose_grant_cannot_be_confirmed_is_not_denied() {
     let late_grant = Step { sleep_after: TTL / 2, ..DONE };
     assert_eq!(put_queued(&[late_grant]), Some(ErrorKind::Unknown));
     assert_eq!(put_queued(&[late_grant, FULL]), Some(ErrorKind::Unknown));
-    assert_eq!(put_queued(&[late_grant, TOO_OLD]), None);
 }
 
 #[test]

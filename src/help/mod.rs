@@ -139,7 +139,7 @@ pages! {
         "import-details": "file formats, and what an import leaves out",
         "backup-details": "the backup file, which backups stay, what is restored",
         "monitoring-details": "the status, problem codes, states of services, metrics",
-        "upgrade-details": "additional steps if you run 0.6.0 or earlier",
+        "upgrade-details": "additional steps if you run 0.7.0 or earlier",
         "figures": "measured speed, pauses and memory use",
     }
 }
@@ -255,15 +255,6 @@ mod tests {
             for line in markdown.lines().filter(|line| line.starts_with("$ ") && !line.contains('\t')) {
                 assert!(text.contains(&format!("  {line}\n")), "{name}: {line}");
             }
-        }
-    }
-
-    #[test]
-    fn the_topics_of_earlier_releases_answer() {
-        let names = "install api recipes clients commands programs services members disks security tools \
-                     patroni figures";
-        for name in names.split(' ') {
-            assert!(text(name).is_some() && html(name).is_some(), "{name}");
         }
     }
 

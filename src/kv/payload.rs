@@ -20,7 +20,7 @@ use std::ops::Range;
 use thiserror::Error;
 
 use crate::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution, SharedWriters, TIME_S_MAX};
-use crate::kv::command::expiry::decode_expiry;
+use crate::kv::command::expiry::decode_outcomes;
 use crate::kv::command::{Command, CommandError, Write, ensure};
 use crate::kv::session::WriteId;
 use crate::limits::levels::HISTORY_LEVEL;
@@ -36,9 +36,7 @@ pub(crate) const HEADER_BYTES: usize = 34;
 pub(crate) const PAYLOAD_HEAD_BYTES: usize =
     HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
-/// The bit that marks a payload's time field as the client's deadline. Not every forwarded time is a deadline: a former
-/// leader that runs Keva 0.1.0 forwards its writes with their old proposal time. That release tolerates the bit,
-/// because it accepts times up to [`COUNTER_MAX`].
+/// The bit that marks a payload's time field as the client's deadline. Nodes of 0.8.0 set it and look for it.
 const IS_DEADLINE: u64 = 1 << 62;
 
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
@@ -173,7 +171,10 @@ fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {
     let command =
         unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
     match command {
-        Some(Command::Expire { keys }) => Ok(decode_expiry(keys)),
+        Some(Command::Expire { keys }) => match decode_outcomes(&keys) {
+            Some(outcomes) => Ok(Command::ExpireOutcomes { outcomes }),
+            None => Ok(Command::Expire { keys }),
+        },
         Some(command) => Ok(command),
         None => Err(PayloadError::TrailingBytes),
     }

@@ -65,13 +65,10 @@ pub struct Member {
     /// contacted, and that `id` is a placeholder.
     #[serde(rename = "life")]
     pub process_id: ProcessId,
-    /// The [`LEVEL`] of the node's program. A leader of level 1 drops this field from the configurations that
-    /// it writes.
+    /// The [`LEVEL`] of the node's program. The stored configurations of 0.1.0 lack this field.
     #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
-    /// The format level to which the cluster may rise without an operator: always [`LEVEL_FIRST`]. A higher value
-    /// would be unsafe: a leader that supports only level 1 raises the cluster to the lowest value among the members,
-    /// even if it cannot read that level itself.
+    /// Always [`LEVEL_FIRST`]. Nodes of 0.8.0 require this field, and would raise the level to it.
     #[serde(rename = "level_max")]
     pub level_automatic: u16,
     /// Whether `keva recover` made a new cluster from this node's data. The other members accept no writes while it

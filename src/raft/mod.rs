@@ -86,6 +86,7 @@
 
 pub(crate) mod append;
 pub mod backoff;
+mod checkpoint;
 mod durability;
 mod early_election;
 mod election;

@@ -192,7 +192,7 @@ mod tests {
             may_vote: !text.ends_with('!'),
             leads: true,
             process_id: STARTED_ONCE,
-            level_max: 1,
+            level_max: crate::limits::levels::LEVEL,
             level_automatic: 1,
             is_separate: false,
         }

@@ -126,6 +126,10 @@ impl<S: NodeStorage> Replica<S> {
                 return Ok(());
             }
         }
+        // One of those writes may have been an upgrade.
+        if self.level() >= LEVEL_MIN {
+            return Ok(());
+        }
         let id = self.writes.take_id();
         self.leader(now).raise_to_lowest_level(id)
     }

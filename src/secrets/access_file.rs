@@ -291,6 +291,22 @@ mod tests {
     }
 
     #[test]
+    fn the_token_of_a_file_in_utf_16_is_replaced() {
+        let scratch = tempfile::tempdir().expect("there is space");
+        let path = scratch.path().join("web.access");
+        let scheme = DefaultScheme::new(false);
+        let new_file =
+            || AccessFile { token: Token::random(), pins: Vec::new(), notes: AccessNotes::default() };
+        let marked = format!("\u{feff}{}", new_file().to_text(&path, scheme));
+        let bytes: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(&path, bytes).expect("there is space");
+
+        let file = new_file();
+        fs::write(&path, file.content_for(&path, scheme)).expect("there is space");
+        assert_eq!(AccessFile::read(&path), Ok(file));
+    }
+
+    #[test]
     fn only_the_token_and_the_pins_of_an_edited_file_change() {
         let old_pin = Pin::of(b"old");
         let new_pin = Pin::of(b"new");

@@ -1,4 +1,4 @@
-//! Aligned columns and colours.
+//! Aligned columns and colours. `tabwriter` does not fit: it would take a tab or a line feed in a key for a border.
 
 use clap::builder::styling::Style;
 

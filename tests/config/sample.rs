@@ -27,7 +27,11 @@ fn sample_file_shows_the_defaults_and_every_setting() {
     let sample = sample();
     let config = good(&sample);
     let (text, names) = uncommented(&sample);
-    assert_eq!(good(&text), config, "a commented default differs from the code's");
+    // As the sample says, any `wait_time` turns early elections off.
+    let sample = sample.replace("#wait_time = 3", "wait_time = 3");
+    let wait_times = |config: &Config| config.nodes.iter().map(|node| node.wait_time_ms).collect::<Vec<_>>();
+    assert_eq!(wait_times(&good(&sample)), wait_times(&config));
+    assert_eq!(good(&text), good(&sample), "a commented default differs from the code's");
     // On a loopback address, an example can be equal to the default by chance.
     let on_network = |text: &str| {
         let text = text.replace("address = 'localhost'", "address = '192.0.2.11'");

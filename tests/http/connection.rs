@@ -484,7 +484,7 @@ fn shutdown() {
 fn too_many_connections() {
     let probe = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n");
     for (request, status) in [
-        (get("k"), 404),
+        (get("k"), 204),
         (put("k", "v"), 200),
         (probe("/v1/storage/key/k?watch"), 503),
         (probe("/v1/storage/keys?limit=all"), 503),

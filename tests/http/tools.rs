@@ -186,7 +186,7 @@ fn patroni_elects_a_leader() {
     let rows = [
         ("GET s/pg/?recursive=true&quorum=false", "", 404, r#""errorCode":100"#),
         ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 404, r#""errorCode":100"#),
-        ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":3"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":2"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevExist=false", 412, r#""errorCode":105"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevValue=b", 412, r#""errorCode":101"#),
         ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":6"#),

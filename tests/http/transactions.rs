@@ -94,7 +94,7 @@ fn what_is_wrong_is_named() {
         (&long_key, "then[1]: the key has 1025 bytes; at most 1024 are allowed"),
         (&long_type, "then[0]: \"content_type\" must be 1 to 256"),
         (r#"{"then":[],"else":[{}]}"#, "else[0]: an operation has exactly one of"),
-        ("{\"then\":[{\"get\":\"a\0b\"}]}", "then[0]: control character"),
+        ("{\"then\":[{\"get\":\"a\0b\"}]}", "line 1: it has a zero byte"),
         ("{\"then\":[{\"get\":\"a\nb\"}]}", "then[0]: control character"),
         (&many, "\"then\" has more than 1000 elements"),
     ];

@@ -83,7 +83,7 @@ fn the_largest_commands_fit_in_a_payload() {
         }),
         Command::ExpireLeases { keys: vec![(key(), Index(COUNTER_MAX)); EXPIRIES_MAX] },
         Command::Expire { keys: vec![(key(), Index(COUNTER_MAX / 2)); EXPIRIES_MAX] },
-        Command::ExpireOutcomes { outcomes: vec![(key(), Index(COUNTER_MAX)); EXPIRIES_MAX] },
+        Command::ExpireOutcomes { outcomes: vec![(key(), Index(COUNTER_MAX / 2)); EXPIRIES_MAX] },
         transaction(Requirement::Revision(Index(u64::MAX)), vec![small; TRANSACTION_OPERATIONS_MAX]),
         transaction(Requirement::Value(vec![7; 200]), vec![operation(VALUE_BYTES_MAX - (300 << 10))]),
         when(vec![], vec![operation(VALUE_BYTES_MAX - 64 - KEY_BYTES_MAX - CONTENT_TYPE_BYTES_MAX)]),

@@ -80,7 +80,8 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
                 Some(_) => Acquisition { key, value, content_type, ttl_ms, if_absent, slots, wait_ms },
                 None => Acquisition { value, content_type, ttl_ms, ..lock(&key, "") },
             });
-    let named_keys = || vec((key(), (0..=inputs.pick(40, COUNTER_MAX)).prop_map(Index)), 1..9);
+    // In an `Expire`, the upper half of the revisions encodes stored outcomes.
+    let named_keys = || vec((key(), (0..=inputs.pick(40, COUNTER_MAX / 2)).prop_map(Index)), 1..9);
     let rare = prop_oneof![
         Just(Command::Upgrade),
         named_keys().prop_map(|keys| Command::ExpireLeases { keys }),

@@ -286,6 +286,15 @@ fn properties_in_latin_1_need_their_encoding() {
 }
 
 #[test]
+fn a_file_in_utf_8_is_not_read_as_latin_1() {
+    let cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let (code, _, errors) = import(&caller, "MENU=caf\u{e9}", "--encoding latin1");
+    assert!(code == 2 && errors.contains("valid UTF-8"), "{errors}");
+    assert_eq!(keys(&caller, ""), []);
+}
+
+#[test]
 fn a_byte_order_mark_overrules_the_named_encoding() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "caller");

@@ -150,8 +150,7 @@ impl Responder for ChangeResponder {
         WriteResponder::default().respond(reply, node)
     }
 
-    /// Always true: a token change is checked against this node's tokens, so they must be up to date. The same holds
-    /// for the members' format levels, which can make the replica refuse the change.
+    /// Always true: a token change is checked against this node's tokens, so they must be up to date.
     fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
         true
     }

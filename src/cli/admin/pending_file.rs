@@ -70,11 +70,11 @@ impl PendingFile {
 
     /// Reads the access file, which exists.
     fn read_old(&mut self) -> Result<(), Failure> {
-        let Ok(old) = AccessFile::read(&self.name) else {
+        let old = AccessFile::read(&self.name).map_err(|cause| {
             let problem =
                 "cannot be read as an access file, and stays as it is; name another file, or remove it first";
-            return Err(Failure::failed(format!("{} {problem}", self.name.display())));
-        };
+            Failure::failed(format!("{cause}\nkeva: {} {problem}", self.name.display()))
+        })?;
 
         // If the operator has finished an earlier run by copying this file, its token is no longer new.
         if self.token.as_ref() == Some(&old.token) {

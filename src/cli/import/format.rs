@@ -48,7 +48,7 @@ pub(super) struct ReadOptions {
 
 impl ReadOptions {
     /// Parses the file in the given or detected format, and returns its keys in order. Signs that the file lacks
-    /// keys are added to `suspicions`.
+    /// keys, or has another encoding, are added to `suspicions`.
     pub(super) fn read(
         &self,
         path: &Path,
@@ -57,6 +57,11 @@ impl ReadOptions {
         suspicions: &mut Vec<String>,
     ) -> Result<Vec<Entry>, String> {
         let text = self.decode(bytes).map_err(describe_text_error)?;
+        if self.encoding == Encoding::Latin1 && is_unmarked_utf8(bytes) {
+            suspicions.push(String::from(
+                "the file is valid UTF-8, and --encoding latin1 would garble its letters; drop that option",
+            ));
+        }
         let name = path.to_string_lossy().to_ascii_lowercase();
 
         match self.format {
@@ -107,6 +112,11 @@ impl ReadOptions {
         }
         Ok(entries)
     }
+}
+
+/// Whether the bytes are UTF-8 without a byte-order mark, and have a character that Latin-1 reads differently.
+fn is_unmarked_utf8(bytes: &[u8]) -> bool {
+    !has_byte_order_mark(bytes) && !bytes.is_ascii() && str::from_utf8(bytes).is_ok()
 }
 
 fn describe_text_error(TextError { line, defect }: TextError) -> String {

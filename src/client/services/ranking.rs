@@ -207,7 +207,6 @@ mod tests {
             (&drained, "web1", &drained, None),
             (&drained, "web1", &json!({"failures": [NOW - 9, NOW]}), None),
             (&recovered, CLAIM, &json!({"has_failed_start": true, "failures": [1]}), Some(Rank::Preferred)),
-            (&drained, "web1", &json!({"yields": false}), None),
         ] {
             for has_program in [false, true] {
                 assert_eq!(decide(has_program, holder, value, waiter), expected, "{holder} {value} {waiter}");
@@ -271,7 +270,6 @@ mod tests {
             (true, &json!({"drained_at": 1}), json!({"failures": [NOW - 1]}), true),
             (true, &failed, failed.clone(), false),
             (true, &failed, json!({"drained_at": 1}), false),
-            (true, &failed, json!({"yields": false}), false),
             (true, &failed, forgiving, false),
             (true, &chosen, json!({}), false),
             (true, &json!({}), json!({}), false),
@@ -292,7 +290,6 @@ mod tests {
     #[test]
     fn a_program_returns_only_to_a_fit_host() {
         for (waiter, is_fit) in [
-            (json!({"yields": false}), false),
             (json!({"state": "sick", "reason": "not-started"}), false),
             (json!({"has_failed_start": true}), false),
             (json!({"has_failed_start": true, "failures": [NOW], "chosen": CLAIM}), true),

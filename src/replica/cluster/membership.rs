@@ -155,8 +155,7 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let has_new_address = self.bootstrap.config.own.see_at(&other.seen_at);
-        // A leader of an older release admits this node without its `leads = false`.
-        if has_new_address || !self.bootstrap.config.own.leads {
+        if has_new_address {
             self.raft.learn(now, self.bootstrap.config.own.clone())?;
         }
         self.raft.learn(now, other.member.clone())?;
