@@ -15,6 +15,9 @@ const TABLES: [(&str, &str); 6] = [
     ("[access]", "below [access]"),
     ("[[token]]", "below [[token]]"),
 ];
+/// The rules of TOML that keva.toml needs. The parser's message often names only what it has tried.
+const SYNTAX: &str = "write NAME = VALUE, with quotes around text such as an address, each name once below its \
+                      [header], and # before a comment";
 /// Invisible characters that come with text copied from a web page or a chat.
 const INVISIBLE: &[char] =
     &['\u{a0}', '\u{ad}', '\u{200b}', '\u{200c}', '\u{200d}', '\u{200e}', '\u{2060}', '\u{feff}'];
@@ -31,6 +34,8 @@ impl Source<'_> {
             unknown_setting(error.message())
         } else if let Some(advice) = advice_for_line(line) {
             format!("{message}; {advice}")
+        } else if self.text.parse::<toml::Table>().is_err() {
+            format!("{message}; {SYNTAX}")
         } else {
             message
         };

@@ -103,7 +103,7 @@ pub struct Raft<S: Storage> {
     /// the log. It may be ahead of what is durable on this node, and of the copy in `hard_state`.
     pub(super) commit_index: Index,
     /// The commit index that is to be stored in `hard_state` as soon as possible: see [`Raft::keep_committed`].
-    commit_index_to_keep: Index,
+    pub(super) commit_index_to_keep: Index,
     /// On a follower: this process has verified that its log matches the current leader's up to this index.
     /// Reset to 0 in each new term. A heartbeat cannot advance `commit_index` beyond it.
     pub(super) verified_index: Index,

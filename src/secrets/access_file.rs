@@ -21,7 +21,7 @@ const INSECURE: &str = "insecure\n";
 /// The line that makes HTTPS curl's default. Without it, curl would send the token unencrypted to an address that lacks
 /// `https://`.
 const HTTPS_BY_DEFAULT: &str = "proto-default = https\n";
-const UNSUPPORTED_LINE: &str = "this line may name a token or a pinned key, in a form that keva does not read; give \
+const UNSUPPORTED_LINE: &str = "keva does not read this form of a line, which could hide a token or a pinned key; give \
      each option its own line and its full name, and copy the lines header and pinnedpubkey from a file of keva access add";
 
 /// The scheme that curl uses with an access file, for an address that has none.

@@ -189,25 +189,42 @@ fn patroni_elects_a_leader() {
         ("PUT s/pg/leader", "value=a&ttl=30&prevExist=false", 200, r#""modifiedIndex":2"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevExist=false", 412, r#""errorCode":105"#),
         ("PUT s/pg/leader", "value=b&ttl=30&prevValue=b", 412, r#""errorCode":101"#),
-        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":6"#),
+        ("PUT s/pg/leader", "value=a&ttl=30&prevValue=a", 200, r#""modifiedIndex":2"#),
         ("GET s/pg/leader", "", 200, r#""ttl":30"#),
-        ("GET s/pg/leader?wait=true&waitIndex=6", "", 200, r#""action":"set""#),
+        ("GET s/pg/leader?wait=true&waitIndex=2", "", 200, r#""action":"set""#),
         ("DELETE s/pg/leader?prevValue=b", "", 412, r#""errorCode":101"#),
         ("DELETE s/pg/leader?prevValue=a", "", 200, r#""action":"delete""#),
         ("DELETE s/pg/leader", "", 404, r#""errorCode":100"#),
-        ("GET s/pg/leader?wait=true&waitIndex=7", "", 200, r#""action":"delete""#),
+        ("GET s/pg/leader?wait=true&waitIndex=3", "", 200, r#""action":"delete""#),
+    ];
+    play(&mut Client::new(), "/v2/keys/", &rows);
+}
+
+#[test]
+fn patroni_writes_lists_and_deletes_its_directory() {
+    let mut client = Client::new();
+    let rows = [
         ("PUT s/pg/sync", "value=&prevExist=true", 404, r#""errorCode":100"#),
-        ("PUT s/pg/sync", "value=&prevIndex=0", 200, r#""modifiedIndex":11"#),
-        ("PUT s/pg/sync", "value=x&prevIndex=10", 412, r#""errorCode":101"#),
-        ("PUT s/pg/sync", "value=x+%2B%26&prevIndex=11", 200, r#""value":"x +&""#),
+        ("PUT s/pg/sync", "value=&prevIndex=0", 200, r#""action":"set""#),
+    ];
+    play(&mut client, "/v2/keys/", &rows);
+
+    let created = client.revision();
+    let outdated = format!("value=x&prevIndex={}", created - 1);
+    let current = format!("value=x+%2B%26&prevIndex={created}");
+    let rows = [
+        ("PUT s/pg/sync", outdated.as_str(), 412, r#""errorCode":101"#),
+        ("PUT s/pg/sync", current.as_str(), 200, r#""value":"x +&""#),
         ("PUT s/pg2/sync", "value=other", 200, ""),
     ];
-    let mut client = Client::new();
     play(&mut client, "/v2/keys/", &rows);
+
+    let newest = client.revision();
     let listed = client.tell("GET", "/v2/keys/s/pg?recursive=true", "", "");
-    let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": 13}]);
+    let nodes = json!([{"key": "/s/pg/sync", "value": "x +&", "modifiedIndex": newest - 1}]);
     assert_eq!(listed.json()["node"], json!({"key": "/s/pg", "dir": true, "nodes": nodes}));
-    assert_eq!(listed.header("x-etcd-index"), Some("14"));
+    assert_eq!(listed.header("x-etcd-index"), Some(newest.to_string().as_str()));
+
     let large = format!("value={}", "x".repeat(170_000));
     let rows = [
         ("DELETE /v2/keys/s/pg?recursive=true", "", 200, ""),

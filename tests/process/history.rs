@@ -345,7 +345,7 @@ fn the_first_overwrite_of_a_key_from_level_2_can_be_undone() {
     cluster.start_node(0);
     let shell = Shell::new(&[cluster.client_address(0)]);
     let old = read(&cluster, "app/name");
-    let written = old.revision().expect("the key exists");
+    let written = old.etag().expect("the key exists");
 
     let root = [("Authorization", "Bearer keva_root")];
     assert_eq!(cluster.client(0).ask("POST", "/v1/cluster/history?keep=8MiB", &root, b"").status, 200);

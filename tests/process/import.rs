@@ -286,11 +286,13 @@ fn properties_in_latin_1_need_their_encoding() {
 }
 
 #[test]
-fn a_file_in_utf_8_is_not_read_as_latin_1() {
+fn another_encoding_is_not_read_as_latin_1() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "caller");
-    let (code, _, errors) = import(&caller, "MENU=caf\u{e9}", "--encoding latin1");
-    assert!(code == 2 && errors.contains("valid UTF-8"), "{errors}");
+    for (content, cause) in [("MENU=caf\u{e9}".as_bytes(), "valid UTF-8"), (b"PRICE=5 \x80", "CP1252")] {
+        let (code, _, errors) = import(&caller, content, "--encoding latin1");
+        assert!(code == 2 && errors.contains(cause), "{errors}");
+    }
     assert_eq!(keys(&caller, ""), []);
 }
 

@@ -85,7 +85,7 @@ pub(super) fn nothing_found(query: &Query<'_>) -> Failure {
         None => format!("; {TTL_NOTE}"),
     };
     Failure::no(format!(
-        "the history has no change{subject}; {hint}keva status shows how far back it reaches{omitted}"
+        "the history has no change{subject}; {hint}keva status shows whether it is on, and how far back it reaches{omitted}"
     ))
 }
 

@@ -228,7 +228,7 @@ fn is_java_escape(text: &str) -> bool {
     }
 }
 
-fn is_windows_path(text: &str) -> bool {
+pub(super) fn is_windows_path(text: &str) -> bool {
     matches!(text.as_bytes(), [drive, b':', b'\\', ..] if drive.is_ascii_alphabetic())
 }
 

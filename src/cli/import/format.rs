@@ -1,6 +1,7 @@
 //! Decodes a file, and chooses its reader: by `--format`, then by the name of the file, then by its content.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use clap::{Args, ValueEnum};
@@ -30,6 +31,9 @@ enum Encoding {
     Latin1,
 }
 
+/// The bytes that are control characters in Latin-1, and letters or signs in other encodings.
+const LATIN_1_CONTROLS: RangeInclusive<u8> = 0x80..=0x9f;
+
 /// The options that change how the file is read.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReadOptions {
@@ -57,10 +61,8 @@ impl ReadOptions {
         suspicions: &mut Vec<String>,
     ) -> Result<Vec<Entry>, String> {
         let text = self.decode(bytes).map_err(describe_text_error)?;
-        if self.encoding == Encoding::Latin1 && is_unmarked_utf8(bytes) {
-            suspicions.push(String::from(
-                "the file is valid UTF-8, and --encoding latin1 would garble its letters; drop that option",
-            ));
+        if self.encoding == Encoding::Latin1 && !has_byte_order_mark(bytes) {
+            suspicions.extend(why_not_latin_1(bytes).map(String::from));
         }
         let name = path.to_string_lossy().to_ascii_lowercase();
 
@@ -114,16 +116,27 @@ impl ReadOptions {
     }
 }
 
-/// Whether the bytes are UTF-8 without a byte-order mark, and have a character that Latin-1 reads differently.
-fn is_unmarked_utf8(bytes: &[u8]) -> bool {
-    !has_byte_order_mark(bytes) && !bytes.is_ascii() && str::from_utf8(bytes).is_ok()
+/// The sign that a file without a byte-order mark is not in Latin-1, if it has one.
+fn why_not_latin_1(bytes: &[u8]) -> Option<&'static str> {
+    if !bytes.is_ascii() && str::from_utf8(bytes).is_ok() {
+        return Some(
+            "the file is valid UTF-8, and --encoding latin1 would garble its letters; drop that option",
+        );
+    }
+    if bytes.iter().any(|byte| LATIN_1_CONTROLS.contains(byte)) {
+        return Some(
+            "the file has a byte that is no letter in Latin-1, such as the euro sign of Windows; convert it with \
+             iconv -f CP1252 -t UTF-8",
+        );
+    }
+    None
 }
 
 fn describe_text_error(TextError { line, defect }: TextError) -> String {
     let alternative = match defect {
         TextDefect::NotUtf8 => ", or add --encoding latin1",
         TextDefect::ZeroByte => {
-            "; instead of a snapshot of etcd, import the output of etcdctl get '' --prefix -w json"
+            "; if it is a snapshot of etcd, import the output of etcdctl get '' --prefix -w json"
         }
         TextDefect::NotUtf16 | TextDefect::LoneCarriageReturn => "",
     };

@@ -1,5 +1,6 @@
 //! Reads a `.properties` file, as `java.util.Properties` does. Its errors quote no value.
 
+use crate::cli::import::dotenv::is_windows_path;
 use crate::cli::import::entry::{Doubt, Entry, check_count};
 use crate::cli::import::expand::{Expanded, Expander, Names};
 
@@ -7,6 +8,8 @@ const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 const SEPARATORS: [char; 2] = ['=', ':'];
 const BAD_ESCAPE: &str =
     "\\u must be followed by the four hexadecimal digits of a character; write a backslash as \\\\";
+const WINDOWS_PATH: &str =
+    "Java reads each backslash of this path as an escape; write it as \\\\, or add --format env";
 
 /// Parses a `.properties` file, and returns its properties in order. An error begins with the line number.
 pub(super) fn read(text: &str, expands: bool) -> Result<Vec<Entry>, String> {
@@ -60,6 +63,10 @@ fn property(line: &str, expander: &mut Expander) -> Result<Entry, String> {
     let (name, rest) = line.split_at(end.map_or(line.len(), |(position, _)| position));
     let rest = rest.trim_start_matches(BLANKS);
     let written = rest.strip_prefix(SEPARATORS).unwrap_or(rest).trim_start_matches(BLANKS);
+
+    if is_windows_path(written) && !written.contains("\\\\") {
+        return Err(String::from(WINDOWS_PATH));
+    }
 
     let mut doubt = None;
     if !rest.starts_with(SEPARATORS) {

@@ -48,10 +48,9 @@ pub(super) fn mistyped_name(client: &mut Client, scope: Scope<'_>) -> Result<Opt
         return Ok(None);
     }
 
-    let problem =
-        format!("neither the keys nor the history have {}, so there is nothing to forget", quoted(name));
+    let problem = format!("neither the keys nor the history have {}", quoted(name));
     let Some(meant) = meant_name(client, name)? else {
-        warn(&problem);
+        warn(&format!("{problem}; if the nodes still have an old value of it, they erase that"));
         return Ok(None);
     };
     let neighbour = if meant.ends_with('/') { Scope::Prefix(&meant) } else { Scope::Key(&meant) };

@@ -20,6 +20,9 @@ pub(super) fn serialize_outcomes<S: Serializer>(
 /// The outcomes that a logged `Expire` names, or `None` if it names a key. A list with both fails the check of the
 /// command: no leader writes one.
 pub(in crate::kv) fn decode_outcomes(logged: &[(String, Index)]) -> Option<Vec<(String, Index)>> {
+    if logged.is_empty() {
+        return None;
+    }
     let mut outcomes = Vec::new();
     for (key, revision) in logged {
         let revision = revision.0.checked_sub(OUTCOME_OFFSET)?;
