@@ -19,6 +19,7 @@ pub mod peer;
 mod program;
 pub mod raft;
 pub mod replica;
+pub mod rollout;
 pub mod secrets;
 pub mod server;
 pub mod services;

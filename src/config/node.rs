@@ -2,10 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::limits::levels::{LEVEL, LEVEL_FIRST};
-use crate::limits::{ELECTION_TIMEOUT_MS_DEFAULT, KEVA_PORT_DEFAULT, USER_PORT_DEFAULT};
-use crate::raft::members::{ADDRESS_UNKNOWN, Member};
-use crate::raft::types::{NodeId, ProcessId};
+use crate::limits::{ADDRESS_UNKNOWN, ELECTION_TIMEOUT_MS_DEFAULT, KEVA_PORT_DEFAULT, USER_PORT_DEFAULT};
 use crate::util::loopback::is_loopback;
 
 /// A validated `[[node]]` table.
@@ -73,27 +70,6 @@ impl NodeConfig {
     #[must_use]
     pub(crate) fn is_open_to_clients(&self) -> bool {
         !self.user_bind_addresses.iter().all(IpAddr::is_loopback)
-    }
-
-    /// The node as a member with this node ID and process ID. Pass the default process ID for a node that has
-    /// not been contacted yet.
-    #[must_use]
-    pub fn member(&self, id: NodeId, process_id: ProcessId) -> Member {
-        Member {
-            id,
-            name: self.identity.clone(),
-            address: self.address.clone(),
-            keva_port: self.keva_port,
-            user_port: self.user_port,
-            wait_time_ms: self.wait_time_ms,
-            votes: self.votes,
-            may_vote: self.votes,
-            leads: self.leads,
-            process_id,
-            level_max: LEVEL,
-            level_automatic: LEVEL_FIRST,
-            is_separate: false,
-        }
     }
 
     /// Address and port for HTTP clients.

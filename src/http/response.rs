@@ -5,16 +5,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use crate::api::keys::content_type::TEXT;
 use crate::http::status::Status;
 use crate::http::time::write_time;
 use crate::raft::types::Index;
-
-/// JSON that Keva itself wrote.
-pub(crate) const JSON: &str = "application/json; charset=utf-8";
-/// The content type of a stream with a JSON object on each line.
-pub(crate) const JSON_LINES: &str = "application/x-ndjson; charset=utf-8";
-/// Text, and values that are UTF-8.
-pub const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The header that keeps caches and proxies from interfering. `no-store`: a browser would revalidate a cached response
 /// with its `ETag`. A `?wait=` request would then block, although the web page set no condition. `no-transform`: a

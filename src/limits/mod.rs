@@ -9,9 +9,13 @@
 pub mod levels;
 pub(crate) mod memory;
 mod relations;
+pub mod revisions;
 
 // ---- names and formats that modules share -----------------------------------------------------------------
 
+/// The placeholder for a node that was not told its own address. It is replaced by the address at which peers
+/// see the node.
+pub const ADDRESS_UNKNOWN: &str = "0.0.0.0";
 /// The name of the administrator's token.
 pub(crate) const ROOT_TOKEN_NAME: &str = "root";
 /// The first bytes of every backup. The version of its format follows.

@@ -5,12 +5,12 @@
 //! find. If the new cluster was created from a member's data, the old cluster stops accepting writes: see
 //! [`Raft::handle_separation`](crate::raft::raft::Raft::handle_separation).
 
+use crate::limits::revisions::leap_from;
 use crate::limits::{ADDRESS_TIMEOUT_MS, REFUSALS_REMEMBERED_MAX};
 use crate::peer::greeting::Hello;
 use crate::peer::peers::{PeerEvent, Peers};
 use crate::raft::members::Membership;
 use crate::raft::types::NodeId;
-use crate::replica::recover::leap_from;
 use crate::util::time::Millis;
 
 /// A node of a related cluster (one that began with the same data, as after `keva recover`) counts as gone after this
@@ -33,7 +33,7 @@ pub(crate) fn two_clusters(names: &str) -> String {
 /// predecessor, and its revisions start above any that this cluster can have.
 #[must_use]
 pub(super) fn is_successor(own: Membership, theirs: Membership) -> bool {
-    theirs.before == Some(own.cluster) && theirs.listed >= leap_from(own.listed)
+    theirs.before == Some(own.cluster) && theirs.listed.0 >= leap_from(own.listed.0)
 }
 
 impl Peers {

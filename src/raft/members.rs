@@ -15,8 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::levels::{LEVEL, LEVEL_FIRST, LEVEL_MIN, REMOVALS_LEVEL};
 use crate::limits::{
-    ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT, IDENTITY_BYTES_MAX,
-    MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
+    ADDRESS_UNKNOWN, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HEARTBEATS_PER_ELECTION_TIMEOUT,
+    IDENTITY_BYTES_MAX, MEMBERS_MAX, SNAPSHOT_CHUNK_BYTES,
 };
 use crate::raft::entry::{Entry, EntryKind};
 use crate::raft::storage::{Result, Storage};
@@ -32,10 +32,6 @@ const VERSION: u8 = 1;
 
 /// How many removed nodes a configuration remembers. Each adds nine bytes to every later configuration.
 const REMOVED_MAX: usize = 128;
-
-/// The placeholder for a node that was not told its own address. It is replaced by the address at which peers
-/// see the node.
-pub const ADDRESS_UNKNOWN: &str = "0.0.0.0";
 
 /// A member of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]

@@ -13,15 +13,12 @@ use crate::kv::payload::Payload;
 use crate::kv::range::KeyRange;
 use crate::kv::store::Store;
 use crate::limits::SNAPSHOT_PART_BYTES_MAX;
+use crate::limits::revisions::leap_from;
 use crate::raft::entry::{EntryKind, encode_entry};
 use crate::raft::members::{Configuration, Member, configuration_entry};
 use crate::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage, StorageError};
 use crate::raft::types::{ClusterId, EntryId, HardState, Index, NodeId};
 use crate::replica::restore::{apply_without_command, restore};
-
-/// After a recovery, revisions jump past the next multiple of this number, so that they are above all that the lost
-/// nodes can have issued.
-pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 
 /// A summary of a stopped node's data, from which a cluster can be recovered: how far its log reaches, and which
 /// members it knows.
@@ -113,16 +110,10 @@ pub fn recover(
     configuration.before = Some(old.cluster);
 
     let mut state = read_state(storage)?;
-    state.skip_to(leap_from(storage.last_index()));
+    state.skip_to(Index(leap_from(storage.last_index().0)));
     let tokens = token_names(&state);
     let revision = found(storage, &configuration, state)?;
     Ok(Recovered { revision, tokens })
-}
-
-/// A revision above all that a cluster can have issued, given one of its latest revisions.
-#[must_use]
-pub(crate) fn leap_from(revision: Index) -> Index {
-    Index((revision.0 / RECOVERY_LEAP + 1) * RECOVERY_LEAP)
 }
 
 /// Makes a node the only member of a new cluster that has this state. Returns the last revision in it.

@@ -9,6 +9,7 @@ pub mod node;
 pub mod scans;
 pub mod system;
 
+mod configured_member;
 mod following;
 mod large_writes;
 mod member_names;

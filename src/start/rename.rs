@@ -6,7 +6,7 @@
 //! A new node with `--join` can take any name: its host name may have turned out to be that of another host.
 
 use crate::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
-use crate::raft::members::ADDRESS_UNKNOWN;
+use crate::limits::ADDRESS_UNKNOWN;
 use crate::replica::recover::look;
 use crate::storage::{is_unused, open_single_node, owner};
 use crate::util::loopback::is_loopback;

@@ -19,12 +19,13 @@ use crate::kv::store::Store;
 use crate::kv::tokens::{StoredToken, TokenChange};
 use crate::kv::views::ScanId;
 use crate::limits::levels::LEVEL;
+use crate::limits::revisions::{RECOVERY_LEAP, leap_from};
 use crate::limits::{BACKUP_PIECE_BYTES, COUNTER_MAX, LOG_MARGIN_BYTES, SEGMENT_BYTES};
 use crate::raft::entry::EntryKind;
 use crate::raft::members::Configuration;
 use crate::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::raft::types::{ClusterId, Incarnation, Index, NodeId};
-use crate::replica::recover::{RECOVERY_LEAP, cluster_of, found, leap_from, read_state};
+use crate::replica::recover::{cluster_of, found, read_state};
 use crate::secrets::TokenHash;
 use crate::storage::{
     DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, check, is_unused, salvage,
@@ -118,11 +119,11 @@ fn revision_after(saved: Index, now: SystemTime) -> Index {
     let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
     let of_clock = u64::try_from(micros / REVISION_MICROS).unwrap_or(u64::MAX);
     // A host without a battery begins in 1970, so it must get as far as the first leap.
-    let lowest = saved.max(leap_from(Index(0)));
+    let lowest = saved.max(Index(leap_from(0)));
     if of_clock > lowest.0 && of_clock <= CLOCK_REVISION_MAX {
         return Index(of_clock);
     }
-    Index(leap_from(saved).0 + of_clock % RECOVERY_LEAP)
+    Index(leap_from(saved.0) + of_clock % RECOVERY_LEAP)
 }
 
 /// Locks a working directory for a new cluster, and refuses one that has data. The files of a node that was started but

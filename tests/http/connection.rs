@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use keva::api::keys::content_type::TEXT;
 use keva::api::responder::Answer;
-use keva::http::response::{Response, TEXT};
+use keva::http::response::Response;
 use keva::http::status::Status;
 use keva::limits::{LINGER_MS, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS};
 use keva::server::client::Call;

@@ -1,7 +1,8 @@
 //! Responses leave in the order of their requests, and the memory of a connection is bounded meanwhile.
 
 use keva::api::action::{Action, Submission};
-use keva::http::response::{Response, TEXT};
+use keva::api::keys::content_type::TEXT;
+use keva::http::response::Response;
 use keva::http::status::Status;
 use keva::limits::PIPELINED_REQUESTS_MAX;
 use keva::replica::io::Request;

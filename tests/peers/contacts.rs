@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use keva::limits::ADDRESS_TIMEOUT_MS;
+use keva::limits::ADDRESS_UNKNOWN;
 use keva::net::listener::Listener;
 use keva::net::socket::{Network, Socket};
 use keva::net::source::Source;
@@ -15,7 +16,7 @@ use keva::peer::greeting::{Greeting, Identity};
 use keva::peer::link::CONNECT_TIMEOUT_MS;
 use keva::peer::peers::PEER_GREETINGS_MAX;
 use keva::peer::{PeerEvent, Peers};
-use keva::raft::members::{ADDRESS_UNKNOWN, Member, Membership};
+use keva::raft::members::{Member, Membership};
 use keva::raft::types::{Index, NodeId, ProcessId};
 use keva::replica::cluster::join_list::ListClaim;
 use keva::secrets::{Keyring, Secret};

@@ -1,8 +1,9 @@
 //! Bootstrap, joining, and changes of the membership.
 
+use keva::limits::ADDRESS_UNKNOWN;
 use keva::limits::JOIN_PAUSE_MS;
 use keva::limits::levels::LEVEL;
-use keva::raft::members::{ADDRESS_UNKNOWN, Configuration, Member, Membership};
+use keva::raft::members::{Configuration, Member, Membership};
 use keva::raft::message::{Envelope, JoinError, Message};
 use keva::raft::storage::Storage as _;
 use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};

@@ -4,7 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use keva::api::action::{Action, Effect};
-use keva::http::response::{Body, Response, TEXT};
+use keva::api::keys::content_type::TEXT;
+use keva::http::response::{Body, Response};
 use keva::http::status::Status;
 use keva::server::client::{Call, ClientConnection, ClientContext};
 use keva::util::time::Millis;

@@ -1,11 +1,12 @@
 //! `/v1/access?file`: an access file for this cluster, to which the client adds a token that it generates itself.
 
+use crate::api::keys::content_type::TEXT;
 use crate::api::request::HttpRequest;
 use crate::api::request::target::authority;
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::api::status::view::Member;
 use crate::config::{host_and_port, nodes_for_clients, parse_address, parse_host_and_port, put_names_first};
-use crate::http::response::{Response, SANDBOX, TEXT};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::replica::io::Reply;
 use crate::secrets::{AccessFile, AccessNotes, DefaultScheme, with_name};

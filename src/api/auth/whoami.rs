@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use crate::api::action::Action;
+use crate::api::keys::content_type::JSON;
 use crate::api::request::HttpRequest;
 use crate::api::request::headers::{ALLOW_READ, check_method};
 use crate::api::request::query::Query;
@@ -12,7 +13,7 @@ use crate::api::responder::{Answer, Page};
 use crate::api::status::view::NodeView;
 use crate::config::Rights;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 
 /// The body of the response. The prefixes are sets, because a token and `[anonymous]` may name the same prefix.

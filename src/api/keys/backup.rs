@@ -21,12 +21,12 @@
 use std::io::Write as _;
 
 use crate::api::action::{Action, Stream, StreamHead, StreamSource};
+use crate::api::keys::content_type::JSON_LINES;
 use crate::api::request::headers::{ALLOW_READ, check_method};
 use crate::api::request::query::Query;
 use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::JSON_LINES;
 use crate::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION, VERSIONS_BYTES_DEFAULT};
 use crate::raft::types::{ClusterId, Index};
 use crate::replica::io::{Item, KeyRange, Request, StoredToken, Tokens};

@@ -1,8 +1,13 @@
-//! The content type of a value that was stored without one.
+//! The content types of responses, and that of a value that was stored without one.
 
 use serde::de::IgnoredAny;
 
-use crate::http::response::{JSON, TEXT};
+/// JSON that Keva itself wrote.
+pub(crate) const JSON: &str = "application/json; charset=utf-8";
+/// The content type of a stream with a JSON object on each line.
+pub(crate) const JSON_LINES: &str = "application/x-ndjson; charset=utf-8";
+/// Text, and values that are UTF-8.
+pub const TEXT: &str = "text/plain; charset=utf-8";
 
 /// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the
 /// first and last characters decide.

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use crate::api::action::{Action, Routed};
 use crate::api::auth::grant::Grant;
 use crate::api::failure::wait_outcome_unknown;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::keys::listing_format::json_page;
 use crate::api::keys::write::{Precondition, WriteResponder};
 use crate::api::request::HttpRequest;
@@ -18,7 +19,7 @@ use crate::api::responder::{Answer, NodeState, Responder, failure};
 use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_list, write_optional, write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{
     Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write, slot_prefix,

@@ -3,6 +3,7 @@
 use std::io::Write as _;
 
 use crate::api::action::Action;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::keys::listing_format::check_complete;
 use crate::api::keys::value::ValueResponder;
 use crate::api::request::HttpRequest;
@@ -15,7 +16,7 @@ use crate::config::units::{parse_bytes, show_bytes};
 use crate::http::head::RequestHead;
 use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::http::time::write_time;
 use crate::kv::command::Command;

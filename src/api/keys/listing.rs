@@ -2,6 +2,7 @@
 
 use crate::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::api::auth::grant::Grant;
+use crate::api::keys::content_type::{JSON, JSON_LINES, TEXT};
 use crate::api::keys::coordination::{list_queues, renew_prefix};
 use crate::api::keys::follow::watch;
 use crate::api::keys::history::prefix_history;
@@ -18,7 +19,7 @@ use crate::api::responder::{Answer, ListWaiter, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::json::write_list;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, JSON_LINES, Response, SANDBOX, TEXT};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Condition, Matcher, Write};
 use crate::limits::KEY_BYTES_MAX;

@@ -13,12 +13,13 @@ use std::io::Write as _;
 use std::rc::Rc;
 
 use crate::api::auth::grant::Grant;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::keys::value::ttl_s;
 use crate::api::request::condition::check_read_conditions;
 use crate::api::request::query::bad_parameter;
 use crate::http::json::{WRITE_TO_MEMORY, write_attribution, write_optional, write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::Condition;
 use crate::limits::PAGE_KEYS_DEFAULT;

@@ -1,7 +1,7 @@
 //! The routes that read, write and follow keys.
 
 pub(crate) mod backup;
-pub(crate) mod content_type;
+pub mod content_type;
 mod coordination;
 pub(crate) mod follow;
 pub(crate) mod history;

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use crate::api::action::DONE;
 use crate::api::failure::{key_reused, refused};
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::request::condition::WEAK_TAG_HINT;
 use crate::api::responder::{Answer, NodeState, Responder};
 use crate::http::json::{write_string, write_value};
 use crate::http::problem::Problem;
-use crate::http::response::{Body, JSON, Response, SANDBOX, TEXT};
+use crate::http::response::{Body, Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Condition, Matcher, Requirement};
 use crate::raft::types::Index;

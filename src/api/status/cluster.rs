@@ -5,12 +5,13 @@ use serde::{Serialize, Serializer};
 
 use crate::api::action::DONE;
 use crate::api::failure::not_applied;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::request::query::bad_parameter;
 use crate::api::request::target::shortened;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::{Member, NodeView};
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, TEXT};
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::http::time::time_text;
 use crate::replica::io::{HistoryStatus, MemberStatus, Outcome, RemoveError, TransferError};

@@ -1,11 +1,12 @@
 //! `GET /readyz`, and the health of a node as text: its vote, disk space, snapshot and log.
 
 use crate::api::failure::outcome_unknown;
+use crate::api::keys::content_type::TEXT;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::NodeView;
 use crate::api::status::waiting;
 use crate::http::problem::Problem;
-use crate::http::response::{Response, TEXT};
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::replica::cluster::bootstrap::describe;
 use crate::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply};

@@ -15,12 +15,13 @@
 use std::sync::LazyLock;
 
 use crate::api::auth::access::TOKEN_UNKNOWN;
+use crate::api::keys::content_type::TEXT;
 use crate::api::status::summary::Summary;
 use crate::api::status::view::NodeView;
 use crate::api::tools::live_keys::{PATRONI_PREFIX, TERRAFORM_PREFIX};
 use crate::help::{self, HelpPage};
 use crate::http::problem::Problem;
-use crate::http::response::{Response, TEXT};
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::secrets::sha256_base64;
 use crate::util::compressed::{CompressedText, compressed_text};

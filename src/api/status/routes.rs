@@ -2,6 +2,7 @@
 
 use crate::api::action::{Action, Subject, Submission};
 use crate::api::failure::not_applied;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::request::headers::{ALLOW_READ, check_method, confirm_heartbeat, has_heartbeat, preferred};
 use crate::api::request::query::{Query, bad_parameter};
 use crate::api::request::target::no_such_path;
@@ -11,7 +12,7 @@ use crate::api::status::health::{check_cluster_health, render_ready};
 use crate::api::status::{cluster, help_search, metrics, page};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, TEXT};
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::kv::command::Command;
 use crate::replica::io::{NotApplied, Outcome, Reply, Request, Store};

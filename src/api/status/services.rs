@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::api::action::{Action, Subject, Submission};
 use crate::api::auth::grant::Grant;
 use crate::api::failure::not_applied;
+use crate::api::keys::content_type::{JSON, TEXT};
 use crate::api::request::HttpRequest;
 use crate::api::request::headers::{ALLOW_READ, check_method, preferred};
 use crate::api::request::query::{Query, bad_parameter};
@@ -13,7 +14,7 @@ use crate::api::responder::{Answer, NodeState, Responder};
 use crate::api::status::metrics::METRICS;
 use crate::api::status::summary::Summary;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, TEXT};
+use crate::http::response::Response;
 use crate::http::status::Status;
 use crate::replica::io::{Consistency, KeyRange, Listing, NotApplied, Reply, Request, Store};
 use crate::services::{

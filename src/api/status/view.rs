@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Serialize, Serializer};
 
 use crate::config::member_address;
+use crate::limits::ADDRESS_UNKNOWN;
 use crate::metrics::{Responses, Traffic, TurnTimes};
 use crate::peer::PeerLinkStatus;
 use crate::raft::members;
@@ -385,8 +386,7 @@ fn role(status: &ReplicaStatus, id: NodeId, is_connected: bool) -> Option<&'stat
 fn address<'a>(node: &'a members::Member, link: Option<PeerLinkStatus<'a>>) -> &'a str {
     if let Some(link) = link
         && let Some([earlier, current]) = link.moved
-        && (earlier == node.address
-            || (earlier == members::ADDRESS_UNKNOWN && is_same_family(current, &node.address)))
+        && (earlier == node.address || (earlier == ADDRESS_UNKNOWN && is_same_family(current, &node.address)))
         && !is_loopback(current)
     {
         return current;

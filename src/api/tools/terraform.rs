@@ -25,7 +25,8 @@ use crate::api::request::target::{Target, percent_decode, shortened};
 use crate::api::responder::{Answer, ErrorForm, NodeState, Responder};
 use crate::http::head::RequestHead;
 use crate::http::problem::Problem;
-use crate::http::response::{JSON, Response, SANDBOX};
+use crate::api::keys::content_type::JSON;
+use crate::http::response::{Response, SANDBOX};
 use crate::http::status::Status;
 use crate::kv::command::{Command, Operation, Requirement, Transaction, Write};
 use crate::replica::io::{

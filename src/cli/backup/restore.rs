@@ -29,8 +29,7 @@ use crate::client::cluster::ClusterView;
 use crate::client::listing::Probe;
 use crate::client::transaction::{Operation, PutFields};
 use crate::limits::VERSIONS_BYTES_DEFAULT;
-use crate::raft::types::Index;
-use crate::replica::recover::leap_from;
+use crate::limits::revisions::leap_from;
 
 const RESTORE: Task = Task {
     name: "restore",
@@ -132,7 +131,7 @@ impl Contents {
             return false;
         }
         let is_own_cluster = running.is_some() && running == self.cluster.as_deref();
-        is_own_cluster || Index(reached) >= leap_from(Index(self.revision))
+        is_own_cluster || reached >= leap_from(self.revision)
     }
 }
 

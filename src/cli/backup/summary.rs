@@ -10,8 +10,7 @@ use crate::cli::bulk::origin::Origin;
 use crate::cli::duration;
 use crate::cli::terminal::progress::ProgressMeter;
 use crate::client::transaction::{Operation, PutFields};
-use crate::raft::types::Index;
-use crate::replica::recover::leap_from;
+use crate::limits::revisions::leap_from;
 
 /// The least loss of keys, or of bytes, with which a backup counts as much smaller than an older one. It must also have
 /// shrunk to less than half. Without this minimum, a lock that comes and goes in a tiny cluster would cause alarms.
@@ -123,7 +122,7 @@ impl Summary {
 
     /// Like [`Summary::difference`], but a cluster that a restore or a recovery has created since counts as the same.
     pub(super) fn suspicious_difference(&self, older: &Summary) -> Option<Difference> {
-        let is_successor = Index(self.revision) >= leap_from(Index(0)) && self.revision > older.revision;
+        let is_successor = self.revision >= leap_from(0) && self.revision > older.revision;
         if is_successor { self.loss(older) } else { self.difference(older) }
     }
 

@@ -3,8 +3,8 @@
 //! Running wrappers, such as `keva lock --service`, write their keys again within seconds, so those keys never show
 //! that a cluster still has its data.
 
-use crate::client::rollout::{Rollout, Stop};
 use crate::client::transaction::Operation;
+use crate::rollout::{self, Trial};
 use crate::services::{FOLDER, Fact};
 use crate::util::holder_name::is_holder_name;
 
@@ -39,12 +39,12 @@ impl Origin {
             });
         }
 
-        let is_of_rollout = if Rollout::is_stop_key(key) {
-            Stop::parse(&read_value()?).owner().is_some()
-        } else if Rollout::is_rollout_lock_key(key) {
+        let is_of_rollout = if rollout::is_stop_key(key) {
+            serde_json::from_slice::<Trial>(&read_value()?).is_ok()
+        } else if rollout::is_rollout_lock_key(key) {
             has_ttl && str::from_utf8(&read_value()?).is_ok_and(is_holder_name)
         } else {
-            has_ttl && (Rollout::is_report_key(key) || Rollout::is_record_key(key))
+            has_ttl && (rollout::is_report_key(key) || rollout::is_record_key(key))
         };
         Ok(if is_of_rollout { Origin::Rollout } else { Origin::User })
     }

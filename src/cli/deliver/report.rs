@@ -1,8 +1,8 @@
 //! Tells the user what a push or a pull changes, and what keeps a long-running command from its work.
 
+use crate::cli::process::output_tail::OUTPUT_BYTES_MAX;
 use crate::cli::terminal::output::warn;
 use crate::cli::terminal::table::{counted, quoted};
-use crate::client::rollout::OUTPUT_BYTES_MAX;
 use crate::util::credentials::hide_credentials;
 use crate::util::text::for_terminal;
 

@@ -15,9 +15,9 @@ use crate::cli::history::{change_diff, next_command};
 use crate::cli::terminal::output::{has_colours, print, print_json, print_line, warn};
 use crate::cli::terminal::table::{UNKNOWN, counted, quoted};
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
-use crate::client::rollout::Rollout;
 use crate::client::{Call, Client};
 use crate::config::units::{parse_bytes, show_bytes};
+use crate::rollout::is_stop_key;
 use crate::util::columns::aligned;
 
 const COLUMNS: [&str; 7] = ["REVISION", "TIME", "WRITER", "CHANGE", "SIZE", "BEFORE", "KEY"];
@@ -284,8 +284,7 @@ fn suggest_for_key(change: &HistoryChange) -> Vec<[String; 2]> {
 /// of these.
 fn suggest_for_writes(changes: &[HistoryChange], scope: Scope<'_>) -> Vec<[String; 2]> {
     let mut keys_by_revision: BTreeMap<u64, u64> = BTreeMap::new();
-    for change in changes.iter().filter(|change| change.can_be_undone() && !Rollout::is_stop_key(&change.key))
-    {
+    for change in changes.iter().filter(|change| change.can_be_undone() && !is_stop_key(&change.key)) {
         *keys_by_revision.entry(change.revision).or_default() += 1;
     }
     let Some((&newest, _)) = keys_by_revision.last_key_value() else { return Vec::new() };

@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use crate::cli::process::children::{Child, Role};
 use crate::cli::process::worker::start_thread;
-use crate::client::rollout::OUTPUT_BYTES_MAX;
 use crate::os::launch::Launch;
 
+/// How much of the end of a failed command's output is kept.
+pub(crate) const OUTPUT_BYTES_MAX: usize = 2 << 10;
 /// How long the end of the output is awaited. A daemon that the process has started may keep the pipe open.
 const END_TIMEOUT: Duration = Duration::from_millis(500);
 

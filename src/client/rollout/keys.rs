@@ -9,12 +9,12 @@ use crate::client::keys::{Put, Versions};
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::lock::own_name;
 use crate::client::rollout::change::RolloutChange;
-use crate::client::rollout::report::{Member, RolloutReport};
+use crate::client::rollout::report::RolloutReport;
 use crate::client::rollout::stop::Stop;
 use crate::client::watch::KeySet;
-use crate::util::holder_name::is_holder_name;
+use crate::rollout::FOLDER;
+use crate::rollout::Member;
 
-pub(super) const FOLDER: &str = "rollout/";
 /// The most attempts to get a consistent view of the keys while other clients keep changing them.
 const READS_MAX: u32 = 10;
 
@@ -49,20 +49,6 @@ impl Rollout {
     #[must_use]
     pub fn stop_key(&self) -> String {
         self.folder() + "stop"
-    }
-
-    /// Whether `key` is the stop key of a rollout. A host writes that key before it tries a change, and deletes it when
-    /// the change has passed.
-    pub(crate) fn is_stop_key(key: &str) -> bool {
-        key.starts_with(FOLDER) && key.ends_with("/stop")
-    }
-
-    pub(crate) fn is_rollout_lock_key(key: &str) -> bool {
-        key.starts_with(FOLDER) && key.ends_with("/turn")
-    }
-
-    pub(crate) fn is_report_key(key: &str) -> bool {
-        key.starts_with(FOLDER) && key.rsplit_once("/hosts/").is_some_and(|(_, name)| is_holder_name(name))
     }
 
     #[must_use]

@@ -15,10 +15,12 @@ use crate::client::rollout::decision::{
 };
 use crate::client::rollout::keys::Rollout;
 use crate::client::rollout::lock::RolloutLock;
-use crate::client::rollout::report::{Fault, FaultKind, HostState, Member, RolloutReport};
+use crate::client::rollout::report::{Fault, FaultKind, HostState, RolloutReport};
 use crate::client::rollout::service::{Service, Step, Test, finish, perform};
-use crate::client::rollout::stop::{Stop, StopScope, Suspects, Trial};
+use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
+use crate::rollout::Member;
+use crate::rollout::{Suspects, Trial};
 
 /// How often a host that has not applied the current change checks whether it may try that change again.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

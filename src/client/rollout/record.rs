@@ -7,17 +7,15 @@ use crate::client::error::Error;
 use crate::client::host::Host;
 use crate::client::keys::{Put, Versions};
 use crate::client::listing::Listing;
-use crate::client::rollout::keys::{FOLDER, Rollout};
-use crate::client::rollout::report::Member;
+use crate::client::rollout::keys::Rollout;
 use crate::limits::TTL_MS_MAX;
-use crate::services::is_name;
+use crate::rollout::Member;
+use crate::rollout::{FOLDER, RECORD_FOLDER};
 use crate::util::holder_name::plain_name;
 
 /// The longest time to live. A record is not meant to expire, but only keys with a TTL stay out of the history, and so
 /// out of `keva undo`.
 const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
-/// What stands between the folder of a rollout and the name of a record.
-const RECORD_FOLDER: &str = "expected/";
 
 /// The record of this host in one rollout: the key `rollout/PREFIX/expected/HOST:SERVICE`.
 #[derive(Debug)]
@@ -74,18 +72,8 @@ impl Rollout {
     pub(super) fn record_folder(&self) -> String {
         self.folder() + RECORD_FOLDER
     }
-
-    pub(crate) fn is_record_key(key: &str) -> bool {
-        let Some((folder, name)) = key.rsplit_once(RECORD_FOLDER) else { return false };
-        folder.starts_with(FOLDER) && is_record_name(name)
-    }
 }
 
 fn record_name(host: &dyn Host, service: &str) -> String {
     format!("{}:{service}", plain_name(&host.name()))
-}
-
-/// Whether `name` has the form `HOST:SERVICE`. No key of the rollout of a longer prefix has it.
-pub(super) fn is_record_name(name: &str) -> bool {
-    name.split_once(':').is_some_and(|(host, service)| !host.contains('/') && is_name(service))
 }

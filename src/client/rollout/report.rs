@@ -1,22 +1,8 @@
 //! What a host reports about its part in a rollout.
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
-/// The time to live of a host's report. It is longer than that of the rollout lock. So if a change cuts a host off from
-/// the cluster, the host has time to roll back and report why, before its report expires.
-pub const REPORT_TTL: Duration = Duration::from_secs(15);
-/// How much of the end of a failed command's output is kept.
-pub(crate) const OUTPUT_BYTES_MAX: usize = 2 << 10;
-
-/// Identifies one `keva pull` or `keva env` that takes part in a rollout. A restart does not change this identity.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Member {
-    pub host: String,
-    /// The directory of `keva pull`, or the cache file of `keva env`.
-    pub path: String,
-}
+use crate::rollout::Member;
 
 /// Why a change or a check has failed on a host.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]

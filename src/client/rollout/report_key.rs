@@ -7,7 +7,7 @@ use crate::client::call::Client;
 use crate::client::error::{Error, Refusal, if_condition_met};
 use crate::client::host::BootTime;
 use crate::client::lock::HeldKey;
-use crate::client::rollout::report::REPORT_TTL;
+use crate::rollout::REPORT_TTL;
 
 /// How long the write of a newer report may delay the renewal of the old one.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 3);

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 use crate::client::rollout::change::{RolloutChange, hash_of_keys};
-use crate::client::rollout::report::Member;
 use crate::client::watch::Values;
+use crate::rollout::Member;
+use crate::rollout::{Suspects, Trial};
 use crate::secrets::sha256_base64;
 
 const SUSPECTS_MAX: usize = 1_000;
@@ -21,31 +20,6 @@ pub struct Stop {
     pub(super) value: Vec<u8>,
     /// The parsed value, or `None` if the operator has written the key and not a host.
     pub(super) trial: Option<Trial>,
-}
-
-/// The JSON that a host stores in a [`Stop`]: which host tries which change. It contains no output of a command,
-/// because the key's history would keep that. Release 0.4 ignores the optional fields.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Trial {
-    /// The host that runs the trial, called the owner of the stop key.
-    #[serde(flatten)]
-    pub(super) member: Member,
-    pub(super) hash: String,
-    /// The value of the rollout lock during the trial. It is unique for each acquisition of the lock.
-    pub(super) turn: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) suspects: Option<Suspects>,
-    /// The hash of the templates of the host that runs the trial.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) templates: Option<String>,
-}
-
-/// The keys without a TTL that a host's trial of a change has added, changed or deleted. If the trial fails, the
-/// mistake is in one of them.
-#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) struct Suspects {
-    keys: BTreeSet<String>,
-    hash: String,
 }
 
 /// How far the stop key blocks a given change.

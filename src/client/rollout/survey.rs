@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::client::rollout::change::RolloutChange;
 use crate::client::rollout::keys::Rollout;
-use crate::client::rollout::record::is_record_name;
-use crate::client::rollout::report::{HostState, Member, RolloutReport};
+use crate::client::rollout::report::{HostState, RolloutReport};
 use crate::client::rollout::stop::{Stop, StopScope};
 use crate::client::watch::Values;
+use crate::rollout::Member;
+use crate::rollout::is_record_name;
 use crate::util::holder_name::is_holder_name;
 
 /// The progress of a change on all hosts, computed from their reports, the stop key and the lock at one revision.

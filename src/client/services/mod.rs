@@ -11,6 +11,7 @@
 //! | `placement`, `reading` | the operator's commands: move, drain and undrain |
 //! | `query` | `GET /v1/services` |
 
+mod holder_status;
 mod installation;
 mod own_status;
 mod placement;

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::client::host::BootTime;
-use crate::client::lock::{Admission, LockKey, Tenure, TenureEnd, TenureFacts};
+use crate::client::lock::LockKey;
 use crate::services::{
-    CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState, Setup,
+    AwaitedMount, CRASH_LOOP_FAILURES, Candidacy, Kind, LONG_RUN_S, LockUse, Reason, ReportedState, Setup,
 };
 
 /// A command that fails within this time of its start counts as a failed start.
@@ -106,31 +106,12 @@ impl OwnStatus {
         self.set(now, ReportedState::Waiting);
     }
 
-    /// Updates the status of a lock's holder after each step of its `tenure`. See [`TenureEnd::reason`] for
-    /// `command_end`.
-    pub fn follow(
-        &mut self,
-        now: BootTime,
-        tenure: &Tenure,
-        facts: &TenureFacts,
-        has_passed_check: bool,
-        command_end: Option<Reason>,
-    ) {
-        self.setup.awaited_mount = None;
-        if let Some(end) = tenure.end() {
-            self.end(now, end.reason(command_end));
-        } else if let Admission::Awaits(other) = &facts.admission {
-            // The wait is no part of a run, or a start that fails after it would look like a long run.
-            self.run = None;
-            self.setup.awaited_mount = Some(other.clone());
-            self.set(now, ReportedState::Waiting);
-        } else if facts.command.is_some_and(|command| command.is_ending()) {
-            self.set(now, ReportedState::Stopping);
-        } else if tenure.is_serving(facts) && has_passed_check {
-            self.set(now, ReportedState::Active);
-        } else {
-            self.set(now, ReportedState::Starting);
-        }
+    /// Records that the holder waits until another host has released a mount.
+    pub(crate) fn await_mount(&mut self, now: BootTime, mount: AwaitedMount) {
+        // The wait is no part of a run, or a start that fails after it would look like a long run.
+        self.run = None;
+        self.setup.awaited_mount = Some(mount);
+        self.set(now, ReportedState::Waiting);
     }
 
     /// Records that `keva once` has tried to create the key of `period`. `revision` is set if it succeeded, and so runs
@@ -218,23 +199,6 @@ impl OwnStatus {
                 Some(ReportedState::Sick(Reason::NotStarted))
             }
             state => state,
-        }
-    }
-}
-
-impl TenureEnd {
-    /// Converts this end into the reason that the host's record stores. `command_end` is set if the command has exited,
-    /// or could not be started.
-    #[must_use]
-    pub fn reason(&self, command_end: Option<Reason>) -> Reason {
-        match self {
-            // Without `command_end`, the lock was granted too late to start the command.
-            TenureEnd::Exited | TenureEnd::NotStarted => command_end.unwrap_or(Reason::Lost),
-            TenureEnd::Signal => Reason::Signal,
-            TenureEnd::Sick => Reason::CheckFailed,
-            TenureEnd::Obstacle(_) => Reason::NoAddress,
-            TenureEnd::Claimed => Reason::Claimed,
-            TenureEnd::Lost => Reason::Lost,
         }
     }
 }

@@ -10,11 +10,11 @@ use crate::client::call::Call;
 use crate::client::error::{Error, if_condition_met};
 use crate::client::host::Host;
 use crate::client::lock::unique_value;
-use crate::client::rollout::REPORT_TTL;
 use crate::client::services::own_status::OwnStatus;
 use crate::client::services::recording::{NodeClock, Recording};
 use crate::client::services::roster::{FactListing, KeyJson, RECORD_TTL, list_facts, put_fact};
 use crate::client::transaction::{Condition, Operation, transaction};
+use crate::rollout::REPORT_TTL;
 use crate::services::{Fact, Kind, Marks, NAME_LEN_MAX, OnlyNode, Record, folder_of};
 use crate::util::holder_name::{is_same_host, plain_name};
 

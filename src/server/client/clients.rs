@@ -491,7 +491,7 @@ mod tests {
 
     use super::*;
     use crate::api::action::Submission;
-    use crate::http::response::TEXT;
+    use crate::api::keys::content_type::TEXT;
     use crate::http::status::Status;
     use crate::limits::CLIENTS_REFUSED_MAX;
     use crate::net::socket::Tcp;

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::action::RequestOptions;
+use crate::api::keys::content_type::JSON_LINES;
 use crate::api::responder::Answer;
 use crate::http::problem::Problem;
-use crate::http::response::{Body, JSON_LINES, Persistence, Response, StreamOptions};
+use crate::http::response::{Body, Persistence, Response, StreamOptions};
 use crate::limits::PIPELINED_REQUESTS_MAX;
 use crate::metrics::Responses;
 use crate::net::buffer::Buffer;

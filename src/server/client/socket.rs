@@ -333,7 +333,8 @@ mod tests {
 
     use super::*;
     use crate::api::action::{Action, Delivery, Submission};
-    use crate::http::response::{Response, TEXT};
+    use crate::api::keys::content_type::TEXT;
+    use crate::http::response::Response;
     use crate::net::socket::Tcp;
     use crate::raft::types::Index;
     use crate::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};

@@ -10,7 +10,7 @@ use keva::config::{
     AccessSettings, Config, LimitSettings, NodeConfig, Rights, StorageSettings, TokenSettings,
 };
 use keva::kv::attribution::TIME_S_MAX;
-use keva::raft::members::ADDRESS_UNKNOWN;
+use keva::limits::ADDRESS_UNKNOWN;
 use keva::raft::storage::lost_entry;
 use keva::raft::types::{NodeId, ProcessId, Term};
 use keva::replica::io::{NodeStorage, StorageError, Ticket};

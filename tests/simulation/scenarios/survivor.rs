@@ -9,9 +9,10 @@ use fastrand::Rng;
 use keva::kv::item::Item;
 use keva::kv::range::KeyRange;
 use keva::kv::version::Version;
+use keva::limits::revisions::RECOVERY_LEAP;
 use keva::raft::storage::StorageError;
 use keva::raft::types::{ClusterId, Index};
-use keva::replica::recover::{RECOVERY_LEAP, look, recover};
+use keva::replica::recover::{look, recover};
 use keva::replica::replica::Replica;
 use keva::storage::LogStorage;
 

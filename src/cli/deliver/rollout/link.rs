@@ -16,11 +16,11 @@ use crate::cli::process::waker::Waker;
 use crate::cli::process::worker::start_thread;
 use crate::cli::terminal::output::warn;
 use crate::client::rollout::{
-    Fault, HostRecord, HostState, Member, Participant, REPORT_TTL, ReportKey, Rollout, RolloutReport,
-    Service, Step, Test,
+    Fault, HostRecord, HostState, Participant, ReportKey, Rollout, RolloutReport, Service, Step, Test,
 };
 use crate::client::watch::{KeySet, Values};
 use crate::client::{Client, Error, Refusal};
+use crate::rollout::{Member, REPORT_TTL};
 use crate::services::Reason;
 
 /// The pause after a report that could not be written.

@@ -7,11 +7,11 @@ use fastrand::Rng;
 use keva::client::host::Host as _;
 use keva::client::keys::Put;
 use keva::client::rollout::{
-    self as protocol, Fault, FaultKind, HostState, Member, Participant, REPORT_TTL, ROLLOUT_LOCK_TTL,
-    Service, Step, Test,
+    self as protocol, Fault, FaultKind, HostState, Participant, ROLLOUT_LOCK_TTL, Service, Step, Test,
 };
 use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
+use keva::rollout::{Member, REPORT_TTL};
 
 use super::spread::Load;
 use super::{Flaw, PREFIX, RolloutEvent, newest_values, rollout};
