@@ -104,7 +104,7 @@ build_static() {
     [[ -d $compiler ]] || make_compiler "$compiler" >&2
     # rustc names the directory of a prebuilt standard library, and the linker warns if it is missing.
     mkdir -p -- "$compiler/usr/lib/rustlib/$triple/lib"
-    # The mounts end with the command. The two settings for musl 1.2 give armhf 64 bits of time: see src/os/linux/clock.rs.
+    # The mounts end with the command. The two settings for musl 1.2 give armhf 64 bits of time: see src/common/os/linux/clock.rs.
     # The standard library has an older crate libc, which knows only the variable.
     # shellcheck disable=SC2016
     unshare --mount sh -ec '

@@ -17,7 +17,8 @@ const PLAIN: &str = "\x1b[0m";
 const COMPRESSION_LEVEL: u8 = 9;
 
 fn main() -> io::Result<()> {
-    for path in ["src/build.rs", "src/help", "src/packages", "src/api/page", "src/api/openapi.json"] {
+    for path in ["src/build.rs", "src/help", "src/packages", "src/node/api/page", "src/node/api/openapi.json"]
+    {
         println!("cargo:rerun-if-changed={path}");
     }
     let version = version();
@@ -26,12 +27,12 @@ fn main() -> io::Result<()> {
 
     select_back_end();
     write_help_pages()?;
-    write_compressed("index.txt", &fs::read_to_string("src/help/index.txt")?)?;
+    write_compressed("index.txt", &fs::read_to_string("src/common/help/index.txt")?)?;
     write_console_modules("page")?;
-    write_compressed("openapi.json", &fs::read_to_string("src/api/openapi.json")?)
+    write_compressed("openapi.json", &fs::read_to_string("src/node/api/openapi.json")?)
 }
 
-/// Sets the `cfg` that selects the back end for the operating system: see `src/os/mod.rs`. The tests get the same
+/// Sets the `cfg` that selects the back end for the operating system: see `src/common/os/mod.rs`. The tests get the same
 /// `cfg`.
 fn select_back_end() {
     println!("cargo:rustc-check-cfg=cfg(posix_back_end)");
@@ -78,10 +79,10 @@ fn with_packages(markdown: &str) -> io::Result<String> {
     Ok(page)
 }
 
-/// Compresses the scripts in a folder of `src/api`, and in the folders below it. Each keeps its path as its name.
+/// Compresses the scripts in a folder of `src/node/api`, and in the folders below it. Each keeps its path as its name.
 fn write_console_modules(folder: &str) -> io::Result<()> {
     fs::create_dir_all(out_directory().join(folder))?;
-    for file in fs::read_dir(format!("src/api/{folder}"))? {
+    for file in fs::read_dir(format!("src/node/api/{folder}"))? {
         let path = file?.path();
         let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
         let name = format!("{folder}/{file_name}");

@@ -4,9 +4,10 @@ use std::env;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::cli::{self, Failure, Invocation, NodeCommands, Signals};
-use crate::config::NodeArguments;
-use crate::{logging, os, start, stopped};
+use crate::common::config::NodeArguments;
+use crate::common::{logging, os};
+use crate::start;
+use crate::tools::{self, Failure, Invocation, NodeCommands, Signals, stopped};
 
 /// Runs the program, and prints the reason for a failure to standard error. Printing must not panic if standard error
 /// is closed, or block if it is full, because a supervisor waits for the exit to restart the process. Only a log file
@@ -14,7 +15,7 @@ use crate::{logging, os, start, stopped};
 #[must_use]
 pub fn run_program() -> ExitCode {
     let result = run();
-    cli::flush_warnings();
+    tools::flush_warnings();
     if let Err(failure) = result {
         if !failure.reason.is_empty() {
             logging::write_final_message(&format!("keva: {failure}"));

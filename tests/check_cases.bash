@@ -273,8 +273,8 @@ case_an_edit_repeats_the_stages_that_read_the_file() {
 .github/CONTRIBUTING.md       scripts
 .github/workflows/checks.yml  scripts
 src/help/locks.md             components doors examples scripts
-src/cli/keys/get.rs           doors examples
-src/raft/raft.rs              components doors examples seeds
+src/tools/keys/get.rs           doors examples
+src/node/raft/raft.rs              components doors examples seeds
 tests/simulation/corpus       scripts seeds
 tests/process/lock.rs         examples scripts
 tests/process/stored/sample   components doors examples scripts
@@ -287,9 +287,9 @@ case_an_edit_repeats_only_the_searches_that_read_the_file() {
 .github/CONTRIBUTING.md
 src/help/locks.md
 tests/drill/drill.py
-src/raft/raft.rs              fuzz mutants oracle simulator states
+src/node/raft/raft.rs              fuzz mutants oracle simulator states
 Cargo.lock                    fuzz mutants oracle simulator states
-src/client/lock/tenure.rs     fuzz mutants simulator
+src/tools/failover/rules/tenure.rs     fuzz mutants simulator
 tests/mutants/rules.toml      mutants states
 TEXT
     commit_all
@@ -303,7 +303,7 @@ case_units_pages_and_commands_are_inputs_of_the_stages_that_run_them() {
 src/README.md
 src/help/services.md          drill hosts package
 scripts/package/keva.service  drill hosts package
-src/cli/deliver/pull/mod.rs   drill hosts package powercut
+src/tools/deliver/pull/mod.rs   drill hosts package powercut
 TEXT
 }
 

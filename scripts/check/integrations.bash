@@ -47,7 +47,7 @@ check_libraries() {
 
 stage api tier=commit waiting=60 \
     help='/v1/openapi.json: generated requests, and a generated client (api.sh)' \
-    inputs=". except .github $RUST_TESTS $KEY_COMMANDS *README.md src/cli/deliver"
+    inputs=". except .github $RUST_TESTS $KEY_COMMANDS *README.md src/tools/deliver"
 check_api() {
     use_test_program
     skip_on_code_3 'Schemathesis or the client generator cannot be installed: answers were NOT compared with the OpenAPI document' \
@@ -65,7 +65,7 @@ check_browser() {
 
 stage alerts tier=commit waiting=90 \
     help='the rules for Prometheus, while nodes are killed' \
-    inputs=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/cli/deliver"
+    inputs=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/tools/deliver"
 check_alerts() {
     require 'the rules for Prometheus' promtool
     cargo_test --test process alerts -- --ignored

@@ -8,9 +8,9 @@ stage format tier=quick computing=10 programs='' \
     help='rustfmt' \
     inputs='. except *.md'
 check_format() {
-    # A macro declares the modules in src/api/tools, so cargo does not find them.
-    if ! cargo fmt --check --all || ! rustfmt --check --edition 2024 src/api/tools/*.rs; then
-        echo 'to format: cargo fmt --all && rustfmt --edition 2024 src/api/tools/*.rs' >>"$STAGE_RESULTS/failed"
+    # A macro declares the modules in src/node/api/integrations, so cargo does not find them.
+    if ! cargo fmt --check --all || ! rustfmt --check --edition 2024 src/node/api/integrations/*.rs; then
+        echo 'to format: cargo fmt --all && rustfmt --edition 2024 src/node/api/integrations/*.rs' >>"$STAGE_RESULTS/failed"
         return 1
     fi
 }
@@ -72,7 +72,7 @@ check_javascript() {
     cp src/packages/node/keva.mjs tests/{bench,process}/clients/*.mjs tests/packages/{,faults/,libraries/}*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
-    cp -R src/api/page/. "$tools/console"
+    cp -R src/node/api/page/. "$tools/console"
     rm -r -- "$tools/console/html"
     cp tests/process/browser/*.js "$tools/browser"
     cp tests/javascript/{biome,tsconfig,tsconfig.console}.json "$tools"

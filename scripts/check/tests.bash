@@ -124,7 +124,7 @@ check_processes() {
 
 stage components tier=commit computing=100 \
     help='storage, replicas and decoders' \
-    inputs=". except .github $SYSTEM_TESTS $KEY_COMMANDS *README.md tests/process/*.rs tests/simulation src/cli/admin"
+    inputs=". except .github $SYSTEM_TESTS $KEY_COMMANDS *README.md tests/process/*.rs tests/simulation src/tools/admin"
 check_components() {
     local programs
     mapfile -t programs < <(component_tests)

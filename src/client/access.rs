@@ -9,7 +9,7 @@ use crate::client::keys::Put;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
-use crate::secrets::Token;
+use crate::common::secrets::Token;
 
 const ACCESS_PATH: &str = "/v1/access";
 const WHOAMI_PATH: &str = "/v1/whoami";

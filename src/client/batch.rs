@@ -10,7 +10,7 @@ use crate::client::error::{Error, Refusal};
 use crate::client::keys::{Put, Written};
 use crate::client::transaction::{Condition, Operation, PutFields, transaction};
 use crate::client::transport::request::Request;
-use crate::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
+use crate::common::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
 
 /// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;

@@ -11,7 +11,7 @@ use crate::client::transport::endpoint::{Endpoint, remote_hosts};
 use crate::client::transport::nodes::Nodes;
 use crate::client::transport::retry::RetryPolicy;
 use crate::client::write_count::WriteCount;
-use crate::secrets::AccessFile;
+use crate::common::secrets::AccessFile;
 
 /// The user's settings for a client: nodes, credentials and timeout.
 #[derive(Clone, Debug, Default)]
@@ -28,8 +28,8 @@ pub struct ClientSetup {
 /// A blocking client for one cluster. It knows the nodes, and remembers which of them answered last.
 #[derive(Debug)]
 pub struct Client {
-    pub(super) host: Arc<dyn Host>,
-    pub(super) nodes: Nodes,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) nodes: Nodes,
     pub(super) observer: Arc<dyn Observer>,
     /// Counts the writes that may have changed the cluster. Shared with all clients that are derived from this one.
     pub(crate) writes: Arc<WriteCount>,
@@ -167,8 +167,8 @@ impl Client {
 /// A borrowed client with a retry policy and a cancellation check. Both apply to each request sent through it.
 #[must_use]
 pub struct Call<'a> {
-    pub(super) client: &'a mut Client,
-    pub(super) policy: RetryPolicy,
+    pub(crate) client: &'a mut Client,
+    pub(crate) policy: RetryPolicy,
     is_cancelled: &'a dyn Fn() -> bool,
 }
 
@@ -193,7 +193,7 @@ impl<'a> Call<'a> {
 
     /// Restricts the call to the cluster that served this client's last request. The call never switches to another
     /// cluster, even as a last resort.
-    pub(super) fn in_same_cluster(mut self) -> Call<'a> {
+    pub(crate) fn in_same_cluster(mut self) -> Call<'a> {
         self.policy.keeps_cluster = true;
         self
     }
@@ -213,11 +213,11 @@ impl<'a> Call<'a> {
         (self.is_cancelled)()
     }
 
-    pub(super) fn host(&self) -> &dyn Host {
+    pub(crate) fn host(&self) -> &dyn Host {
         self.client.host()
     }
 
-    pub(super) fn now(&self) -> BootTime {
+    pub(crate) fn now(&self) -> BootTime {
         self.host().now()
     }
 

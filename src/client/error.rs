@@ -55,7 +55,7 @@ impl Error {
         Error { kind, reason: reason.to_string() }
     }
 
-    pub(super) fn invalid(reason: impl ToString) -> Error {
+    pub(crate) fn invalid(reason: impl ToString) -> Error {
         Error::new(ErrorKind::Refused(Refusal::Invalid), reason)
     }
 
@@ -71,7 +71,7 @@ impl Error {
 
     /// Turns this error into `Unknown`, because an earlier request of the call may have written the key. The original
     /// error describes only the last request.
-    pub(super) fn after_possible_write(self) -> Error {
+    pub(crate) fn after_possible_write(self) -> Error {
         if self.kind == ErrorKind::Unknown {
             return self;
         }

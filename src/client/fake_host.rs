@@ -11,16 +11,16 @@ use std::time::Duration;
 use crate::client::call::{Client, ClientSetup};
 use crate::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
 use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
-use crate::secrets::AccessFile;
+use crate::common::secrets::AccessFile;
 
 pub(crate) const A: &str = "192.0.2.1:80";
 pub(super) const B: &str = "192.0.2.2:80";
 pub(super) const C: &str = "192.0.2.3:80";
-pub(super) const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// The scripted reply and delays of one connection.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Step {
+pub(crate) struct Step {
     /// The HTTP status of the reply. With zero, the connection ends without a reply.
     pub(super) status: u16,
     pub(super) body: &'static str,
@@ -36,7 +36,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub(super) const fn reply(status: u16, body: &'static str) -> Step {
+    pub(crate) const fn reply(status: u16, body: &'static str) -> Step {
         let zero = Duration::ZERO;
         Step {
             status,
@@ -54,10 +54,10 @@ impl Step {
 /// The state of a `FakeHost`: what the test has scripted, and what the client has done.
 #[derive(Debug, Default)]
 pub(super) struct World {
-    pub(super) now: BootTime,
+    pub(crate) now: BootTime,
     random: u128,
     /// The scripts for the next connections to the default node. Once they are used up, the node refuses connections.
-    pub(super) steps: VecDeque<Step>,
+    pub(crate) steps: VecDeque<Step>,
     /// What the node at each address replies. All other hosts are switched off.
     pub(super) replies: BTreeMap<String, String>,
     /// The nodes that refuse requests meant for another cluster, by address: each node's cluster ID, and the headers of
@@ -79,7 +79,7 @@ pub(super) struct World {
     pub(super) cache_writes: usize,
     /// The names that were looked up, and the addresses that were dialled.
     pub(super) asked: Vec<String>,
-    pub(super) requests: Vec<String>,
+    pub(crate) requests: Vec<String>,
 }
 
 /// A `Host` for tests, with virtual time and scripted nodes.
@@ -87,7 +87,7 @@ pub(super) struct World {
 pub(crate) struct FakeHost(Arc<Mutex<World>>);
 
 impl FakeHost {
-    pub(super) fn world(&self) -> MutexGuard<'_, World> {
+    pub(crate) fn world(&self) -> MutexGuard<'_, World> {
         self.0.lock().expect("there is one thread")
     }
 

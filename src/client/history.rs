@@ -7,7 +7,7 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request, key_path};
 use crate::client::value_json::decode_value;
-use crate::limits::PAGE_KEYS_DEFAULT;
+use crate::common::limits::PAGE_KEYS_DEFAULT;
 
 /// The keys that a history query covers.
 #[derive(Clone, Copy, Debug)]

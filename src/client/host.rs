@@ -8,7 +8,7 @@ use std::ops::Add;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::secrets::{AccessFile, Pin};
+use crate::common::secrets::{AccessFile, Pin};
 
 /// A point in time, counted from the boot of the host. The clock keeps running while the host is suspended,
 /// because locks expire meanwhile.

@@ -118,7 +118,7 @@ impl<'a> Put<'a> {
 }
 
 impl Written {
-    pub(super) fn of(reply: Reply) -> Written {
+    pub(crate) fn of(reply: Reply) -> Written {
         // The reply to a transaction has no `ETag`.
         let revision = reply.head.etag().or(reply.head.number("keva-revision")).unwrap_or_default();
         Written { revision, sum: reply.body }
@@ -173,7 +173,7 @@ impl Call<'_> {
     }
 
     /// Waits until the key no longer exists, at most until `until`. Returns whether the key is gone.
-    pub(super) fn wait_until_gone(&mut self, key: &str, until: BootTime) -> Result<bool, Error> {
+    pub(crate) fn wait_until_gone(&mut self, key: &str, until: BootTime) -> Result<bool, Error> {
         let reply = self.poll(&Request::get(&key_path(key)).flag("if_absent"), 304, until)?;
         match reply.head.status {
             204 => Ok(true),

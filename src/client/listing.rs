@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request};
-use crate::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Which keys to list.
 #[derive(Clone, Default, Debug)]
@@ -63,9 +63,9 @@ pub(crate) struct Probe {
 
 /// One page of a listing, as the node sends it.
 #[derive(Deserialize)]
-pub(super) struct PageJson<K> {
+pub(crate) struct PageJson<K> {
     pub(super) revision: u64,
-    pub(super) keys: Vec<K>,
+    pub(crate) keys: Vec<K>,
     /// The last key of this page, if more pages follow.
     next: Option<String>,
 }
@@ -108,7 +108,7 @@ impl<'a> Listing<'a> {
     }
 
     /// Builds the listing's request, without the parameter `after`, which changes from page to page.
-    pub(super) fn request(&self) -> Request {
+    pub(crate) fn request(&self) -> Request {
         Request::get(KEYS_PATH)
             .parameter("prefix", self.prefix)
             .maybe_parameter("limit", self.limit)
@@ -180,7 +180,7 @@ impl Call<'_> {
         Ok(self.execute(request)?.body)
     }
 
-    pub(super) fn each_page<K: DeserializeOwned, E: From<Error>>(
+    pub(crate) fn each_page<K: DeserializeOwned, E: From<Error>>(
         &mut self,
         request: &Request,
         mut after: Option<String>,

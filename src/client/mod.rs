@@ -19,9 +19,7 @@
 //! | `history` | earlier changes and values |
 //! | `cluster`, `access` | status, members and snapshots; tokens and rights |
 //! | `lock` | locks and held keys |
-//! | `shutdown` | when a command gets SIGTERM and SIGKILL |
-//! | `rollout` | a change that reaches one host at a time |
-//! | `services` | what a wrapper reports about its service |
+//! | `services` | a node's verdicts on services |
 //! | `watch` | streams of changes, and sets of keys that follow them |
 
 pub(crate) mod access;
@@ -36,9 +34,7 @@ pub mod listing;
 pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
-pub mod rollout;
-pub mod services;
-pub mod shutdown;
+mod services;
 pub mod system;
 pub(crate) mod transaction;
 pub mod transport;

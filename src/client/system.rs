@@ -15,16 +15,16 @@ use rustix::process::geteuid;
 use rustix::time::Timespec;
 
 use crate::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
-use crate::config::host_name;
-use crate::secrets::AccessFile;
+use crate::common::config::host_name;
+use crate::common::secrets::AccessFile;
 #[cfg(feature = "tls")]
-use crate::secrets::tls::{self, ClientStream};
-use crate::util::cache_folder::cache_folder;
-use crate::util::entropy::entropy;
-use crate::util::files::{create_private, read_small};
-use crate::util::lookup::socket_addresses;
-use crate::util::socket_error::connection_error_or;
-use crate::util::uptime::uptime;
+use crate::common::secrets::tls::{self, ClientStream};
+use crate::common::util::cache_folder::cache_folder;
+use crate::common::util::entropy::entropy;
+use crate::common::util::files::{create_private, read_small};
+use crate::common::util::lookup::socket_addresses;
+use crate::common::util::socket_error::connection_error_or;
+use crate::common::util::uptime::uptime;
 
 /// How long the result of a name lookup that finished after its caller's timeout stays usable for the next call.
 const LOOKUP_FRESH_FOR: Duration = Duration::from_secs(2);
@@ -216,7 +216,7 @@ fn write_cache_file(folder: &Path, name: &str, text: &str) -> io::Result<()> {
 enum Stream {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Encrypted(Box<ClientStream>, Vec<crate::secrets::Pin>),
+    Encrypted(Box<ClientStream>, Vec<crate::common::secrets::Pin>),
 }
 
 /// A real socket. It remembers its current options, so that only changing one costs a system call.

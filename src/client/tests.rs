@@ -9,7 +9,7 @@ use crate::client::fake_host::{A, B, FakeHost, HOUR, Step};
 use crate::client::host::Host as _;
 use crate::client::keys::Put;
 use crate::client::lock::{HeldKey, LockKey, WaitPhase};
-use crate::limits::IDEMPOTENCY_MS_MIN;
+use crate::common::limits::IDEMPOTENCY_MS_MIN;
 
 const TTL: Duration = Duration::from_secs(3);
 /// How long the cluster remembers an idempotency key.

@@ -93,7 +93,7 @@ pub(crate) enum Condition {
 }
 
 impl Condition {
-    pub(super) fn to_json(self, key: &str) -> Value {
+    pub(crate) fn to_json(self, key: &str) -> Value {
         match self {
             Condition::Absent => json!({"key": key, "absent": true}),
             Condition::Revision(revision) => json!({"key": key, "rev": revision}),
@@ -102,7 +102,7 @@ impl Condition {
 }
 
 /// Builds the request for a transaction. An idempotency key ensures that it is applied at most once.
-pub(super) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> Request {
+pub(crate) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> Request {
     let operations: Vec<&[u8]> = operations.iter().map(|operation| operation.json.trim_ascii_end()).collect();
     let mut body = format!("{{\"if\":{},\"then\":[", Value::Array(conditions)).into_bytes();
     body.extend(operations.join(&b","[..]));

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::{Value, json};
 
-use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;

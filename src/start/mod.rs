@@ -1,4 +1,4 @@
-//! The start of a node: its settings, its files, its listeners, and then the [poll loop](crate::server).
+//! The start of a node: its settings, its files, its listeners, and then the [poll loop](crate::node::server).
 //!
 //! `settings` reads the flags, keva.toml and the files that it names. `rename` decides whether the node gets a new name.
 
@@ -8,20 +8,20 @@ mod settings;
 use std::path::Path;
 
 pub(crate) use self::settings::check_configuration;
-use crate::cli::Failure;
-use crate::config::{NodeArguments, Settings};
-use crate::limits::RECOVERY_NOTICE_BYTES_MIN;
-use crate::logging;
-use crate::raft::append::CONFLICT_ADVICE;
-use crate::raft::storage::StorageError;
-use crate::server::system::clock::Clock;
-use crate::server::system::listeners::Listeners;
-use crate::server::system::signals::Signals;
-use crate::server::{self, BatchSizes, NodeSetup, RunError};
+use crate::common::config::{NodeArguments, Settings};
+use crate::common::limits::RECOVERY_NOTICE_BYTES_MIN;
+use crate::common::logging;
+use crate::common::util::entropy::entropy;
+use crate::node::raft::append::CONFLICT_ADVICE;
+use crate::node::raft::storage::StorageError;
+use crate::node::server::system::clock::Clock;
+use crate::node::server::system::listeners::Listeners;
+use crate::node::server::system::signals::Signals;
+use crate::node::server::{self, BatchSizes, NodeSetup, RunError};
+use crate::node::storage::{self, DataDir, LogStorage, owner, watch_for_bus_errors};
 use crate::start::settings::StartSettings;
-use crate::stopped::open_files;
-use crate::storage::{self, DataDir, LogStorage, owner, watch_for_bus_errors};
-use crate::util::entropy::entropy;
+use crate::tools::Failure;
+use crate::tools::stopped::open_files;
 
 /// The target of this module's log lines: the program's name, which operators know, instead of the module's path.
 const LOG_TARGET: &str = "keva";

@@ -5,11 +5,11 @@
 //!
 //! A new node with `--join` can take any name: its host name may have turned out to be that of another host.
 
-use crate::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
-use crate::limits::ADDRESS_UNKNOWN;
-use crate::replica::recover::look;
-use crate::storage::{is_unused, open_single_node, owner};
-use crate::util::loopback::is_loopback;
+use crate::common::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
+use crate::common::limits::ADDRESS_UNKNOWN;
+use crate::common::util::loopback::is_loopback;
+use crate::node::replica::recover::look;
+use crate::node::storage::{is_unused, open_single_node, owner};
 
 /// The settings under a new name, if this start renames the node.
 pub(super) fn settings_with_new_name(arguments: &NodeArguments, file: &Config) -> Option<Settings> {

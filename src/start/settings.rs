@@ -2,14 +2,14 @@
 
 use std::io::Write as _;
 
-use crate::cli::Failure;
-use crate::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
-use crate::logging;
+use crate::common::config::{Config, IDENTITY_DEFAULT, NodeArguments, Settings};
+use crate::common::logging;
 #[cfg(feature = "tls")]
-use crate::secrets::tls::server_from_files;
+use crate::common::secrets::tls::server_from_files;
+use crate::common::util::credentials::hide_credentials;
+use crate::node::storage::{DataDir, owner};
 use crate::start::rename::settings_with_new_name;
-use crate::storage::{DataDir, owner};
-use crate::util::credentials::hide_credentials;
+use crate::tools::Failure;
 
 /// The settings of a node, and what follows from them for its start.
 pub(super) struct StartSettings {

@@ -9,8 +9,8 @@ use std::process::{Child, Command};
 use std::time::Duration;
 
 use clap::ValueEnum;
-use keva::secrets::certificate::{authority_pem, server_certificate};
-use keva::secrets::{AccessFile, Secret};
+use keva::common::secrets::certificate::{authority_pem, server_certificate};
+use keva::common::secrets::{AccessFile, Secret};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use keva::secrets::Secret;
-use keva::secrets::certificate::authority_pem;
+use keva::common::secrets::Secret;
+use keva::common::secrets::certificate::authority_pem;
 use mio::net::TcpStream;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;

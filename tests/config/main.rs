@@ -6,10 +6,10 @@ mod units;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::Path;
 
-use keva::cli::Invocation;
-use keva::config::{Config, LimitSettings, NodeArguments, NodeConfig, Settings, StorageSettings};
-use keva::limits;
-use keva::secrets::Keyring;
+use keva::common::config::{Config, LimitSettings, NodeArguments, NodeConfig, Settings, StorageSettings};
+use keva::common::limits;
+use keva::common::secrets::Keyring;
+use keva::tools::Invocation;
 
 /// The configuration file of the original Keva's manual.
 const ORIGINAL: &str = include_str!("../support/original.toml");

@@ -1,6 +1,6 @@
 //! The sample file keva.toml is a manual, and must match the code.
 
-use keva::config::{Config, LimitSettings, StorageSettings};
+use keva::common::config::{Config, LimitSettings, StorageSettings};
 
 use crate::{good, parse};
 

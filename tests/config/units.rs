@@ -1,6 +1,6 @@
 //! Durations and sizes: what users write, and its value in milliseconds and bytes.
 
-use keva::config::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_duration_ms};
+use keva::common::config::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_duration_ms};
 
 #[test]
 fn durations_and_sizes() {

@@ -1,6 +1,6 @@
 //! Bytes that are almost right: mutations of valid inputs, and noise.
 
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 /// Numbers at which decoders go wrong: ends of ranges, signs, lengths around limits.
 const NUMBERS: [u64; 20] = [

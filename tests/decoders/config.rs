@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keva::config::check::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MAX};
-use keva::config::{Config, LimitSettings};
-use keva::limits::{
+use keva::common::config::check::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MAX};
+use keva::common::config::{Config, LimitSettings};
+use keva::common::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN, ELECTION_TIMEOUT_MS_MAX,
     ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX,
     REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MIN,
     VALUE_BYTES_MAX,
 };
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 use crate::bytes::{input, one_in};
 use crate::driver::{bounded, drive};

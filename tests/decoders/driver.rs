@@ -1,6 +1,6 @@
 //! Runs a target many times, each execution with a generator of its own, and measures what each one allocates.
 
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 /// Executions of all targets together, unless the environment says otherwise: a few seconds without optimization.
 const EXECUTIONS_DEFAULT: u64 = 200_000;

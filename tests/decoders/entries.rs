@@ -1,8 +1,8 @@
 //! Log entries as they come from a peer.
 
-use keva::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind, encode_entry};
-use keva::raft::types::{EntryId, Index, Term};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::{ENTRY_HEADER_BYTES, Entries, Entry, EntryKind, encode_entry};
+use keva::node::raft::types::{EntryId, Index, Term};
 
 use crate::bytes::{below, input, noise, number, one_in, put_u32, u32_at};
 use crate::driver::{bounded, drive};

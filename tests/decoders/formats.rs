@@ -1,5 +1,5 @@
 //! Everything that Keva has ever stored or sent must stay readable. `formats/` keeps samples: one file for each
-//! [`LEVEL`](keva::limits::levels::LEVEL), and one for each addition since. Fields may be added, which older versions
+//! [`LEVEL`](keva::common::limits::levels::LEVEL), and one for each addition since. Fields may be added, which older versions
 //! ignore. Nothing else may change.
 //!
 //! `links/` has recorded links between nodes: the response to the greeting, the greeting, and all messages. `level-1.*` are
@@ -12,19 +12,19 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use keva::kv::command::Command;
-use keva::kv::payload::Payload;
-use keva::kv::store::Store;
-use keva::limits::levels::LEVEL;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
-use keva::peer::greeting::Greeting;
-use keva::peer::seal::Seal;
-use keva::raft::entry::EntryKind;
-use keva::raft::members::Configuration;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{EntryId, Index, NodeId, Term};
-use keva::secrets::{Keyring, Secret};
-use keva::util::rng::Rng;
+use keva::common::limits::levels::LEVEL;
+use keva::common::secrets::{Keyring, Secret};
+use keva::common::util::rng::Rng;
+use keva::node::kv::command::Command;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::store::Store;
+use keva::node::peer::frame::{FRAME_PREFIX_BYTES, decode_frame, encode_frame};
+use keva::node::peer::greeting::Greeting;
+use keva::node::peer::seal::Seal;
+use keva::node::raft::entry::EntryKind;
+use keva::node::raft::members::Configuration;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::{EntryId, Index, NodeId, Term};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use serde_json::Value;

@@ -1,24 +1,24 @@
 //! Messages on a peer link, in pieces.
 
-use keva::kv::outcome::Applied;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::limits::{
+use keva::common::limits::{
     COUNTER_MAX, ELECTION_TIMEOUT_MS_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, IDENTITY_BYTES_MAX,
     NODES_MAX, REPORTED_PEERS_MAX,
 };
-use keva::net::buffer::Buffer;
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
-use keva::raft::entry::Entries;
-use keva::raft::members::Member;
-use keva::raft::message::{
+use keva::common::util::rng::Rng;
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::net::buffer::Buffer;
+use keva::node::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::node::raft::entry::Entries;
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{
     AppendOutcome, Envelope, JoinError, Message, ReadContext, ReadRound, RemoveError, Report,
     SnapshotOutcome, TransferError, Trouble,
 };
-use keva::raft::storage::{SnapshotMeta, StorageError};
-use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
-use keva::util::rng::Rng;
-use keva::util::time::{LogicalTime, Millis};
+use keva::node::raft::storage::{SnapshotMeta, StorageError};
+use keva::node::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, RoleName, Term};
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces, put_u32, u32_at};
 use crate::driver::{bounded, drive};

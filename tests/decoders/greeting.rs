@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use keva::limits::{GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
-use keva::peer::greeting::{Greeting, Hello, Identity};
-use keva::raft::members::Member;
-use keva::raft::types::{ClusterId, NodeId};
-use keva::secrets::Keyring;
-use keva::util::rng::Rng;
+use keva::common::limits::{GREETING_BYTES_MAX, GREETING_TEXT_BYTES_MAX};
+use keva::common::secrets::Keyring;
+use keva::common::util::rng::Rng;
+use keva::node::peer::greeting::{Greeting, Hello, Identity};
+use keva::node::raft::members::Member;
+use keva::node::raft::types::{ClusterId, NodeId};
 
 use crate::bytes::{input, number, one_in, put_u32, u32_at};
 use crate::driver::{bounded, drive};

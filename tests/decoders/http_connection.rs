@@ -2,16 +2,18 @@
 
 use std::rc::Rc;
 
-use keva::api::action::{Action, Submission};
-use keva::api::auth::access::Access;
-use keva::config::Rights;
-use keva::kv::command::{Command, CommandError};
-use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN};
-use keva::replica::io::{HistoryScope, Listing, Request};
-use keva::secrets::TokenHash;
-use keva::server::client::ClientContext;
-use keva::server::client::outbox::UNSENT_BYTES_MAX;
-use keva::util::rng::Rng;
+use keva::common::config::Rights;
+use keva::common::limits::{
+    KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN,
+};
+use keva::common::secrets::TokenHash;
+use keva::common::util::rng::Rng;
+use keva::node::api::action::{Action, Submission};
+use keva::node::api::auth::access::Access;
+use keva::node::kv::command::{Command, CommandError};
+use keva::node::replica::io::{HistoryScope, Listing, Request};
+use keva::node::server::client::ClientContext;
+use keva::node::server::client::outbox::UNSENT_BYTES_MAX;
 
 use crate::bytes::{below, mutate, noise, one_in, pick, pieces};
 use crate::driver::drive;
@@ -123,7 +125,7 @@ fn check_action(action: &Action) {
             assert!(command.command.value_len() <= bytes_max);
         }
         Request::Read { key, .. } | Request::ReadAt { key, .. } | Request::Waiters { key, .. } => {
-            assert_eq!(keva::kv::command::check_key(key), Ok(()));
+            assert_eq!(keva::node::kv::command::check_key(key), Ok(()));
         }
         Request::List { range, listing, .. } => {
             let bounds =
@@ -136,7 +138,7 @@ fn check_action(action: &Action) {
         Request::History { query, .. } => {
             assert!((1..=PAGE_KEYS_MAX).contains(&query.limit));
             match &query.scope {
-                HistoryScope::Key(key) => assert_eq!(keva::kv::command::check_key(key), Ok(())),
+                HistoryScope::Key(key) => assert_eq!(keva::node::kv::command::check_key(key), Ok(())),
                 HistoryScope::Prefixes(prefixes) => {
                     assert!(
                         !prefixes.is_empty() && prefixes.iter().all(|prefix| prefix.len() <= KEY_BYTES_MAX)

@@ -1,16 +1,16 @@
 //! Commands as they are stored in the log.
 
-use keva::kv::attribution::{Attribution, TIME_S_MAX};
-use keva::kv::command::{
+use keva::common::limits::{COUNTER_MAX, TTL_MS_MAX, VERSIONS_BYTES_MAX};
+use keva::common::util::rng::Rng;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
+use keva::node::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Write,
 };
-use keva::kv::payload::{Payload, is_same_write, stamp, stamp_wall_clock};
-use keva::kv::session::WriteId;
-use keva::kv::version::VersionLimits;
-use keva::limits::{COUNTER_MAX, TTL_MS_MAX, VERSIONS_BYTES_MAX};
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::util::rng::Rng;
-use keva::util::time::LogicalTime;
+use keva::node::kv::payload::{Payload, is_same_write, stamp, stamp_wall_clock};
+use keva::node::kv::session::WriteId;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 
 use crate::bytes::{below, input, noise, number, one_in, pick};
 use crate::driver::{bounded, drive};

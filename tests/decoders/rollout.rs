@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{Rollout, RolloutChange, RolloutReport, RolloutVerdict, Stop, StopScope, Survey};
 use keva::client::watch::Values;
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::tools::deliver::rules::{
+    Rollout, RolloutChange, RolloutReport, RolloutVerdict, Stop, StopScope, Survey,
+};
 use serde_json::Value;
 
 use crate::bytes::input;

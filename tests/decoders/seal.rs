@@ -1,9 +1,9 @@
 //! What strangers can send on an encrypted link, and the contents of secret files and access files.
 
-use keva::net::buffer::Buffer;
-use keva::peer::seal::{Channel, Seal};
-use keva::secrets::{AccessFile, Keyring, Secret, Token};
-use keva::util::rng::Rng;
+use keva::common::secrets::{AccessFile, Keyring, Secret, Token};
+use keva::common::util::rng::Rng;
+use keva::node::net::buffer::Buffer;
+use keva::node::peer::seal::{Channel, Seal};
 
 use crate::bytes::{below, input, pieces};
 use crate::driver::{bounded, drive};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keva::services::{Cluster, Fact, LockPosition, LockUse, ServiceKey, ServiceState, judge};
-use keva::util::rng::Rng;
+use keva::common::services::{Cluster, Fact, LockPosition, LockUse, ServiceKey, ServiceState, judge};
+use keva::common::util::rng::Rng;
 
 use crate::bytes::{input, one_in, pick};
 use crate::driver::{bounded, drive};

@@ -1,14 +1,14 @@
 //! The state machine's snapshot, from the disk or from another node.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Acquisition, Command, Write};
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::kv::version::{Before, VersionLimits};
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::util::rng::Rng;
-use keva::util::time::LogicalTime;
+use keva::common::util::rng::Rng;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Acquisition, Command, Write};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::{Before, VersionLimits};
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 
 use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};

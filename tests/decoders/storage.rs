@@ -1,11 +1,11 @@
 //! Working directories that were damaged or forged.
 
-use keva::limits::COUNTER_MAX;
-use keva::raft::raft::Raft;
-use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{HardState, Index, NodeId, Term};
-use keva::util::rng::Rng;
-use keva::util::time::Millis;
+use keva::common::limits::COUNTER_MAX;
+use keva::common::util::rng::Rng;
+use keva::common::util::time::Millis;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::{Storage, StorageError};
+use keva::node::raft::types::{HardState, Index, NodeId, Term};
 
 use crate::bytes::{below, noise, number, one_in, pick, put_u32, u32_at};
 use crate::driver::drive;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use keva::cli::UndoList;
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::tools::UndoList;
 
 use crate::bytes::{below, input, one_in, pick};
 use crate::driver::{bounded, drive};

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use keva::api::request::hosts::HostNames;
-use keva::server::client::ClientContext;
+use keva::node::api::request::hosts::HostNames;
+use keva::node::server::client::ClientContext;
 
 use support::http::{self, Client, FreshClients};
 

@@ -1,9 +1,9 @@
 //! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::api::action::{Action, Submission};
-use keva::kv::command::{Command, Condition, Matcher, Write};
-use keva::raft::types::Index;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::node::api::action::{Action, Submission};
+use keva::node::kv::command::{Command, Condition, Matcher, Write};
+use keva::node::raft::types::Index;
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use support::http::{self, Client, request};
 use support::http_connection::understood;

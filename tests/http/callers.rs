@@ -2,11 +2,11 @@
 
 use std::rc::Rc;
 
-use keva::api::auth::access::Access;
-use keva::api::request::hosts::HostNames;
-use keva::config::{ROOT, Rights};
-use keva::secrets::TokenHash;
-use keva::server::client::ClientContext;
+use keva::common::config::{ROOT, Rights};
+use keva::common::secrets::TokenHash;
+use keva::node::api::auth::access::Access;
+use keva::node::api::request::hosts::HostNames;
+use keva::node::server::client::ClientContext;
 use serde_json::Value;
 
 use crate::rights::rights;

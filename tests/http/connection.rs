@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use keva::api::keys::content_type::TEXT;
-use keva::api::responder::Answer;
-use keva::http::response::Response;
-use keva::http::status::Status;
-use keva::limits::{LINGER_MS, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS};
-use keva::server::client::Call;
-use keva::server::client::connection::LINGER_MS_MAX;
-use keva::server::client::outbox::UNSENT_BYTES_MAX;
-use keva::util::time::Millis;
+use keva::common::content_type::TEXT;
+use keva::common::limits::{LINGER_MS, PIPELINED_REQUESTS_MAX, SHUTDOWN_GRACE_MS};
+use keva::common::util::time::Millis;
+use keva::node::api::responder::Answer;
+use keva::node::http::response::Response;
+use keva::node::http::status::Status;
+use keva::node::server::client::Call;
+use keva::node::server::client::connection::LINGER_MS_MAX;
+use keva::node::server::client::outbox::UNSENT_BYTES_MAX;
 
 use support::http::{Client, VALUE_BYTES_MAX, get, put, request};
 use support::http_connection::BareConnection;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::replica::io::{NotApplied, Outcome};
+use keva::node::replica::io::{NotApplied, Outcome};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use serde_json::{Value, json};

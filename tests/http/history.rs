@@ -1,7 +1,9 @@
 //! `?history`, `?rev` and `POST /v1/cluster/history`: what they answer. `history_rights` has who may see it.
 
-use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
-use keva::util::percent::percent_encoded;
+use keva::common::limits::{
+    KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
+};
+use keva::common::util::percent::percent_encoded;
 use serde_json::{Value, json};
 
 use crate::callers::{

@@ -1,6 +1,6 @@
 //! A token sees no version, writer or deleted key outside its right to write. A forgotten value is gone for all.
 
-use keva::config::Rights;
+use keva::common::config::Rights;
 use serde_json::json;
 
 use crate::callers::{

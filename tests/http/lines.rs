@@ -1,7 +1,7 @@
 //! Writes that wait in line: `?if_absent&wait`, `?slots`, and `?waiters`.
 
-use keva::replica::io::{NotApplied, Outcome};
-use keva::secrets::Token;
+use keva::common::secrets::Token;
+use keva::node::replica::io::{NotApplied, Outcome};
 use serde_json::json;
 
 use crate::rights::{self, bearer, rights};

@@ -1,11 +1,11 @@
 //! Many keys: listings as text and as JSON, pages, counts, deletion by prefix.
 
-use keva::api::action::{Action, Submission};
-use keva::kv::command::Command;
-use keva::kv::store::PAGE_BYTES_MAX;
-use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
-use keva::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
-use keva::util::percent::percent_encoded as encoded;
+use keva::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
+use keva::common::util::percent::percent_encoded as encoded;
+use keva::node::api::action::{Action, Submission};
+use keva::node::kv::command::Command;
+use keva::node::kv::store::PAGE_BYTES_MAX;
+use keva::node::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
 use proptest::collection::btree_set;
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
 //! `?limit=all`, and text without a limit: any number of keys in one response, at one revision.
 
-use keva::replica::io::ScanId;
-use keva::server::scans::LISTINGS_MAX;
+use keva::node::replica::io::ScanId;
+use keva::node::server::scans::LISTINGS_MAX;
 use serde_json::{Value, json};
 
 use crate::callers::{ADMIN, Caller, READER, WEB, guarded, unguarded};

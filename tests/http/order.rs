@@ -1,12 +1,12 @@
 //! Responses leave in the order of their requests, and the memory of a connection is bounded meanwhile.
 
-use keva::api::action::{Action, Submission};
-use keva::api::keys::content_type::TEXT;
-use keva::http::response::Response;
-use keva::http::status::Status;
-use keva::limits::PIPELINED_REQUESTS_MAX;
-use keva::replica::io::Request;
-use keva::server::client::outbox::UNSENT_BYTES_MAX;
+use keva::common::content_type::TEXT;
+use keva::common::limits::PIPELINED_REQUESTS_MAX;
+use keva::node::api::action::{Action, Submission};
+use keva::node::http::response::Response;
+use keva::node::http::status::Status;
+use keva::node::replica::io::Request;
+use keva::node::server::client::outbox::UNSENT_BYTES_MAX;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;

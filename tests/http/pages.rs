@@ -1,19 +1,19 @@
 //! The status pages (first page, health, readiness, cluster), and requests to transfer leadership or remove a member.
 
-use keva::api::action::Action;
-use keva::api::status::cluster::{no_such_node, render_remove, render_transfer};
-use keva::api::status::health::{health_lines, render_ready};
-use keva::api::status::view::{Member, NodeView};
-use keva::api::status::{cluster, page};
-use keva::http::response::Response;
-use keva::peer::PeerLinkStatus;
-use keva::raft::members;
-use keva::raft::types::{EntryId, Index, NodeId, Term};
-use keva::replica::io::{
+use keva::common::util::time::Millis;
+use keva::node::api::action::Action;
+use keva::node::api::status::cluster::{no_such_node, render_remove, render_transfer};
+use keva::node::api::status::health::{health_lines, render_ready};
+use keva::node::api::status::view::{Member, NodeView};
+use keva::node::api::status::{cluster, page};
+use keva::node::http::response::Response;
+use keva::node::peer::PeerLinkStatus;
+use keva::node::raft::members;
+use keva::node::raft::types::{EntryId, Index, NodeId, Term};
+use keva::node::replica::io::{
     MemberStatus, MemoryUse, NotApplied, Outcome, PeerStatus, RemoveError, ReplicaStatus, RoleName,
     SnapshotDraft, SnapshotMeta, TransferError,
 };
-use keva::util::time::Millis;
 
 use support::http::{Client, node, reply, view};
 use support::http_connection::understood;

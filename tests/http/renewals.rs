@@ -1,6 +1,6 @@
 //! `?renew` of a key and of a prefix, and Patroni's renewals.
 
-use keva::limits::LEASE_HORIZON_MS;
+use keva::common::limits::LEASE_HORIZON_MS;
 use serde_json::{Value, json};
 
 use support::http::{Answer, Client, get, request};

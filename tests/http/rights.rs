@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::action::{Action, Submission};
-use keva::api::auth::access::Access;
-use keva::api::auth::grant::Grant;
-use keva::api::request::hosts::HostNames;
-use keva::config::{ROOT, Rights};
-use keva::kv::command::Command;
-use keva::kv::version::VersionLimits;
-use keva::raft::types::{Incarnation, NodeId};
-use keva::replica::io::Request;
-use keva::secrets::{AccessFile, Token};
-use keva::server::client::{Call, ClientConnection, ClientContext};
-use keva::util::time::Millis;
+use keva::common::config::{ROOT, Rights};
+use keva::common::secrets::{AccessFile, Token};
+use keva::common::util::time::Millis;
+use keva::node::api::action::{Action, Submission};
+use keva::node::api::auth::access::Access;
+use keva::node::api::auth::grant::Grant;
+use keva::node::api::request::hosts::HostNames;
+use keva::node::kv::command::Command;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::{Incarnation, NodeId};
+use keva::node::replica::io::Request;
+use keva::node::server::client::{Call, ClientConnection, ClientContext};
 
 use support::http::{Client, FreshClients, request};
 use support::http_connection::{BareConnection, understood};

@@ -1,6 +1,6 @@
 //! How a connection handles valid and malicious requests: RFC 9112 and RFC 9110, as raw bytes.
 
-use keva::limits::REQUEST_LINE_BYTES_MAX;
+use keva::common::limits::REQUEST_LINE_BYTES_MAX;
 
 use support::http::{self, Client};
 

@@ -1,7 +1,7 @@
 //! No response depends on keys that its client may not read.
 
-use keva::config::Rights;
-use keva::secrets::Token;
+use keva::common::config::Rights;
+use keva::common::secrets::Token;
 use proptest::prelude::*;
 
 use crate::rights::{TXN, bearer, client, rights};

@@ -1,10 +1,10 @@
 //! The field `seen` of a member: what its report and the leader's heartbeats say together.
 
-use keva::api::status::cluster;
-use keva::api::status::view::Member;
-use keva::raft::message::{Report, Trouble};
-use keva::raft::types::{NodeId, RoleName};
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::api::status::cluster;
+use keva::node::api::status::view::Member;
+use keva::node::raft::message::{Report, Trouble};
+use keva::node::raft::types::{NodeId, RoleName};
 use serde_json::{Value, json};
 
 use crate::pages::{LINK, status, text};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use keva::secrets::Token;
-use keva::services::{Cluster, LockPosition, LockUse, ServiceKey, ServiceState, judge};
+use keva::common::secrets::Token;
+use keva::common::services::{Cluster, LockPosition, LockUse, ServiceKey, ServiceState, judge};
 use serde_json::{Value, json};
 
 use crate::rights::{self, bearer, rights};

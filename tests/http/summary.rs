@@ -1,16 +1,16 @@
 //! The summary of a cluster: whether it works, what the next failure would do, and which problems need
 //! attention.
 
-use keva::api::status::health::render_ready;
-use keva::api::status::view::{Member, NodeView};
-use keva::api::status::{cluster, metrics};
-use keva::peer::PeerLinkStatus;
-use keva::raft::members;
-use keva::raft::message::{JoinError, Trouble};
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply, RoleName, Ticket};
-use keva::secrets::Validity;
-use keva::util::time::Millis;
+use keva::common::secrets::Validity;
+use keva::common::util::time::Millis;
+use keva::node::api::status::health::render_ready;
+use keva::node::api::status::view::{Member, NodeView};
+use keva::node::api::status::{cluster, metrics};
+use keva::node::peer::PeerLinkStatus;
+use keva::node::raft::members;
+use keva::node::raft::message::{JoinError, Trouble};
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{MemberStatus, NotApplied, Outcome, ReplicaStatus, Reply, RoleName, Ticket};
 
 use crate::pages::{LINK, json, status, text, view_of};
 use support::http::{node, view};

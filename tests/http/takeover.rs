@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use keva::services::{Cluster, HostState, LockPosition, LockUse, ServiceKey, ServiceState, Verdict, judge};
+use keva::common::services::{
+    Cluster, HostState, LockPosition, LockUse, ServiceKey, ServiceState, Verdict, judge,
+};
 use serde_json::{Value, json};
 
 const NOW: u64 = 1_800_000_000;

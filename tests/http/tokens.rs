@@ -2,12 +2,12 @@
 
 use std::rc::Rc;
 
-use keva::api::auth::access::Access;
-use keva::api::request::hosts::HostNames;
-use keva::config::{ROOT, Rights};
-use keva::limits::levels::LEVEL;
-use keva::secrets::TokenHash;
-use keva::server::client::ClientContext;
+use keva::common::config::{ROOT, Rights};
+use keva::common::limits::levels::LEVEL;
+use keva::common::secrets::TokenHash;
+use keva::node::api::auth::access::Access;
+use keva::node::api::request::hosts::HostNames;
+use keva::node::server::client::ClientContext;
 use serde_json::{Value, json};
 
 use support::http::{self, Answer, Client};

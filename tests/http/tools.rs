@@ -1,9 +1,9 @@
 //! The requests of Terraform and Patroni, as tables of requests and responses.
 
-use keva::api::action::Action;
-use keva::config::Rights;
-use keva::replica::io::{NotApplied, Outcome, Request};
-use keva::secrets::Token;
+use keva::common::config::Rights;
+use keva::common::secrets::Token;
+use keva::node::api::action::Action;
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 use serde_json::json;
 
 use crate::rights;

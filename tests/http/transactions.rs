@@ -1,12 +1,14 @@
 //! Transactions: what their JSON means, what is wrong with it, and what the answers look like.
 
-use keva::api::action::{Action, Submission};
-use keva::api::keys::transaction_json::parse_transaction;
-use keva::http::status::Status;
-use keva::kv::command::{Command, Operation, Requirement, Transaction};
-use keva::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};
-use keva::raft::types::Index;
-use keva::replica::io::Request;
+use keva::common::limits::{
+    KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
+};
+use keva::node::api::action::{Action, Submission};
+use keva::node::api::keys::transaction_json::parse_transaction;
+use keva::node::http::status::Status;
+use keva::node::kv::command::{Command, Operation, Requirement, Transaction};
+use keva::node::raft::types::Index;
+use keva::node::replica::io::Request;
 
 use support::http::{Answer, Client, VALUE_BYTES_MAX};
 use support::http_connection::understood;

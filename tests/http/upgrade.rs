@@ -1,6 +1,6 @@
 //! `POST /v1/cluster/upgrade`, and clusters that begin at an old format level.
 
-use keva::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::common::limits::levels::{LEVEL, LEVEL_FIRST};
 use serde_json::{Value, json};
 
 use support::http::{Client, context};

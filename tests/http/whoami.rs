@@ -1,7 +1,7 @@
 //! `/v1/whoami`, and the access file of `/v1/access?file`.
 
-use keva::config::Rights;
-use keva::secrets::Token;
+use keva::common::config::Rights;
+use keva::common::secrets::Token;
 use serde_json::json;
 
 use crate::rights::{bearer, client, rights};

@@ -1,10 +1,10 @@
 //! Writes of one key beyond the plain ones: append, add, TTLs, idempotency keys.
 
-use keva::api::action::{Action, Submission};
-use keva::kv::command::Write;
-use keva::raft::types::Index;
-use keva::replica::io::{Applied, Item, Outcome, Refusal, Request};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::api::action::{Action, Submission};
+use keva::node::kv::command::Write;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::{Applied, Item, Outcome, Refusal, Request};
 
 use support::http::{Client, VALUE_BYTES_MAX};
 use support::http_connection::understood;

@@ -1,9 +1,9 @@
 //! Conditions, repeated writes, hashes, appending and counting.
 
-use keva::kv::command::{Command, Condition, Matcher};
-use keva::kv::outcome::{Applied, Refusal};
-use keva::kv::store::Store;
-use keva::raft::types::Index;
+use keva::node::kv::command::{Command, Condition, Matcher};
+use keva::node::kv::outcome::{Applied, Refusal};
+use keva::node::kv::store::Store;
+use keva::node::raft::types::Index;
 
 use crate::writes::{Machine, applied, id, payload, summary};
 use support::commands::{add, append, delete, delete_prefix, put, put_if, put_with_ttl, revisions, typed};

@@ -1,9 +1,9 @@
 //! Which keys expire.
 
-use keva::kv::command::Command;
-use keva::kv::outcome::Applied;
-use keva::raft::types::Index;
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::Command;
+use keva::node::kv::outcome::Applied;
+use keva::node::raft::types::Index;
 
 use crate::writes::{Machine, summary};
 use support::commands::{expire, put, put_with_ttl};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::history::{Change, ChangeKind, History};
-use keva::raft::types::Index;
+use keva::node::kv::history::{Change, ChangeKind, History};
+use keva::node::raft::types::Index;
 use proptest::prelude::*;
 
 use crate::writes::Machine;

@@ -1,12 +1,12 @@
 //! Writes with an idempotency key.
 
-use keva::kv::command::{Command, Condition, Matcher, Write};
-use keva::kv::outcome::{Applied, OperationResult, ReadResult, TransactionResult};
-use keva::kv::payload::Payload;
-use keva::kv::store::Store;
-use keva::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX};
-use keva::raft::types::Index;
-use keva::util::time::LogicalTime;
+use keva::common::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX};
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Command, Condition, Matcher, Write};
+use keva::node::kv::outcome::{Applied, OperationResult, ReadResult, TransactionResult};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::Index;
 
 use crate::snapshots::snapshot;
 use crate::writes::{Machine, id};

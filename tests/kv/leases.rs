@@ -1,10 +1,10 @@
 //! Renewals in the log, and the end of a lease.
 
-use keva::kv::command::{Command, Operation};
-use keva::kv::outcome::{Applied, Refusal};
-use keva::limits::{LEASE_HORIZON_MS, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX};
-use keva::raft::types::Index;
-use keva::util::time::LogicalTime;
+use keva::common::limits::{LEASE_HORIZON_MS, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX};
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Command, Operation};
+use keva::node::kv::outcome::{Applied, Refusal};
+use keva::node::raft::types::Index;
 
 use crate::writes::{Machine, summary};
 use support::commands::{

@@ -1,13 +1,13 @@
 //! Waiting in line: one exact case for each rule, and the bounds. In a `Machine`, the sequence number of a write is
 //! the index of its entry.
 
-use keva::kv::command::{Acquisition, Command, Write};
-use keva::kv::outcome::{Applied, Refusal, WaitEnd};
-use keva::kv::payload::Payload;
-use keva::kv::store::Store;
-use keva::limits::{LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::util::time::LogicalTime;
+use keva::common::limits::{LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Acquisition, Command, Write};
+use keva::node::kv::outcome::{Applied, Refusal, WaitEnd};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 
 use crate::snapshots::snapshot;
 use crate::writes::{Machine, id, payload, summary};

@@ -1,9 +1,9 @@
 //! Key ranges and their pages.
 
-use keva::kv::page::{LISTED_OVERHEAD_BYTES, Listed};
-use keva::kv::range::KeyRange;
-use keva::kv::store::{PAGE_BYTES_MAX, Store};
-use keva::replica::io::ScanId;
+use keva::node::kv::page::{LISTED_OVERHEAD_BYTES, Listed};
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::store::{PAGE_BYTES_MAX, Store};
+use keva::node::replica::io::ScanId;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

@@ -1,12 +1,12 @@
 //! The memory that keys really take, compared with what the state counts for them.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Command, Condition, Write};
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::raft::types::{Incarnation, NodeId};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Command, Condition, Write};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::{Incarnation, NodeId};
 
 const KEYS: u64 = 3_000;
 /// What the allocator needs for each allocation, in bytes.

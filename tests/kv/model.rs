@@ -9,14 +9,14 @@ mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Command, Operation, Requirement, Transaction, Write};
-use keva::kv::item::Item;
-use keva::kv::outcome::{Applied, OperationResult, ReadResult, WaitEnd};
-use keva::kv::session::WriteId;
-use keva::kv::tokens::{StoredToken, TokenChange};
-use keva::limits::IDEMPOTENCY_MS_MIN;
-use keva::raft::types::Index;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Write};
+use keva::node::kv::item::Item;
+use keva::node::kv::outcome::{Applied, OperationResult, ReadResult, WaitEnd};
+use keva::node::kv::session::WriteId;
+use keva::node::kv::tokens::{StoredToken, TokenChange};
+use keva::node::raft::types::Index;
 
 use self::coordination::{Attempt, Grant, Waiter, without_wait};
 use self::versions::Versions;
@@ -268,7 +268,7 @@ impl Model {
     }
 
     fn transaction(&self, keys: &mut Keys, revision: u64, transaction: &Transaction) -> Applied {
-        use keva::kv::outcome::TransactionResult;
+        use keva::node::kv::outcome::TransactionResult;
         let failed =
             transaction.conditions.iter().position(|(key, requirement)| !self.holds(key, requirement));
         let operations = match (failed, &transaction.otherwise) {
@@ -313,7 +313,7 @@ impl Model {
 
 /// The model does not distinguish reasons for a refusal. Other tests check them.
 fn refused() -> Applied {
-    Applied::Refused(keva::kv::outcome::Refusal::ResultTooLong)
+    Applied::Refused(keva::node::kv::outcome::Refusal::ResultTooLong)
 }
 
 fn without_reason(outcome: Applied) -> Applied {

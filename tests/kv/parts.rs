@@ -1,11 +1,11 @@
 //! Entries that are applied over several turns, and counts that continue while entries are applied.
 
-use keva::kv::command::Write;
-use keva::kv::outcome::Applied;
-use keva::kv::payload::Payload;
-use keva::kv::range::KeyRange;
-use keva::kv::store::Store;
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::Write;
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::store::Store;
 use proptest::prelude::*;
 
 use crate::snapshots::snapshot;

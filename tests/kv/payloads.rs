@@ -1,20 +1,20 @@
 //! Payloads: their layout, their validation, and decoding of damaged bytes.
 
-use keva::kv::attribution::{Attribution, TIME_S_MAX};
-use keva::kv::command::{
-    Acquisition, Command, CommandError, Condition, Matcher, Operation, RenewalTarget, Requirement,
-    Transaction, Write,
-};
-use keva::kv::payload::{Payload, PayloadError, is_same_write, stamp, stamp_wall_clock};
-use keva::kv::store::Store;
-use keva::kv::version::VersionLimits;
-use keva::limits::{
+use keva::common::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX,
     IDENTITY_BYTES_MAX, KEY_BYTES_MAX, PAYLOAD_BYTES_MAX, SLOTS_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
     VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
+use keva::node::kv::command::{
+    Acquisition, Command, CommandError, Condition, Matcher, Operation, RenewalTarget, Requirement,
+    Transaction, Write,
+};
+use keva::node::kv::payload::{Payload, PayloadError, is_same_write, stamp, stamp_wall_clock};
+use keva::node::kv::store::Store;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 use proptest::prelude::*;
 
 use crate::snapshots::{patched, snapshot};

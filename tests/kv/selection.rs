@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::page::LISTED_OVERHEAD_BYTES;
-use keva::kv::range::KeyRange;
-use keva::kv::selection::{Filter, SCANNED_BYTES_MAX, SelectedPage, Selection, Values};
-use keva::kv::store::Store;
-use keva::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use keva::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use keva::node::kv::page::LISTED_OVERHEAD_BYTES;
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::selection::{Filter, SCANNED_BYTES_MAX, SelectedPage, Selection, Values};
+use keva::node::kv::store::Store;
 use proptest::collection::btree_map;
 use proptest::prelude::*;
 

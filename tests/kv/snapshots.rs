@@ -1,18 +1,18 @@
 //! Snapshots of the state machine: their format, and how damaged ones are refused. Also the memory bound of backups.
 
-use keva::kv::command::{Command, Condition};
-use keva::kv::item::Item;
-use keva::kv::outcome::{Applied, Refusal};
-use keva::kv::restore::RestoreError;
-use keva::kv::store::Store;
-use keva::kv::views::BACKUP_ASIDE_BYTES_MAX;
-use keva::limits::{
+use keva::common::limits::{
     CONTENT_TYPE_BYTES_MAX, COUNTER_MAX, IDEMPOTENCY_MS_MIN, KEY_BYTES_MAX, LEASE_HORIZON_MS,
     SNAPSHOT_SLICE_BYTES, TTL_MS_MAX, VALUE_BYTES_MAX,
 };
-use keva::raft::types::Index;
-use keva::replica::io::{KeyRange, ScanId};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Command, Condition};
+use keva::node::kv::item::Item;
+use keva::node::kv::outcome::{Applied, Refusal};
+use keva::node::kv::restore::RestoreError;
+use keva::node::kv::store::Store;
+use keva::node::kv::views::BACKUP_ASIDE_BYTES_MAX;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::{KeyRange, ScanId};
 
 use crate::writes::{Machine, applied, id, payload};
 use support::commands::{

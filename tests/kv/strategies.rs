@@ -1,13 +1,13 @@
 //! Random commands for property tests.
 
-use keva::kv::command::{
-    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction,
-};
-use keva::kv::version::VersionLimits;
-use keva::limits::{
+use keva::common::limits::{
     CONDITION_REVISIONS_MAX, COUNTER_MAX, SLOTS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
-use keva::raft::types::{Incarnation, Index, NodeId};
+use keva::node::kv::command::{
+    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction,
+};
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;

@@ -1,9 +1,9 @@
 //! The bounds of the stored tokens, and their part of a snapshot.
 
-use keva::kv::command::CommandError;
-use keva::kv::outcome::{Applied, Refusal};
-use keva::kv::store::Store;
-use keva::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
+use keva::common::limits::{TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
+use keva::node::kv::command::CommandError;
+use keva::node::kv::outcome::{Applied, Refusal};
+use keva::node::kv::store::Store;
 
 use crate::snapshots::snapshot;
 use crate::writes::{Machine, applied};

@@ -1,7 +1,7 @@
 //! Transactions: the bounds on results.
 
-use keva::kv::outcome::{Applied, OperationResult, Refusal};
-use keva::limits::{IDEMPOTENT_OUTCOME_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
+use keva::common::limits::{IDEMPOTENT_OUTCOME_BYTES_MAX, TRANSACTION_READ_BYTES_MAX};
+use keva::node::kv::outcome::{Applied, OperationResult, Refusal};
 
 use crate::writes::Machine;
 use support::commands::{op_get, op_put, typed, when};

@@ -1,13 +1,13 @@
 //! Versions and attributions in snapshots: their format, and how damaged ones are refused.
 
-use keva::kv::attribution::TIME_S_MAX;
-use keva::kv::command::{Command, Condition};
-use keva::kv::outcome::Applied;
-use keva::kv::restore::RestoreError;
-use keva::kv::store::Store;
-use keva::kv::version::VersionLimits;
-use keva::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
-use keva::raft::types::Index;
+use keva::common::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
+use keva::node::kv::attribution::TIME_S_MAX;
+use keva::node::kv::command::{Command, Condition};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::restore::RestoreError;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::Index;
 
 use crate::snapshots::{HEADER_BYTES, SESSION_BYTES, check_damage, patched, refused, snapshot, with_length};
 use crate::writes::{Machine, WRITTEN_S};

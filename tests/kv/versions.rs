@@ -1,13 +1,13 @@
 //! What the history promises, by example. `model` checks its rules.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Acquisition, Command, Condition};
-use keva::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
-use keva::kv::outcome::Applied;
-use keva::kv::store::Store;
-use keva::kv::version::{After, Before, VersionLimits};
-use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
-use keva::raft::types::Index;
+use keva::common::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Acquisition, Command, Condition};
+use keva::node::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::{After, Before, VersionLimits};
+use keva::node::raft::types::Index;
 
 use crate::snapshots::snapshot;
 use crate::writes::{Machine, WRITTEN_S, id, payload};

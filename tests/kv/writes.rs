@@ -1,14 +1,14 @@
 //! A state machine that numbers its own entries.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Command, Write};
-use keva::kv::history::{Change, ChangeKind};
-use keva::kv::outcome::Applied;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::raft::types::{Incarnation, NodeId};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Command, Write};
+use keva::node::kv::history::{Change, ChangeKind};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::{Incarnation, NodeId};
 
 /// The time of the writes that have a writer.
 pub(crate) const WRITTEN_S: u64 = 1_798_272_000;

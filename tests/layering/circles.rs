@@ -19,29 +19,7 @@ struct Use<'a> {
 
 /// For every use that is part of a cycle, the shortest such cycle, each once. `files` are names with their sources.
 pub(crate) fn check_circles(files: &[(&str, &str)]) -> Vec<Violation> {
-    find_circles(uses(files))
-}
-
-/// Like [`check_circles`], for the folders and files that are directly in `parent`. A folder counts as one file.
-pub(crate) fn check_folder_circles(files: &[(&str, &str)], parent: &str) -> Vec<Violation> {
-    let mut between_folders = Vec::new();
-    for one in uses(files) {
-        if let (Some(from), Some(to)) = (child_of(parent, one.from), child_of(parent, one.to))
-            && from != to
-        {
-            between_folders.push(Use { from, to, ..one });
-        }
-    }
-    find_circles(between_folders)
-}
-
-/// The name of the folder or file in `parent` that has this file.
-fn child_of<'a>(parent: &str, file: &'a str) -> Option<&'a str> {
-    file.strip_prefix(parent)?.split('/').next()
-}
-
-fn find_circles(uses: Vec<Use<'_>>) -> Vec<Violation> {
-    let uses = without_dead_ends(uses);
+    let uses = without_dead_ends(uses(files));
     let mut known = BTreeSet::new();
     let mut violations = Vec::new();
     for first in &uses {

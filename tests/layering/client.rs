@@ -1,10 +1,13 @@
-//! The borders of `src/client`: the commands know no HTTP, and the client asks only its host. Tests are exempt.
+//! The borders of `src/client`: the commands know no HTTP, and the client asks only its host. So do the rules of the
+//! commands, because the simulator runs them. Tests are exempt.
 
+use crate::imports::is_below;
 use crate::paths::{Mention, mentions};
 use crate::tokens::{tokens_with_literals, without_tests};
 
 /// The commands that need connections without retries.
-const WITH_BARE_CONNECTIONS: [&str; 2] = ["src/cli/admin/bench.rs", "src/cli/backup/restore_revisions.rs"];
+const WITH_BARE_CONNECTIONS: [&str; 2] =
+    ["src/tools/admin/bench.rs", "src/tools/backup/restore_revisions.rs"];
 /// What the other commands may import from the transport: addresses.
 const OPEN_TRANSPORT: [&str; 1] = ["client::transport::endpoint::Endpoint"];
 const HTTP_WORDS: &[&str] =
@@ -15,6 +18,13 @@ const URL_PATHS: &[&str] = &["/v1", "/readyz", "/livez", "/metrics"];
 const SYSTEM_FILE: &str = "src/client/system.rs";
 /// It is compiled only for tests, but keeps the rules: a clock or a thread in it would make those tests flaky.
 pub(crate) const FAKE_HOST_FILE: &str = "src/client/fake_host.rs";
+/// The modules of the commands that keep the client's rules.
+const RULES: [&str; 4] = [
+    "tools::deliver::rules",
+    "tools::failover::rules",
+    "tools::process::shutdown",
+    "tools::reporting::rules",
+];
 const SYSTEM_PATHS: &[&str] = &[
     "std::*",
     "std::env",
@@ -27,12 +37,14 @@ const SYSTEM_PATHS: &[&str] = &[
     "mio",
     "getrandom",
     "client::system",
-    "config::host_name",
-    "secrets::tls",
-    "util::entropy",
-    "util::files",
-    "util::lookup",
-    "util::uptime",
+    "common::logging",
+    "common::os",
+    "common::config::host_name",
+    "common::secrets::tls",
+    "common::util::entropy",
+    "common::util::files",
+    "common::util::lookup",
+    "common::util::uptime",
     "AccessFile::read",
     "Token::random",
 ];
@@ -57,8 +69,8 @@ const PRINTING_WORDS: &[&str] = &["print!", "println!", "eprint!", "eprintln!", 
 
 /// The broken rules of a file, each with its line.
 pub(crate) fn check(file: &str, source: &str, module: &[String]) -> Vec<(usize, String)> {
-    let is_command = file.starts_with("src/cli/") && !WITH_BARE_CONNECTIONS.contains(&file);
-    let is_client = file.starts_with("src/client/");
+    let is_client = file.starts_with("src/client/") || is_rules(&module.join("::"));
+    let is_command = file.starts_with("src/tools/") && !is_client && !WITH_BARE_CONNECTIONS.contains(&file);
     if !is_command && !is_client {
         return Vec::new();
     }
@@ -84,16 +96,22 @@ pub(crate) fn check(file: &str, source: &str, module: &[String]) -> Vec<(usize, 
     rules
 }
 
-fn is_below(path: &str, module: &str) -> bool {
-    path == module || path.starts_with(&format!("{module}::"))
-}
-
 fn is_http(name: &str) -> bool {
     HTTP_WORDS.contains(&name) || (is_below(name, "client::transport") && !OPEN_TRANSPORT.contains(&name))
 }
 
 fn is_system(name: &str) -> bool {
-    SYSTEM_WORDS.contains(&name) || SYSTEM_PATHS.iter().any(|path| is_below(name, path))
+    let is_system_path = SYSTEM_PATHS.iter().any(|path| is_below(name, path));
+    let is_acting_tool = is_below(name, "tools") && !is_rules(name);
+    // The interfaces are a trait and its types.
+    SYSTEM_WORDS.contains(&name)
+        || is_acting_tool
+        || (is_system_path && !is_below(name, "common::os::interfaces"))
+}
+
+/// Whether a path is in a module that decides for the commands.
+fn is_rules(path: &str) -> bool {
+    RULES.iter().any(|module| is_below(path, module))
 }
 
 /// Strings that begin with a route, and comparisons with a number that may be a status. A message may still

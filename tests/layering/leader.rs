@@ -4,8 +4,8 @@ use crate::rules::Violation;
 use crate::tokens::{tokens, without_tests};
 
 /// It declares `Leader` and `Leadership`. The compiler lets only this folder use their private fields.
-pub(crate) const LEADER_FILE: &str = "src/replica/leader/mod.rs";
-const APPENDING_FILE: &str = "src/replica/leader/appending.rs";
+pub(crate) const LEADER_FILE: &str = "src/node/replica/leader/mod.rs";
+const APPENDING_FILE: &str = "src/node/replica/leader/appending.rs";
 
 pub(crate) fn check(file: &str, source: &str) -> Vec<Violation> {
     let mut violations = Vec::new();

@@ -4,6 +4,7 @@
 mod advice;
 mod circles;
 mod client;
+mod imports;
 mod leader;
 mod os;
 mod paths;
@@ -72,12 +73,12 @@ fn only_the_scripts_of_the_linux_back_end_use_its_paths() {
     for (name, text) in &scripts {
         assert!(os::is_script_in_place(name, text), "{name}");
     }
-    assert!(!os::is_script_in_place("src/os/posix/guard.sh", "cd /proc || exit"));
+    assert!(!os::is_script_in_place("src/common/os/posix/guard.sh", "cd /proc || exit"));
 }
 
 #[test]
 fn the_leader_is_closed() {
-    let files = rust_files("src/replica");
+    let files = rust_files("src/node/replica");
     for declaration in ["struct Leader<", "struct Leadership {"] {
         assert!(files.iter().any(|(name, text)| name == leader::LEADER_FILE && text.contains(declaration)));
     }
@@ -100,18 +101,29 @@ fn files_have_no_import_cycles() {
 }
 
 #[test]
-fn the_folders_of_the_commands_have_no_import_cycles() {
-    let files = rust_files("src/cli");
-    let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let circles = circles::check_folder_circles(&files, "src/cli/");
-    assert!(circles.is_empty(), "{}", show(&circles));
-
+fn planted_imports_are_reported() {
     let planted = [
-        ("src/cli/a/one.rs", "use crate::cli::b::one::X;"),
-        ("src/cli/a/two.rs", ""),
-        ("src/cli/b/one.rs", "use crate::cli::a::two::Y;"),
+        ("node/raft/log", "node::replica", "raft must not import replica"),
+        ("node/api/route", "node::storage::DataDir", "node must not import node::storage"),
+        ("node/api/route", "client::Client", "node must not import client"),
+        ("node/api/route", "tools::Failure", "node must not import tools"),
+        ("client/keys", "node::http::status", "client must not import node"),
+        ("client/keys", "tools::Failure", "client must not import tools"),
+        ("common/config/node", "node::raft::types", "common must not import node"),
+        ("common/config/node", "client::Client", "common must not import client"),
+        ("common/os/linux/clock", "common::util::time", "os must not import util"),
+        ("tools/keys/get", "node::kv::store", "tools must not import node"),
+        ("tools/keys/get", "tools::Failure", "keys must not import Failure"),
+        ("tools/keys/get", "program", "tools must not import program"),
+        ("tools/deliver/follow", "tools::failover::rules", "deliver must not import failover"),
+        ("tools/failover/group/stop", "tools::failover::lock", "group must not import lock"),
+        ("tools/failover/rules/stop", "tools::terminal::output", "ask the Host"),
+        ("node/kv/store", "common::os::files", "the core must not use common::os"),
     ];
-    assert_eq!(circles::check_folder_circles(&planted, "src/cli/").len(), 1);
+    for (file, path, part) in planted {
+        let found = broken(&format!("src/{file}.rs"), &format!("use crate::{path};"));
+        assert!(found.contains(part), "not reported for {file}: {path}; found{found}");
+    }
 }
 
 #[test]
@@ -133,35 +145,39 @@ fn broken(name: &str, source: &str) -> String {
 #[test]
 fn planted_violations_are_reported() {
     let planted: &[(&str, &str, &str)] = &[
-        ("src/net/socket.rs", "use rustls::Stream;", "the package rustls belongs into src/secrets"),
-        ("src/raft/log.rs", "use crate::{limits, replica};", "raft must not import replica"),
-        ("src/raft/log.rs", "fn f() { super::super::net::run(); }", "raft must not import net::run"),
-        ("src/raft/log.rs", "use crate as all;", "raft must not import the whole crate"),
-        ("src/kv/store.rs", "use crate::raft::message::Message;", "kv must not import raft::message"),
-        ("src/cli/help.rs", "use crate::program;", "cli must not import program"),
-        ("src/extra/new.rs", "fn f() {}", "extra has no import rule"),
-        ("src/raft/log.rs", "use std::{fmt, fs};", "the core must not use std::fs"),
-        ("src/kv/store.rs", "use std::*;", "the core must not use std as a whole"),
-        ("src/kv/store.rs", "fn f(now: Instant) {}", "the core must not use Instant"),
-        ("src/kv/store.rs", "fn f() { dbg!(1); }", "the core must not use dbg!"),
-        ("src/kv/store.rs", "use mio::Poll;", "the core must not use the package mio"),
-        ("src/cli/keys/get.rs", "const PATH: &str = \"/v1/cluster\";", "must not know the URL path"),
-        ("src/cli/keys/get.rs", "fn f() -> bool { status != 412 }", "must not know the status 412"),
-        ("src/cli/keys/get.rs", "fn f() { match s { 204 => {} } }", "must not know the status 204"),
-        ("src/cli/keys/get.rs", "fn f(reply: Reply) {}", "a command must not use Reply"),
-        ("src/cli/keys/get.rs", "use crate::client::transport::*;", "must not use client::transport"),
-        ("src/cli/keys/get.rs", "use std::net::TcpStream;", "a command must not use TcpStream"),
         (
-            "src/cli/keys/get.rs",
-            "fn f() { thread::spawn(g); }",
-            "spawn belongs into src/cli/process/worker.rs",
+            "src/node/net/socket.rs",
+            "use rustls::Stream;",
+            "the package rustls belongs into src/common/secrets",
         ),
-        ("src/cli/keys/get.rs", "fn f() { c.spawn(); }", "spawn belongs into src/cli/process/children.rs"),
-        ("src/cli/keys/get.rs", "fn f(c: Command) { c.status(); }", "status belongs into"),
+        ("src/node/raft/log.rs", "fn f() { super::super::net::run(); }", "raft must not import net"),
+        ("src/node/raft/log.rs", "use crate as all;", "must not import the whole crate"),
+        ("src/extra/new.rs", "fn f() {}", "extra has no layer"),
+        ("src/node/raft/log.rs", "use std::{fmt, fs};", "the core must not use std::fs"),
+        ("src/node/kv/store.rs", "use std::*;", "the core must not use std as a whole"),
+        ("src/node/kv/store.rs", "fn f(now: Instant) {}", "the core must not use Instant"),
+        ("src/node/kv/store.rs", "fn f() { dbg!(1); }", "the core must not use dbg!"),
+        ("src/node/kv/store.rs", "use mio::Poll;", "the core must not use the package mio"),
+        ("src/tools/keys/get.rs", "const PATH: &str = \"/v1/cluster\";", "must not know the URL path"),
+        ("src/tools/keys/get.rs", "fn f() -> bool { status != 412 }", "must not know the status 412"),
+        ("src/tools/keys/get.rs", "fn f() { match s { 204 => {} } }", "must not know the status 204"),
+        ("src/tools/keys/get.rs", "fn f(reply: Reply) {}", "a command must not use Reply"),
+        ("src/tools/keys/get.rs", "use crate::client::transport::*;", "must not use client::transport"),
+        ("src/tools/keys/get.rs", "use std::net::TcpStream;", "a command must not use TcpStream"),
+        (
+            "src/tools/keys/get.rs",
+            "fn f() { thread::spawn(g); }",
+            "spawn belongs into src/tools/process/worker.rs",
+        ),
+        (
+            "src/tools/keys/get.rs",
+            "fn f() { c.spawn(); }",
+            "spawn belongs into src/tools/process/children.rs",
+        ),
+        ("src/tools/keys/get.rs", "fn f(c: Command) { c.status(); }", "status belongs into"),
         ("src/program.rs", "fn f() { wait(WaitOptions::NOHANG); }", "WaitOptions belongs into"),
-        ("src/client/keys.rs", "use crate::cli::Failure;", "client must not import cli"),
         ("src/client/keys.rs", "use std::time::Instant;", "Instant belongs into src/client/system.rs"),
-        ("src/client/keys.rs", "use crate::util::entropy::entropy;", "entropy belongs into"),
+        ("src/client/keys.rs", "use crate::common::util::entropy::entropy;", "entropy belongs into"),
         ("src/client/keys.rs", "use std::net::TcpStream;", "TcpStream belongs into"),
         ("src/client/keys.rs", "use std::{fmt, fs};", "std::fs belongs into"),
         ("src/client/keys.rs", "fn f() { std::thread::sleep(t); }", "std::thread::sleep belongs into"),
@@ -169,19 +185,42 @@ fn planted_violations_are_reported() {
         ("src/client/keys.rs", "use super::system::System;", "System belongs into"),
         ("src/client/system.rs", "fn f() { eprintln!(); }", "must not print with eprintln!"),
         ("src/client/keys.rs", "use log::warn;", "must not print with log::warn"),
-        ("src/storage/log/mod.rs", "unsafe fn f() {}", "unsafe code belongs into src/storage/disk/region.rs"),
-        ("src/util/files.rs", "use rustix::fs::{Mode, statx};", "statx belongs into src/os/linux"),
-        ("src/util/files.rs", "use std::os::linux::fs::MetadataExt;", "linux belongs into src/os/linux"),
-        ("src/os/posix/files.rs", "fn f() { OFlags::PATH; }", "PATH belongs into src/os/linux"),
-        ("src/os/posix/memory.rs", "const P: &str = \"/sys/fs\";", "/sys/fs\" belongs into src/os/linux"),
-        ("src/cli/help.rs", "fn f() { format!(\"/proc/{pid}\"); }", "belongs into src/os/linux"),
-        ("src/cli/help.rs", "#[cfg(target_os = \"macos\")] fn f() {}", "target_os belongs into src/os/"),
-        ("src/net/socket.rs", "use libc::SIGKILL;", "libc belongs into src/os/"),
-        ("src/storage/open.rs", "use rustix::fs::fsync;", "fsync belongs into src/os/"),
-        ("src/os/linux/clock.rs", "use crate::util::time;", "os must not import util"),
+        (
+            "src/node/storage/log/mod.rs",
+            "unsafe fn f() {}",
+            "unsafe code belongs into src/node/storage/disk/region.rs",
+        ),
+        (
+            "src/common/util/files.rs",
+            "use rustix::fs::{Mode, statx};",
+            "statx belongs into src/common/os/linux",
+        ),
+        (
+            "src/common/util/files.rs",
+            "use std::os::linux::fs::MetadataExt;",
+            "linux belongs into src/common/os/linux",
+        ),
+        ("src/common/os/posix/files.rs", "fn f() { OFlags::PATH; }", "PATH belongs into src/common/os/linux"),
+        (
+            "src/common/os/posix/memory.rs",
+            "const P: &str = \"/sys/fs\";",
+            "/sys/fs\" belongs into src/common/os/linux",
+        ),
+        (
+            "src/tools/command_line/help.rs",
+            "fn f() { format!(\"/proc/{pid}\"); }",
+            "belongs into src/common/os/linux",
+        ),
+        (
+            "src/tools/command_line/help.rs",
+            "#[cfg(target_os = \"macos\")] fn f() {}",
+            "target_os belongs into src/common/os/",
+        ),
+        ("src/node/net/socket.rs", "use libc::SIGKILL;", "libc belongs into src/common/os/"),
+        ("src/node/storage/open.rs", "use rustix::fs::fsync;", "fsync belongs into src/common/os/"),
         ("src/lib.rs", "#[path = \"other.rs\"] mod a;", "must be where its name says"),
-        ("src/net/api.rs", "include!(\"other.rs\");", "must be where its name says"),
-        ("src/net/api.rs", &"\n".repeat(550), "has 551 lines"),
+        ("src/node/net/api.rs", "include!(\"other.rs\");", "must be where its name says"),
+        ("src/node/net/api.rs", &"\n".repeat(550), "has 551 lines"),
     ];
     for (name, source, part) in planted {
         let found = broken(name, source);
@@ -217,25 +256,30 @@ fn the_fake_host_keeps_the_rules_of_the_client() {
 
 /// The circles of a tree with these files, `a.rs` and so on.
 fn circles(sources: &[&str]) -> String {
-    let names = ["src/raft/a.rs", "src/raft/b.rs", "src/raft/c.rs", "src/raft/mod.rs"];
+    let names = ["src/node/raft/a.rs", "src/node/raft/b.rs", "src/node/raft/c.rs", "src/node/raft/mod.rs"];
     let files: Vec<(&str, &str)> = names.into_iter().zip(sources.iter().copied()).collect();
     show(&circles::check_circles(&files))
 }
 
 #[test]
 fn planted_circles_are_reported() {
-    let long = circles(&["use super::b;", "use super::{c::C};", "use crate::{raft::a::A};"]);
-    assert!(long.contains("src/raft/b.rs:1 uses raft::c::C, and src/raft/c.rs:1 uses raft::a::A"), "{long}");
+    let long = circles(&["use super::b;", "use super::{c::C};", "use crate::{node::raft::a::A};"]);
+    assert!(
+        long.contains(
+            "src/node/raft/b.rs:1 uses node::raft::c::C, and src/node/raft/c.rs:1 uses node::raft::a::A"
+        ),
+        "{long}"
+    );
     assert_eq!(long.lines().count(), 2, "once: {long}");
 }
 
 #[test]
 fn planted_file_names_are_reported() {
     for (names, part) in [
-        (&["src/api/mod.rs"][..], "is alone in its folder: make it src/api.rs"),
-        (&["src/net/utils.rs"], "says nothing"),
+        (&["src/node/api/mod.rs"][..], "is alone in its folder: make it src/node/api.rs"),
+        (&["src/node/net/utils.rs"], "says nothing"),
         (&["src/RaftLog.rs"], "is not in snake_case"),
-        (&["src/raft.rs", "src/raft/log.rs"], "move it to src/raft/mod.rs"),
+        (&["src/node/raft.rs", "src/node/raft/log.rs"], "move it to src/node/raft/mod.rs"),
     ] {
         assert!(show(&rules::check_names(names.iter().copied())).contains(part), "{names:?}");
     }

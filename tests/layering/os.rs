@@ -1,4 +1,4 @@
-//! Linux's calls and paths stay in its back end, and only `src/os` asks which system this is. Tests are exempt.
+//! Linux's calls and paths stay in its back end, and only `src/common/os` asks which system this is. Tests are exempt.
 //!
 //! The names here are those that Keva has used, and their relatives. The stage `macos` finds any other.
 
@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::tokens::{tokens_with_literals, without_tests};
 
-const MODULE: &str = "src/os/";
-const LINUX_BACK_END: &str = "src/os/linux/";
+const MODULE: &str = "src/common/os/";
+const LINUX_BACK_END: &str = "src/common/os/linux/";
 /// It sets the `cfg`.
 const BUILD_SCRIPT: &str = "src/build.rs";
 
@@ -24,7 +24,7 @@ const MODULE_NAMES: &str = "libc target_os target_vendor posix_back_end fsync fd
 
 /// The broken rules of a Rust file, each with its line.
 pub(crate) fn check(file: &str, source: &str) -> Vec<(usize, String)> {
-    if file.starts_with(LINUX_BACK_END) || file == "src/os/mod.rs" || file == BUILD_SCRIPT {
+    if file.starts_with(LINUX_BACK_END) || file == "src/common/os/mod.rs" || file == BUILD_SCRIPT {
         return Vec::new();
     }
 

@@ -1,18 +1,18 @@
-//! One file starts and reaps child processes, and one in `cli` starts threads.
+//! One file starts and reaps child processes, and one in `tools` starts threads.
 
 use crate::tokens::{tokens, without_tests};
 
-const CHILDREN_FILE: &str = "src/cli/process/children.rs";
-const WORKER_FILE: &str = "src/cli/process/worker.rs";
+const CHILDREN_FILE: &str = "src/tools/process/children.rs";
+const WORKER_FILE: &str = "src/tools/process/worker.rs";
 /// It uses `waitid` only to look.
-const TREE_FILE: &str = "src/cli/process/tree.rs";
+const TREE_FILE: &str = "src/tools/process/tree.rs";
 /// A node starts no process. It only reaps the orphans that it inherits as process 1.
-const NODE_FILE: &str = "src/server/system/signals.rs";
+const NODE_FILE: &str = "src/node/server/system/signals.rs";
 
 /// The broken rules of a Rust file, each with its line. The POSIX back end waits for its own `ps` and its own shell,
-/// through their handles. No file in `cli` can get such a handle.
+/// through their handles. No file in `tools` can get such a handle.
 pub(crate) fn check(file: &str, source: &str) -> Vec<(usize, String)> {
-    let is_in_cli = file.starts_with("src/cli/");
+    let is_in_tools = file.starts_with("src/tools/");
     let tokens = tokens(without_tests(source));
     let knows_commands = tokens.iter().any(|token| token.text == "Command");
     let mut rules = Vec::new();
@@ -21,9 +21,9 @@ pub(crate) fn check(file: &str, source: &str) -> Vec<(usize, String)> {
             ["WaitOptions", ..] if file == NODE_FILE => continue,
             ["waitid", ..] if file == TREE_FILE => continue,
             ["WaitOptions" | "waitpid" | "waitid" | "wait4" | "try_wait", ..] => CHILDREN_FILE,
-            ["spawn" | "fork", "(", ")"] if is_in_cli => CHILDREN_FILE,
-            ["output" | "status", "(", ")"] if is_in_cli && knows_commands => CHILDREN_FILE,
-            ["spawn" | "spawn_scoped", ..] if is_in_cli => WORKER_FILE,
+            ["spawn" | "fork", "(", ")"] if is_in_tools => CHILDREN_FILE,
+            ["output" | "status", "(", ")"] if is_in_tools && knows_commands => CHILDREN_FILE,
+            ["spawn" | "spawn_scoped", ..] if is_in_tools => WORKER_FILE,
             _ => continue,
         };
         if file != home {

@@ -3,16 +3,19 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use crate::imports::is_below;
 use crate::paths::{Mention, mentions};
 use crate::tokens::test_module_names;
-use crate::{client, os, processes};
+use crate::{client, imports, os, processes};
 
 /// The maximum number of lines in a source file, without the tests at its end.
 const LINES_MAX: usize = 550;
 /// The only places with unsafe code: one maps files, and one calls the C library.
-const UNSAFE_PLACES: [&str; 2] = ["src/storage/disk/region.rs", "src/os/"];
+const UNSAFE_PLACES: [&str; 2] = ["src/node/storage/disk/region.rs", "src/common/os/"];
 /// Modules that must give the same results for the same calls.
-const CORE: &[&str] = &["raft", "kv", "replica"];
+const CORE: &[&str] = &["node::raft", "node::kv", "node::replica"];
+/// The shared modules that the core may use.
+const CORE_COMMON: &[&str] = &["common::limits", "common::util"];
 /// Packages that the core may use: they compute, and do nothing else.
 const CORE_PACKAGES: &[&str] =
     &["serde", "serde_bytes", "rmp_serde", "thiserror", "crc32c", "arrayvec", "log"];
@@ -52,156 +55,6 @@ const CORE_WORDS_BANNED: &[&str] = &[
 const SECRETS_PACKAGES: &[&str] = &["hkdf", "sha2", "rustls", "rcgen", "p256", "der", "webpki"];
 /// Names that fit any file, and so say nothing about one.
 const VAGUE_NAMES: &[&str] = &["util", "utils", "helper", "helpers", "common", "misc", "manager", "stuff"];
-
-/// Modules that may import all others.
-const TOP_MODULES: &[&str] = &["program"];
-
-/// What each module may import from the crate besides itself.
-const IMPORTS: &[(&str, &[&str])] = &[
-    ("build", &[]),
-    ("os", &[]),
-    ("util", &["os"]),
-    ("limits", &[]),
-    ("raft", &["util", "limits"]),
-    ("kv", &["util", "limits", "raft::types"]),
-    ("replica", &["raft", "kv", "util", "limits"]),
-    ("storage", &["raft::types", "raft::entry", "raft::members", "raft::storage", "os", "util", "limits"]),
-    ("secrets", &["os::files::AUTHORITIES_FILES", "util", "limits"]),
-    ("config", &["raft::types", "raft::members", "secrets", "util", "limits"]),
-    ("logging", &["os", "util", "limits"]),
-    ("help", &["util"]),
-    ("services", &["config::units", "http::time", "util"]),
-    ("net", &["secrets", "os", "util", "limits"]),
-    ("http", &["net::buffer", "raft::types", "limits"]),
-    ("metrics", &["http::status", "replica::io", "util"]),
-    ("watch", &["http::json", "replica", "raft::types", "util", "limits"]),
-    (
-        "peer",
-        &[
-            "net",
-            "metrics",
-            "replica",
-            "raft::types",
-            "raft::members",
-            "raft::message",
-            "raft::entry",
-            "secrets",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "api",
-        &[
-            "http",
-            "watch",
-            "peer",
-            "metrics",
-            "replica",
-            "raft::types",
-            "raft::members",
-            "raft::message",
-            "raft::quorum::majority",
-            "kv::command",
-            "config",
-            "secrets",
-            "services",
-            "help",
-            "os::records",
-            "os::usage",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "server",
-        &[
-            "api",
-            "services",
-            "http",
-            "watch",
-            "peer",
-            "net",
-            "metrics",
-            "replica",
-            "raft::types",
-            "raft::members",
-            "raft::message",
-            "kv::command",
-            "config",
-            "secrets",
-            "logging",
-            "os",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "client",
-        &[
-            "config::host_and_port",
-            "config::parse_host_and_port",
-            "config::host_name",
-            "os::interfaces",
-            "services",
-            "secrets",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "cli",
-        &[
-            "client",
-            "services",
-            "api::keys::content_type",
-            "api::tools::live_keys",
-            "http::time",
-            "raft::types::Index",
-            "replica::recover::leap_from",
-            "storage::names",
-            "help",
-            "config",
-            "secrets",
-            "logging",
-            "os",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "start",
-        &[
-            "cli::Failure",
-            "config",
-            "logging",
-            "raft",
-            "replica::recover",
-            "secrets",
-            "server",
-            "stopped",
-            "storage",
-            "util",
-            "limits",
-        ],
-    ),
-    (
-        "stopped",
-        &[
-            "cli",
-            "storage",
-            "replica",
-            "raft",
-            "kv",
-            "api::keys::backup",
-            "http::time",
-            "config",
-            "secrets",
-            "util",
-            "limits",
-        ],
-    ),
-];
 
 /// A broken rule.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -252,16 +105,14 @@ impl Checker {
     pub(crate) fn check_source(&self, file: &str, source: &str) -> Vec<Violation> {
         let mut rules: Vec<(usize, String)> = Vec::new();
         let module = module_path(file);
-        let top = module.first().map_or("", String::as_str);
-        let allowed = IMPORTS.iter().find(|(name, _)| *name == top).map(|(_, allowed)| *allowed);
-        if !top.is_empty() && !TOP_MODULES.contains(&top) && allowed.is_none() {
-            rules.push((1, format!("{top} has no import rule; add one to this test")));
-        }
+        let name = module.join("::");
+        let is_core = CORE.iter().any(|core| is_below(&name, core));
+        rules.extend(imports::check_place(&name).map(|rule| (1, rule)));
         for (line, mention) in mentions(source, &module) {
-            let rule = self
-                .everywhere(file, top, &mention)
-                .or_else(|| allowed.and_then(|allowed| import_rule(top, allowed, &mention)))
-                .or_else(|| if CORE.contains(&top) { self.core_rule(&mention) } else { None });
+            let mut rule = self.everywhere(file, &name, &mention);
+            if rule.is_none() && is_core {
+                rule = self.core_rule(&mention);
+            }
             rules.extend(rule.map(|rule| (line, rule)));
         }
         let is_for_tests = self.test_modules.iter().any(|test_module| module.starts_with(test_module));
@@ -275,7 +126,7 @@ impl Checker {
         form.chain(rules.into_iter().map(violation)).collect()
     }
 
-    fn everywhere(&self, file: &str, top: &str, mention: &Mention) -> Option<String> {
+    fn everywhere(&self, file: &str, module: &str, mention: &Mention) -> Option<String> {
         match mention {
             Mention::Word(word)
                 if word == "unsafe" && !UNSAFE_PLACES.iter().any(|place| file.starts_with(place)) =>
@@ -283,9 +134,12 @@ impl Checker {
                 Some(format!("unsafe code belongs into {}", UNSAFE_PLACES.join(" or ")))
             }
             Mention::Word(word) if word == "include!" => Some("code must be where its name says".to_owned()),
-            Mention::Other(path) if top != "secrets" && SECRETS_PACKAGES.contains(&path[0].as_str()) => {
-                Some(format!("the package {} belongs into src/secrets", path[0]))
+            Mention::Other(path)
+                if !is_below(module, "common::secrets") && SECRETS_PACKAGES.contains(&path[0].as_str()) =>
+            {
+                Some(format!("the package {} belongs into src/common/secrets", path[0]))
             }
+            Mention::Inside(path) => imports::check(module, &path.join("::")),
             Mention::Elsewhere => Some("a module must be where its name says".to_owned()),
             _ => None,
         }
@@ -295,6 +149,13 @@ impl Checker {
         let what = match mention {
             Mention::Word(word) if CORE_WORDS_BANNED.contains(&word.as_str()) => word.clone(),
             Mention::Other(path) => self.core_path(path)?,
+            Mention::Inside(path) => {
+                let path = path.join("::");
+                if !is_below(&path, "common") || CORE_COMMON.iter().any(|module| is_below(&path, module)) {
+                    return None;
+                }
+                path
+            }
             _ => return None,
         };
         Some(format!("the core must not use {what}"))
@@ -316,20 +177,6 @@ impl Checker {
         let banned = CORE_STD_BANNED.iter().find(|banned| rest.starts_with(banned))?;
         Some(format!("{first}::{}", banned.join("::")))
     }
-}
-
-/// Whether a module imports what it must not.
-fn import_rule(top: &str, allowed: &[&str], mention: &Mention) -> Option<String> {
-    let Mention::Inside(path) = mention else { return None };
-    let is_below = |allowed: &str| {
-        let allowed: Vec<&str> = allowed.split("::").collect();
-        path.len() >= allowed.len() && path.iter().zip(&allowed).all(|(a, b)| a == b)
-    };
-    if is_below(top) || allowed.iter().any(|allowed| is_below(allowed)) {
-        return None;
-    }
-    let what = if path.is_empty() { "the whole crate".to_owned() } else { path.join("::") };
-    Some(format!("{top} must not import {what}"))
 }
 
 /// Limits the length of a file, so that readers can find things in it.
@@ -363,9 +210,11 @@ pub(crate) fn check_names<'a>(files: impl Iterator<Item = &'a str>) -> Vec<Viola
         } else if siblings(path) > 0 {
             report(format!("its folder exists: move it to {path}/mod.rs"));
         }
-        for name in path.split('/').skip(1) {
-            // src/util, for helpers that know nothing of Keva, is the only exception.
-            let is_vague = VAGUE_NAMES.contains(&name) && !file.starts_with("src/util/");
+        // The two exceptions: what all parts share, and within that the helpers that know nothing of Keva.
+        let own_path =
+            path.trim_start_matches("src/").trim_start_matches("common/").trim_start_matches("util/");
+        for name in own_path.split('/') {
+            let is_vague = VAGUE_NAMES.contains(&name);
             if is_vague {
                 report(format!("the name {name} says nothing; name what is inside"));
             }

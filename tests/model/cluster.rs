@@ -4,11 +4,11 @@ use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use keva::raft::members::{Configuration, Member};
-use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::raft::raft::Raft;
-use keva::raft::storage::{Purpose, Storage};
-use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
+use keva::node::raft::members::{Configuration, Member};
+use keva::node::raft::message::{Envelope, Message, ReadContext};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::{Purpose, Storage};
+use keva::node::raft::types::{EntryId, Index, NodeId, RoleName, Term};
 use stateright::{Model, Property};
 
 use crate::disk::{Bytes, Disk};
@@ -303,7 +303,7 @@ impl Model for Cluster {
             let founders = self.founders.get(NodeId(id)).map(|_| self.founders.clone());
             let is_unanimous = !self.hosts.is_empty();
             let may_suspect = self.has_early_elections();
-            let clock = keva::util::time::Millis(1);
+            let clock = keva::common::util::time::Millis(1);
             Arc::new(Node::start(NodeId(id), founders, is_unanimous, may_suspect, disk.clone(), clock))
         };
         let nodes: Vec<Arc<Node>> = (1..).zip(&self.disks).map(start).collect();

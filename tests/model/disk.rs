@@ -3,9 +3,11 @@
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use keva::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind, encode_entry};
-use keva::raft::storage::{Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::raft::entry::{ENTRY_HEADER_BYTES, Entry, EntryKind, encode_entry};
+use keva::node::raft::storage::{
+    Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
+};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
 
 /// What every snapshot holds: only what it covers matters.
 const SNAPSHOT_CONTENT: &[u8] = b"s";

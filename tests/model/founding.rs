@@ -13,10 +13,10 @@
 
 use std::sync::Arc;
 
-use keva::raft::members::Configuration;
-use keva::raft::message::Message;
-use keva::raft::quorum::majority;
-use keva::raft::types::{ClusterId, Index, NodeId, RoleName, Term};
+use keva::node::raft::members::Configuration;
+use keva::node::raft::message::Message;
+use keva::node::raft::quorum::majority;
+use keva::node::raft::types::{ClusterId, Index, NodeId, RoleName, Term};
 
 use crate::cluster::{Action, Cluster, State, position};
 use crate::members::member;

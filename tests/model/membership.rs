@@ -9,12 +9,12 @@ use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use keva::raft::members::Configuration;
-use keva::raft::message::Envelope;
-use keva::raft::quorum::majority;
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage;
-use keva::raft::types::{NodeId, Term};
+use keva::node::raft::members::Configuration;
+use keva::node::raft::message::Envelope;
+use keva::node::raft::quorum::majority;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{NodeId, Term};
 
 use crate::cluster::{Action, Cluster, State, position};
 use crate::disk::Disk;

@@ -3,12 +3,12 @@
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::OnceLock;
 
-use keva::raft::members::{Configuration, Member, configuration_entry};
-use keva::raft::message::{Envelope, Message, ReadContext, ReadRound};
-use keva::raft::raft::{Config, Raft};
-use keva::raft::storage::Storage;
-use keva::raft::types::{Index, NodeId};
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::raft::members::{Configuration, Member, configuration_entry};
+use keva::node::raft::message::{Envelope, Message, ReadContext, ReadRound};
+use keva::node::raft::raft::{Config, Raft};
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{Index, NodeId};
 
 use crate::disk::Disk;
 use crate::wire::HASHER;

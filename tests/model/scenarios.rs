@@ -1,7 +1,7 @@
 //! The clusters that are explored.
 
-use keva::raft::members::{Configuration, Member};
-use keva::raft::types::{ClusterId, NodeId, Term};
+use keva::node::raft::members::{Configuration, Member};
+use keva::node::raft::types::{ClusterId, NodeId, Term};
 
 use crate::cluster::{
     Budget, Cluster, has_five_voters, has_installed, has_other_voters, has_read, has_two_leaders, is_figure_8,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use ahash::RandomState;
-use keva::raft::message::Envelope;
+use keva::node::raft::message::Envelope;
 
 /// The same in every run, so that the messages have the same order.
 pub(crate) const HASHER: RandomState = RandomState::with_seeds(1, 2, 3, 4);

@@ -1,11 +1,11 @@
 //! A cluster of Keva's Raft.
 
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::message::Envelope;
-use keva::raft::raft::{Config, Raft};
-use keva::raft::storage::{Purpose, Storage};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, RoleName, Term};
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::message::Envelope;
+use keva::node::raft::raft::{Config, Raft};
+use keva::node::raft::storage::{Purpose, Storage};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, RoleName, Term};
 
 use crate::members::voters;
 use crate::memory_storage::MemoryStorage;

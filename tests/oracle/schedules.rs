@@ -1,6 +1,6 @@
 //! The same random events in both clusters: elections, writes, cut links, restarts, time.
 
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 use crate::ours::Ours;
 use crate::side::{Cuts, Disk, LoggedEntry, Node, Role, Side, View};

@@ -1,10 +1,10 @@
 //! Single decisions of one node, over random logs.
 
-use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
-use keva::raft::message::{AppendOutcome, Envelope, Message};
-use keva::raft::types::{EntryId, Index, Term};
-use keva::util::rng::Rng;
-use keva::util::time::Millis;
+use keva::common::util::rng::Rng;
+use keva::common::util::time::Millis;
+use keva::node::raft::entry::{Entries, Entry, EntryKind, encode_entry};
+use keva::node::raft::message::{AppendOutcome, Envelope, Message};
+use keva::node::raft::types::{EntryId, Index, Term};
 use raft::eraftpb::{self, MessageType};
 
 use crate::side::{Disk, LoggedEntry, Node};
@@ -33,8 +33,10 @@ fn last_id(log: &[LoggedEntry]) -> EntryId {
 /// One node of each implementation, with the same disk content.
 fn voter(
     disk: &Disk,
-) -> (keva::raft::raft::Raft<crate::memory_storage::MemoryStorage>, raft::RawNode<raft::storage::MemStorage>)
-{
+) -> (
+    keva::node::raft::raft::Raft<crate::memory_storage::MemoryStorage>,
+    raft::RawNode<raft::storage::MemStorage>,
+) {
     let our = ours::start(VOTER, COUNT, ours::storage(disk), Millis(1));
     (our, theirs::start(VOTER, theirs::storage(disk, COUNT)))
 }

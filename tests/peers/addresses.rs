@@ -5,13 +5,13 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use keva::limits::ADDRESS_TIMEOUT_MS;
-use keva::net::socket::{Network, Socket, Tcp};
-use keva::peer::addresses::CALLER_TIMEOUT_MS;
-use keva::peer::greeting::Identity;
-use keva::peer::{PeerEvent, Peers};
-use keva::raft::members::Member;
-use keva::raft::types::{NodeId, ProcessId};
+use keva::common::limits::ADDRESS_TIMEOUT_MS;
+use keva::node::net::socket::{Network, Socket, Tcp};
+use keva::node::peer::addresses::CALLER_TIMEOUT_MS;
+use keva::node::peer::greeting::Identity;
+use keva::node::peer::{PeerEvent, Peers};
+use keva::node::raft::members::Member;
+use keva::node::raft::types::{NodeId, ProcessId};
 
 use crate::links::{Node, identity, listen, run_until};
 use crate::puppet::Puppet;

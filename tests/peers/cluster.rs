@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use keva::config::Config;
-use keva::raft::types::{Incarnation, NodeId, ProcessId};
-use keva::server::system::clock::Clock;
-use keva::server::system::listeners::Listeners;
-use keva::server::system::signals::Signals;
-use keva::server::{BatchSizes, NodeSetup, run};
-use keva::util::uptime::uptime;
+use keva::common::config::Config;
+use keva::common::util::uptime::uptime;
+use keva::node::raft::types::{Incarnation, NodeId, ProcessId};
+use keva::node::server::system::clock::Clock;
+use keva::node::server::system::listeners::Listeners;
+use keva::node::server::system::signals::Signals;
+use keva::node::server::{BatchSizes, NodeSetup, run};
 
 use support::cluster::wait_until;
 use support::http_client::{Connection, HttpClient, Request};

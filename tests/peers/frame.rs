@@ -1,15 +1,15 @@
 //! The limits and checksums of frames. tests/decoders feeds them in random pieces.
 
-use keva::limits::{
+use keva::common::limits::{
     COUNTER_MAX, FRAME_BYTES_MAX, FRAME_HEADER_BYTES_MAX, NODES_MAX, PAYLOAD_BYTES_MAX, SNAPSHOT_CHUNK_BYTES,
 };
-use keva::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
-use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
-use keva::raft::members::Member;
-use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
-use keva::raft::storage::SnapshotMeta;
-use keva::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::peer::frame::{FRAME_PREFIX_BYTES, FrameError, decode_frame, encode_frame};
+use keva::node::raft::entry::{Entries, Entry, EntryKind, encode_entry};
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
+use keva::node::raft::storage::SnapshotMeta;
+use keva::node::raft::types::{EntryId, Incarnation, Index, NodeId, ProcessId, Term};
 
 use support::members::member;
 
@@ -188,9 +188,9 @@ fn unexpected_trailing_bytes_are_refused() {
 fn forwarded_payloads_are_counted_and_bounded() {
     let header = &frame_of(Message::Forward { payloads: Vec::new() })[FRAME_PREFIX_BYTES..];
     let crc_of_nothing = [0; 8];
-    let most = crc_of_nothing.repeat(keva::limits::WRITES_IN_FLIGHT_MAX);
+    let most = crc_of_nothing.repeat(keva::common::limits::WRITES_IN_FLIGHT_MAX);
     assert!(decode(&with_header(header, &most)).is_ok());
-    let too_many = crc_of_nothing.repeat(keva::limits::WRITES_IN_FLIGHT_MAX + 1);
+    let too_many = crc_of_nothing.repeat(keva::common::limits::WRITES_IN_FLIGHT_MAX + 1);
     assert_eq!(decode(&with_header(header, &too_many)), Err(FrameError::Payloads));
     assert_eq!(decode(&with_header(header, &u32::MAX.to_le_bytes().repeat(2))), Err(FrameError::Payloads));
     assert_eq!(decode(&with_header(header, b"abc")), Err(FrameError::Payloads));

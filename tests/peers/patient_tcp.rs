@@ -6,8 +6,8 @@
 use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr};
 
-use keva::net::socket::{Network, Readiness, Socket, Tcp};
-use keva::net::source::Source;
+use keva::node::net::socket::{Network, Readiness, Socket, Tcp};
+use keva::node::net::source::Source;
 
 #[derive(Debug)]
 pub(crate) struct PatientTcp(pub(crate) Tcp);

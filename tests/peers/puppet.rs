@@ -3,9 +3,9 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
-use keva::peer::frame::encode_frame;
-use keva::peer::greeting::{Greeting, Identity};
-use keva::raft::types::NodeId;
+use keva::node::peer::frame::encode_frame;
+use keva::node::peer::greeting::{Greeting, Identity};
+use keva::node::raft::types::NodeId;
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 
 use crate::links::{LOOPBACK, Node, read_index, run_until};

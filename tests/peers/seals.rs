@@ -4,13 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use keva::net::listener::Listener;
-use keva::peer::PeerEvent;
-use keva::peer::greeting::{Greeting, Identity};
-use keva::peer::seal::SEALED_MESSAGES_PER_KEY;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{NodeId, Term};
-use keva::secrets::{Keyring, Secret};
+use keva::common::secrets::{Keyring, Secret};
+use keva::node::net::listener::Listener;
+use keva::node::peer::PeerEvent;
+use keva::node::peer::greeting::{Greeting, Identity};
+use keva::node::peer::seal::SEALED_MESSAGES_PER_KEY;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::{NodeId, Term};
 
 use crate::links::{LOOPBACK, Node, identity, listen, read_index, run_for, run_until};
 
@@ -225,8 +225,8 @@ fn links_outlive_their_keys() {
 #[cfg(feature = "tls")]
 #[test]
 fn a_certificate_without_its_key_is_no_node() {
-    use keva::secrets::certificate::{pin, server_certificate};
-    use keva::secrets::tls::{connect, server};
+    use keva::common::secrets::certificate::{pin, server_certificate};
+    use keva::common::secrets::tls::{connect, server};
     use rustls::crypto::ring::sign::any_supported_type;
     use rustls::pki_types::pem::PemObject as _;
     use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -1,9 +1,9 @@
 //! The content of the workload's snapshots: the digest of every covered entry, plus padding. A reader can verify every
 //! byte.
 
-use keva::raft::storage::{SnapshotMeta, Storage, StorageError};
-use keva::raft::types::EntryId;
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{SnapshotMeta, Storage, StorageError};
+use keva::node::raft::types::EntryId;
 
 use crate::node::Node;
 
@@ -55,7 +55,7 @@ pub(crate) fn read_newest(node: &Node) -> Result<Vec<u64>, StorageError> {
     let mut content = Vec::new();
     while (content.len() as u64) < meta.bytes {
         let offset = content.len() as u64;
-        let len = (meta.bytes - offset).min(keva::limits::SNAPSHOT_CHUNK_BYTES as u64) as usize;
+        let len = (meta.bytes - offset).min(keva::common::limits::SNAPSHOT_CHUNK_BYTES as u64) as usize;
         content.extend_from_slice(node.read_snapshot(offset, len)?);
     }
     let digests = decode(&content).and_then(|digests| {

@@ -1,6 +1,6 @@
 //! What a power cut leaves of a recording: everything up to the last flush, and any part of what was written after it.
 
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 use crate::image::{BLOCK_BYTES, Image};
 use crate::promises::Promises;

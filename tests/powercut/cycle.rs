@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
 
 use crate::cut::{Cut, Player};
 use crate::image::Image;

@@ -1,8 +1,8 @@
 //! The snapshot that the workload is writing: one of its own log, or one that a leader sends.
 
-use keva::raft::storage::{SnapshotMeta, Storage, StorageError};
-use keva::raft::types::{EntryId, Index};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{SnapshotMeta, Storage, StorageError};
+use keva::node::raft::types::{EntryId, Index};
 
 use crate::content;
 use crate::node::Node;

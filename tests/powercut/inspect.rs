@@ -4,10 +4,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use keva::raft::entry::Entry;
-use keva::raft::storage::{SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::RecoveryReport;
+use keva::node::raft::entry::Entry;
+use keva::node::raft::storage::{SnapshotProgress, Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::storage::RecoveryReport;
 
 use crate::content;
 use crate::node::{self, Found, Node, digest, entry_bytes};

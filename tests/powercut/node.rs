@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::storage::{NodeStorage, Storage, StorageError, lost_entry};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::storage::{DataDir, LogStorage, RecoveryReport, StorageOptions};
-use keva::util::hash::fnv1a_64;
-use keva::util::rng::Rng;
+use keva::common::util::hash::fnv1a_64;
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::storage::{NodeStorage, Storage, StorageError, lost_entry};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::storage::{DataDir, LogStorage, RecoveryReport, StorageOptions};
 use serde::{Deserialize, Serialize};
 
 use crate::content;

@@ -1,6 +1,6 @@
 //! The workload's notes, one line of JSON each, in order: what it is about to do, and what has become durable.
 
-use keva::raft::types::HardState;
+use keva::node::raft::types::HardState;
 use serde::{Deserialize, Serialize};
 
 use crate::node::{Found, HardStateFields};

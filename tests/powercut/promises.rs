@@ -1,6 +1,6 @@
 //! What a node must show after a power cut, and what it may show, derived from its notes up to the cut.
 
-use keva::raft::types::HardState;
+use keva::node::raft::types::HardState;
 
 use crate::node::Found;
 use crate::note::Note;

@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
-use keva::limits::LOG_BUFFER_BYTES_MAX;
-use keva::raft::entry::Entry;
-use keva::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{HardState, Index, NodeId, Term};
-use keva::util::rng::Rng;
+use keva::common::limits::LOG_BUFFER_BYTES_MAX;
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::Entry;
+use keva::node::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
+use keva::node::raft::types::{HardState, Index, NodeId, Term};
 use rustix::fs::Advice;
 
 use crate::draft::Draft;

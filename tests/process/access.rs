@@ -6,13 +6,13 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{EntryId, Index};
-use keva::secrets::certificate::{authority_pem, server_certificate};
-use keva::secrets::{AccessFile, Secret};
-use keva::storage::{DataDir, LogStorage};
-use keva::util::rng::Rng;
+use keva::common::secrets::certificate::{authority_pem, server_certificate};
+use keva::common::secrets::{AccessFile, Secret};
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{EntryId, Index};
+use keva::node::storage::{DataDir, LogStorage};
 
 use crate::program::{change_config, keva, outcome, read, write};
 use crate::secrets::create;

@@ -4,7 +4,7 @@ use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
-use keva::secrets::{AccessFile, AccessNotes};
+use keva::common::secrets::{AccessFile, AccessNotes};
 
 use crate::access::{assert_fails, succeed};
 use crate::program::{keva, outcome, read, read_request, write};

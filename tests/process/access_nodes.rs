@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
-use keva::secrets::AccessFile;
+use keva::common::secrets::AccessFile;
 
 use crate::access::{GUARDED, assert_fails, bearer, start, succeed};
 use crate::program::{change_config, keva, outcome, read, read_request, write};

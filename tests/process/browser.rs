@@ -12,7 +12,7 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
 
-use keva::secrets::{Secret, Token};
+use keva::common::secrets::{Secret, Token};
 use serde_json::json;
 
 use crate::program::{read, write};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use crate::program::{read_request, write};
-use keva::limits::IDEMPOTENCY_BYTES_MAX;
+use keva::common::limits::IDEMPOTENCY_BYTES_MAX;
 use support::caller::Caller;
 use support::cluster::Cluster;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use keva::cli::command_line;
+use keva::tools::command_line;
 use serde::Deserialize;
 
 use crate::access::succeed;

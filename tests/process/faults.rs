@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use keva::limits::STANDSTILL_MS;
+use keva::common::limits::STANDSTILL_MS;
 
 use crate::program::write;
 use support::cluster::{Cluster, ClusterOptions, wait_for, wait_until};

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use clap::{Arg, Command};
-use keva::cli::{COMMAND_GROUPS, command_line};
+use keva::tools::{COMMAND_GROUPS, command_line};
 
 use crate::program::{read, write};
 

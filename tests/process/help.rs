@@ -18,7 +18,7 @@ fn help_text(query: &str) -> String {
 #[test]
 fn a_page_comes_before_a_command_and_a_command_before_a_section() {
     assert!(help_text("").contains("\nOperate:\n  cluster  "));
-    assert_eq!(Some(help_text("backup").as_str()), keva::help::text("backup"));
+    assert_eq!(Some(help_text("backup").as_str()), keva::common::help::text("backup"));
     assert!(help_text("rm").contains("Usage: keva delete"));
     assert!(help_text("access add").contains("Usage: keva access add"));
     assert!(help_text("firewall").starts_with("## Ports and the firewall\n"));
@@ -93,7 +93,7 @@ fn source_text(directory: &Path) -> String {
 #[test]
 fn the_program_has_each_message_of_the_troubleshooting_page() {
     let source = source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
-    let rows = keva::help::text("troubleshooting").expect("a page").lines();
+    let rows = keva::common::help::text("troubleshooting").expect("a page").lines();
     let messages: Vec<&str> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     assert!(messages.len() > 30);
     for part in messages.iter().flat_map(|message| message.split("...")) {

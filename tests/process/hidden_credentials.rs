@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use keva::cli::command_line;
-use keva::secrets::{Secret, Token};
+use keva::common::secrets::{Secret, Token};
+use keva::tools::command_line;
 
 use crate::program::{keva, outcome, write};
 

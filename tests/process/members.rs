@@ -81,7 +81,7 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
 // The lines of the help, as they are written. Only the addresses and the pause come from a file, because all share one host.
 #[test]
 fn new_hosts_create_a_cluster_as_the_help_says() {
-    let help = keva::help::text("cluster").expect("a topic");
+    let help = keva::common::help::text("cluster").expect("a topic");
     let lines = help.lines().skip_while(|line| *line != "```console founding").skip(1);
     let lines: Vec<(&str, &str)> = lines.map_while(|line| line.split_once("$ ")).collect();
     let mut cluster =

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use keva::limits::SNAPSHOT_PART_BYTES_MAX;
+use keva::common::limits::SNAPSHOT_PART_BYTES_MAX;
 
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, wait_for, wait_until};
 use support::http_client::{HttpClient, Request};

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use keva::cli::command_line;
+use keva::tools::command_line;
 use serde::Deserialize;
 use serde_json::json;
 

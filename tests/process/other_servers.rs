@@ -11,7 +11,7 @@ use std::thread;
 
 use keva::client::system::System;
 use keva::client::{Client, ClientSetup};
-use keva::secrets::AccessFile;
+use keva::common::secrets::AccessFile;
 
 use crate::access::{GUARDED, bearer, start, succeed};
 use crate::exit_codes::client_commands;

@@ -20,7 +20,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use keva::help;
+use keva::common::help;
 use tempfile::TempDir;
 
 use support::cluster::{Cluster, node_table, report, wait_for};

@@ -7,7 +7,7 @@ use std::process::Output;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use keva::server::client::clients::CLIENT_IDLE_MS_MIN;
+use keva::node::server::client::clients::CLIENT_IDLE_MS_MIN;
 
 use crate::metrics::metrics;
 use crate::program::{change_config, read, write};

@@ -9,9 +9,9 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
-use keva::limits::levels::LEVEL;
-use keva::replica::recover::read_state;
-use keva::storage::{DataDir, salvage};
+use keva::common::limits::levels::LEVEL;
+use keva::node::replica::recover::read_state;
+use keva::node::storage::{DataDir, salvage};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 

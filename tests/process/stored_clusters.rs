@@ -8,7 +8,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use keva::limits::levels::LEVEL_MIN;
+use keva::common::limits::levels::LEVEL_MIN;
 
 use crate::program::outcome;
 use crate::stored::{Sample, assert_same_keys, samples, state_hash};
@@ -132,7 +132,7 @@ fn each_access_file_has_its_rights() {
         };
 
         assert_eq!(put_with("root.access", "other").0, 0, "{release}");
-        if level >= keva::limits::levels::TOKENS_LEVEL {
+        if level >= keva::common::limits::levels::TOKENS_LEVEL {
             assert_eq!(put_with("web.access", "app/name").0, 0, "{release}");
             let (code, _, errors) = put_with("web.access", "other");
             assert!(code != 0 && errors.contains("may not write"), "{release}: {errors}");

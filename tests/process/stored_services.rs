@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::UNIX_EPOCH;
 
-use keva::services::{FOLDER, Fact};
+use keva::common::services::{FOLDER, Fact};
 use regex::{Captures, Regex};
 use serde_json::Value;
 

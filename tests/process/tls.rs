@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use keva::secrets::Secret;
-use keva::secrets::certificate::{authority_pem, server_certificate};
+use keva::common::secrets::Secret;
+use keva::common::secrets::certificate::{authority_pem, server_certificate};
 
 use crate::program::{read, write};
 use support::cluster::{Cluster, ClusterOptions};

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::net::{SocketAddr, TcpStream};
 
-use keva::secrets::TokenHash;
+use keva::common::secrets::TokenHash;
 
 use support::cluster::{Cluster, ClusterOptions, wait_for};
 use support::disks::stop;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, LEADER_LOST_PAUSE_MS};
-use keva::raft::raft::{Config, Raft};
-use keva::raft::types::NodeId;
-use keva::util::time::Millis;
+use keva::common::limits::{HEARTBEATS_PER_ELECTION_TIMEOUT, LEADER_LOST_PAUSE_MS};
+use keva::common::util::time::Millis;
+use keva::node::raft::raft::{Config, Raft};
+use keva::node::raft::types::NodeId;
 
 use support::lone_node::LoneNode;
 use support::members::voters;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use keva::limits::NODES_MAX;
-use keva::raft::quorum::{VoteResult, majority, reached_by_majority, vote_result};
-use keva::raft::types::NodeId;
+use keva::common::limits::NODES_MAX;
+use keva::node::raft::quorum::{VoteResult, majority, reached_by_majority, vote_result};
+use keva::node::raft::types::NodeId;
 
 /// Voters with IDs that are neither small nor contiguous, like real ones.
 fn voters(count: usize) -> Vec<NodeId> {

@@ -1,8 +1,8 @@
 //! Replication: commit notices, rejection hints, and how responses change the leader's view of a peer.
 
-use keva::raft::raft::{Config, Raft};
-use keva::raft::storage::Purpose;
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::raft::raft::{Config, Raft};
+use keva::node::raft::storage::Purpose;
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
 use support::lone_node::LoneNode;
 use support::memory_storage::MemoryStorage;

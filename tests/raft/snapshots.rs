@@ -1,7 +1,7 @@
 //! A follower that receives a snapshot.
 
-use keva::raft::storage::Storage;
-use keva::raft::types::{EntryId, Index, Term};
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{EntryId, Index, Term};
 
 use support::lone_node::LoneNode;
 use support::memory_storage::{MemoryStorage, Space};

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use keva::http::status::Status;
-use keva::replica::io::{KeyRange, MemoryUse, ScanId, Ticket};
-use keva::server::scans::Scans;
-use keva::util::time::{LogicalTime, Millis};
-use keva::watch::Outlets;
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::http::status::Status;
+use keva::node::replica::io::{KeyRange, MemoryUse, ScanId, Ticket};
+use keva::node::server::scans::Scans;
+use keva::node::watch::Outlets;
 
 use crate::cluster::Cluster;
 

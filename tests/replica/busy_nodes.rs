@@ -1,6 +1,6 @@
 //! A node that is short of connections, memory or time still serves what it has promised.
 
-use keva::replica::io::MemoryUse;
+use keva::node::replica::io::MemoryUse;
 use serde_json::json;
 
 use crate::whole_nodes::{Pipe, Setup, World, with_token};

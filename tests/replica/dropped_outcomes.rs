@@ -1,10 +1,10 @@
 //! A retry is answered or doubted, but never executed again, whichever limit has dropped its outcome.
 
-use keva::kv::command::{Command, Condition, Write};
-use keva::kv::outcome::Applied;
-use keva::limits::IDEMPOTENCY_RECORDS_MAX;
-use keva::raft::types::NodeId;
-use keva::replica::io::{Outcome, Request};
+use keva::common::limits::IDEMPOTENCY_RECORDS_MAX;
+use keva::node::kv::command::{Command, Condition, Write};
+use keva::node::kv::outcome::Applied;
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, put, write_of};
 use crate::snapshots::{LOG_BYTES, snapshot_index, write_many};

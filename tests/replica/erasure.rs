@@ -1,14 +1,14 @@
 //! When forgotten values leave the files of a node, and what that costs. The node is the only voter, on a simulated disk.
 
-use keva::kv::command::{Command, Write};
-use keva::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS, SNAPSHOT_CHUNK_BYTES};
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::storage::{NodeStorage, Storage};
-use keva::replica::io::{Outcome, Request, Ticket};
-use keva::replica::replica::{Replica, ReplicaConfig};
-use keva::replica::submission::Caller;
-use keva::util::time::Millis;
+use keva::common::limits::{IDEMPOTENCY_MS_MIN, MAINTENANCE_PAUSE_MS, SNAPSHOT_CHUNK_BYTES};
+use keva::common::util::time::Millis;
+use keva::node::kv::command::{Command, Write};
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::storage::{NodeStorage, Storage};
+use keva::node::replica::io::{Outcome, Request, Ticket};
+use keva::node::replica::replica::{Replica, ReplicaConfig};
+use keva::node::replica::submission::Caller;
 
 use crate::cluster::{ELECTION_TIMEOUT_MS, attributed, config_among, node};
 use support::commands::{forget, op_get, put, when};

@@ -2,16 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::Command;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::limits::EXPIRIES_MAX;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::Ticket;
-use keva::replica::leader::expiry::{EXPIRIES_IN_FLIGHT_MAX, TIME_CHECKPOINT_MS};
-use keva::replica::submission::Caller;
-use keva::util::time::{LogicalTime, Millis};
+use keva::common::limits::EXPIRIES_MAX;
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::command::Command;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::Ticket;
+use keva::node::replica::leader::expiry::{EXPIRIES_IN_FLIGHT_MAX, TIME_CHECKPOINT_MS};
+use keva::node::replica::submission::Caller;
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, put_with_ttl, write_of,

@@ -1,17 +1,16 @@
 //! Bootstrap, joining, and changes of the membership.
 
-use keva::limits::ADDRESS_UNKNOWN;
-use keva::limits::JOIN_PAUSE_MS;
-use keva::limits::levels::LEVEL;
-use keva::raft::members::{Configuration, Member, Membership};
-use keva::raft::message::{Envelope, JoinError, Message};
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
-use keva::replica::cluster::bootstrap::{BootstrapConfig, JOIN_ERRORS_BEFORE_WARNING, PeerInfo};
-use keva::replica::cluster::join_list::ListClaim;
-use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
-use keva::replica::replica::{Replica, ReplicaConfig};
-use keva::util::time::Millis;
+use keva::common::limits::levels::LEVEL;
+use keva::common::limits::{ADDRESS_UNKNOWN, JOIN_PAUSE_MS};
+use keva::common::util::time::Millis;
+use keva::node::raft::members::{Configuration, Member, Membership};
+use keva::node::raft::message::{Envelope, JoinError, Message};
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{ClusterId, Incarnation, NodeId, ProcessId, Term};
+use keva::node::replica::cluster::bootstrap::{BootstrapConfig, JOIN_ERRORS_BEFORE_WARNING, PeerInfo};
+use keva::node::replica::cluster::join_list::ListClaim;
+use keva::node::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::node::replica::replica::{Replica, ReplicaConfig};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, config, node, not_applied, put, read_of, write_of};
 use support::members::{bootstrap, member, membership, peer_info, voters};

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::raft::message::{Message, RemoveError, Trouble};
-use keva::raft::types::NodeId;
-use keva::replica::io::{Outcome, Request};
+use keva::node::raft::message::{Message, RemoveError, Trouble};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 

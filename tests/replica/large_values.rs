@@ -1,9 +1,9 @@
 //! A large value does not go back to the follower that forwarded it, unless that follower no longer has it.
 
-use keva::raft::message::{Envelope, Message};
-use keva::raft::storage::Storage;
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::Outcome;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::Outcome;
 
 use crate::cluster::{Cluster, WRITTEN, bulk, put, write_of};
 

@@ -3,20 +3,20 @@
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
-use keva::kv::command::{Command, Condition};
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::limits::VERSIONS_BYTES_DEFAULT;
-use keva::limits::levels::{LEVEL_FIRST, LEVEL_MIN};
-use keva::raft::entry::Entries;
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, JoinError, Message};
-use keva::raft::plan::{PeerHealth, check_applicant};
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{Index, NodeId, ProcessId};
-use keva::replica::cluster::bootstrap::PeerInfo;
-use keva::replica::io::{Attribution, Consistency, Outcome, Request};
-use keva::util::time::LogicalTime;
+use keva::common::limits::VERSIONS_BYTES_DEFAULT;
+use keva::common::limits::levels::{LEVEL_FIRST, LEVEL_MIN};
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Command, Condition};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::raft::entry::Entries;
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{Envelope, JoinError, Message};
+use keva::node::raft::plan::{PeerHealth, check_applicant};
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{Index, NodeId, ProcessId};
+use keva::node::replica::cluster::bootstrap::PeerInfo;
+use keva::node::replica::io::{Attribution, Consistency, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITER, WRITTEN, attributed, node, put, value_in, write_of,

@@ -1,19 +1,19 @@
 //! Bounds on requests in flight and on memory. A request over a bound is refused at once and is not applied.
 
-use keva::kv::command::Write;
-use keva::kv::payload::Payload;
-use keva::limits::{
+use keva::common::limits::{
     APPLY_BYTES_PER_TURN_MAX, FORWARD_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX, WRITES_IN_FLIGHT_MAX,
 };
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Incarnation, Index, Term};
-use keva::replica::io::{Consistency, InFlight, NotApplied, Outcome, Request};
-use keva::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
-use keva::replica::reads::READS_IN_FLIGHT_MAX;
-use keva::replica::replica::Replica;
-use keva::util::time::{LogicalTime, Millis};
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::command::Write;
+use keva::node::kv::payload::Payload;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::storage::{Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Incarnation, Index, Term};
+use keva::node::replica::io::{Consistency, InFlight, NotApplied, Outcome, Request};
+use keva::node::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
+use keva::node::replica::reads::READS_IN_FLIGHT_MAX;
+use keva::node::replica::replica::Replica;
 
 use crate::cluster::{
     Cluster, WRITTEN, config, is_append_response, node, not_applied, put, read_of, write_of,
@@ -21,7 +21,7 @@ use crate::cluster::{
 use support::memory_storage::MemoryStorage;
 
 /// A cluster, and an isolated follower that knows no leader.
-fn cut_off(seed: u64) -> (Cluster, keva::raft::types::NodeId) {
+fn cut_off(seed: u64) -> (Cluster, keva::node::raft::types::NodeId) {
     let (mut cluster, [_, id, _]) = Cluster::of_three(seed);
     cluster.isolate(id);
     cluster.run_until("it knows no leader", |cluster| cluster.status(id).leader.is_none());
@@ -148,7 +148,7 @@ pub(crate) fn restarted_on(payloads: &[Vec<u8>]) -> Replica<MemoryStorage> {
 }
 
 pub(crate) fn payload_of(seq: u64, write: Write) -> Vec<u8> {
-    let id = keva::kv::session::WriteId { origin: node(1), incarnation: Incarnation(1), seq };
+    let id = keva::node::kv::session::WriteId { origin: node(1), incarnation: Incarnation(1), seq };
     Payload { id, time: LogicalTime(seq), write }.encode()
 }
 

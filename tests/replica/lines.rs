@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Acquisition, Command, Condition, Matcher, Write};
-use keva::limits::levels::LEVEL;
-use keva::raft::message::Message;
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Applied, NotApplied, Outcome, Refusal, Request, Ticket};
+use keva::common::limits::levels::LEVEL;
+use keva::node::kv::command::{Acquisition, Command, Condition, Matcher, Write};
+use keva::node::raft::message::Message;
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{Applied, NotApplied, Outcome, Refusal, Request, Ticket};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, attributed, not_applied, write_of};
 use crate::levels::greet;

@@ -1,6 +1,6 @@
 //! A new link to the leader causes an election only if the leader has restarted.
 
-use keva::raft::message::{Envelope, Message};
+use keva::node::raft::message::{Envelope, Message};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 

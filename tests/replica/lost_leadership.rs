@@ -1,8 +1,8 @@
 //! What a leader remembers from an earlier term must not count when it leads again.
 
-use keva::kv::command::Command;
-use keva::raft::message::Message;
-use keva::replica::io::{Outcome, Request};
+use keva::node::kv::command::Command;
+use keva::node::raft::message::Message;
+use keva::node::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, is_forward, put, put_with_ttl, write_of};
 

@@ -1,8 +1,8 @@
 //! Memory limits: only the keys count, and only the limits of live voters.
 
-use keva::kv::command::{Command, Condition, Operation, Write};
-use keva::raft::types::NodeId;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::node::kv::command::{Command, Condition, Operation, Write};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, not_applied, put, write_of,

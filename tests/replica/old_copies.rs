@@ -1,12 +1,12 @@
 //! What shows the only voter that its disk is an old copy, and what does not. The simulator has whole clusters.
 
-use keva::raft::members::{Member, Membership};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::plan::{PeerHealth, next_configuration};
-use keva::raft::storage::{Storage as _, StorageError};
-use keva::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
-use keva::replica::cluster::bootstrap::PeerInfo;
-use keva::replica::io::{Outcome, Request};
+use keva::node::raft::members::{Member, Membership};
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::plan::{PeerHealth, next_configuration};
+use keva::node::raft::storage::{Storage as _, StorageError};
+use keva::node::raft::types::{ClusterId, EntryId, Index, NodeId, ProcessId, Term};
+use keva::node::replica::cluster::bootstrap::PeerInfo;
+use keva::node::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS};
 use support::members::{member, peer_info, voters};

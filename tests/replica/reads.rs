@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keva::limits::READ_CONTEXTS_ASKED_MAX;
-use keva::raft::message::{Envelope, Message, ReadContext};
-use keva::replica::cluster::bootstrap::PeerInfo;
-use keva::replica::io::{Consistency, InFlight, NotApplied};
+use keva::common::limits::READ_CONTEXTS_ASKED_MAX;
+use keva::node::raft::message::{Envelope, Message, ReadContext};
+use keva::node::replica::cluster::bootstrap::PeerInfo;
+use keva::node::replica::io::{Consistency, InFlight, NotApplied};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, not_applied, read_of, value_in};
 use support::members::member;

@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use keva::raft::entry::Entries;
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, JoinError, Message};
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{Index, NodeId, Term};
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::node::raft::entry::Entries;
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{Envelope, JoinError, Message};
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{Index, NodeId, Term};
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, not_applied, put, write_of};
 use support::members::member;

@@ -2,15 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Command, Operation};
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Applied, Outcome, Request};
-use keva::replica::leader::expiry::EXPIRIES_IN_FLIGHT_MAX;
-use keva::util::time::{LogicalTime, Millis};
+use keva::common::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::command::{Command, Operation};
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{Applied, Outcome, Request};
+use keva::node::replica::leader::expiry::EXPIRIES_IN_FLIGHT_MAX;
 
 use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of};
 use crate::expiry::{LATE_MS, ttl_of, write_with_ttl};

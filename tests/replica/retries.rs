@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::Write;
-use keva::raft::message::Message;
-use keva::raft::types::NodeId;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::node::kv::command::Write;
+use keva::node::raft::message::Message;
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied, put};
 

@@ -1,6 +1,6 @@
 //! How soon a removed token stops working, even on a node that misses the removal, and when a refusal is final.
 
-use keva::raft::message::Message;
+use keva::node::raft::message::Message;
 
 use crate::whole_nodes::{Pipe, Setup, World, is_entries, with_token};
 

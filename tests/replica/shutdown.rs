@@ -1,8 +1,8 @@
 //! A clean stop: the leader transfers leadership, and no request fails because of it.
 
-use keva::raft::message::Message;
-use keva::raft::storage::Storage;
-use keva::replica::io::{NotApplied, Outcome, Request};
+use keva::node::raft::message::Message;
+use keva::node::raft::storage::Storage;
+use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, not_applied};
 

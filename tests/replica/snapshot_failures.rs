@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::limits::SNAPSHOT_DAMAGE_DOUBLINGS_MAX;
-use keva::raft::types::Index;
-use keva::replica::snapshots::SNAPSHOT_RETRY_LOG_BYTES;
+use keva::common::limits::SNAPSHOT_DAMAGE_DOUBLINGS_MAX;
+use keva::node::raft::types::Index;
+use keva::node::replica::snapshots::SNAPSHOT_RETRY_LOG_BYTES;
 
 use crate::cluster::{Cluster, node};
 use crate::snapshots::{LOG_BYTES, single_node, snapshot_index, write_many};

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use keva::kv::store::Store;
-use keva::limits::{SNAPSHOT_BYTES_PER_LOG_BYTE, SNAPSHOT_SLICE_BYTES};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::storage::{NodeStorage, Storage};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::replica::io::{Consistency, Outcome};
-use keva::replica::replica::Replica;
-use keva::util::time::Millis;
+use keva::common::limits::{SNAPSHOT_BYTES_PER_LOG_BYTE, SNAPSHOT_SLICE_BYTES};
+use keva::common::util::time::Millis;
+use keva::node::kv::store::Store;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::storage::{NodeStorage, Storage};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::replica::io::{Consistency, Outcome};
+use keva::node::replica::replica::Replica;
 
 use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, config, node, read_of};
 use support::memory_storage::MemoryStorage;

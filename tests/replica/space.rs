@@ -2,12 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Write};
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
-use keva::raft::message::Message;
-use keva::raft::types::NodeId;
-use keva::replica::io::{Consistency, NotApplied, Outcome, Request};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Write};
+use keva::node::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
+use keva::node::raft::message::Message;
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{Consistency, NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, bulk, is_forward, not_applied, put, read_of, write_of,

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::limits::HEARTBEATS_PER_ELECTION_TIMEOUT;
-use keva::raft::message::{Message, TransferError};
-use keva::raft::types::NodeId;
-use keva::replica::io::{Outcome, Request};
+use keva::common::limits::HEARTBEATS_PER_ELECTION_TIMEOUT;
+use keva::node::raft::message::{Message, TransferError};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{Outcome, Request};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, WRITTEN, node, write_of};
 use support::commands::delete;

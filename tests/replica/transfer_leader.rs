@@ -1,8 +1,8 @@
 //! Leadership transfers that a client requests: which node takes over, and when a transfer is refused.
 
-use keva::raft::message::{Envelope, Message, TransferError};
-use keva::raft::types::NodeId;
-use keva::replica::io::{NotApplied, Outcome, Request, Ticket};
+use keva::node::raft::message::{Envelope, Message, TransferError};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::{NotApplied, Outcome, Request, Ticket};
 
 use crate::cluster::{Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, node, not_applied};
 use crate::snapshots::{LOG_BYTES, write_many};

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use keva::kv::command::{Command, Write};
-use keva::kv::version::VersionLimits;
-use keva::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT};
-use keva::replica::io::{
+use keva::common::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT};
+use keva::common::util::time::Millis;
+use keva::node::kv::command::{Command, Write};
+use keva::node::kv::version::VersionLimits;
+use keva::node::replica::io::{
     Consistency, KeyRange, Listing, NotApplied, Outcome, Reply, Request, ScanId, Ticket,
 };
-use keva::replica::read_replies::READ_BYTES_PER_TURN_MAX;
-use keva::replica::replica::Replica;
-use keva::replica::submission::Caller;
-use keva::util::time::Millis;
+use keva::node::replica::read_replies::READ_BYTES_PER_TURN_MAX;
+use keva::node::replica::replica::Replica;
+use keva::node::replica::submission::Caller;
 
 use crate::cluster::{TIMEOUT_MS, attributed, not_applied, put, read_of};
 use crate::limits::{payload_of, restarted_on};

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::kv::command::Command;
-use keva::kv::version::VersionLimits;
-use keva::limits::{VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK};
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};
+use keva::common::limits::{
+    VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_ON_FULL_DISK, VERSIONS_BYTES_ON_ONE_FULL_DISK,
+};
+use keva::node::kv::command::Command;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{Consistency, HistoryQuery, HistoryScope, NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, attributed, not_applied, put, value_in,

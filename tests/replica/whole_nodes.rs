@@ -1,15 +1,15 @@
 //! Whole nodes, from HTTP to a disk in memory. The test carries the messages between them, and moves their clock.
 
-use keva::config::{Config, Rights};
-use keva::limits::levels::LEVEL;
-use keva::peer::PeerEvent;
-use keva::raft::members::{Configuration, Member};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::NodeId;
-use keva::replica::replica::ReplicaConfig;
-use keva::secrets::{Keyring, Secret, Token, TokenHash};
-use keva::server::node::{Node, Step};
-use keva::util::time::Millis;
+use keva::common::config::{Config, Rights};
+use keva::common::limits::levels::LEVEL;
+use keva::common::secrets::{Keyring, Secret, Token, TokenHash};
+use keva::common::util::time::Millis;
+use keva::node::peer::PeerEvent;
+use keva::node::raft::members::{Configuration, Member};
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::replica::ReplicaConfig;
+use keva::node::server::node::{Node, Step};
 
 use crate::cluster::{ELECTION_TIMEOUT_MS, config_among};
 use support::http::request;

@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use keva::kv::command::{Command, Write};
-use keva::kv::payload::{Payload, deadline_of, stamp_deadline};
-use keva::kv::session::WriteId;
-use keva::limits::STANDSTILL_MS;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::replica::io::{InFlight, NotApplied, Outcome, Request};
-use keva::util::time::LogicalTime;
+use keva::common::limits::STANDSTILL_MS;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Command, Write};
+use keva::node::kv::payload::{Payload, deadline_of, stamp_deadline};
+use keva::node::kv::session::WriteId;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::{Incarnation, Index, NodeId};
+use keva::node::replica::io::{InFlight, NotApplied, Outcome, Request};
 
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, is_forward, node, not_applied,

@@ -7,11 +7,13 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::{NodeStorage, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::storage::scrub::SCRUB_PAUSE_CALLS;
-use keva::storage::{CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::raft::storage::{NodeStorage, Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::storage::scrub::SCRUB_PAUSE_CALLS;
+use keva::node::storage::{
+    CheckReport, DataDir, LogStorage, Region, check, check_files, watch_for_bus_errors,
+};
 
 use crate::helpers::{
     FIRST, SECOND, cut_everywhere, cut_power_after, names_with, new_node, new_sole_voter, sync_fully,
@@ -31,7 +33,7 @@ fn open_at(path: &Path, seed: u64) -> Result<LogStorage<DataDir>, StorageError> 
 }
 
 /// Entries of a hundred bytes and more in several segments, and a snapshot of several chunks, all durable.
-fn fill<D: keva::storage::Directory>(storage: &mut LogStorage<D>) {
+fn fill<D: keva::node::storage::Directory>(storage: &mut LogStorage<D>) {
     set_term(storage, 1);
     for number in 0..60 {
         append_synced(storage, 1, &[&[number; 100], &[number; 150]]);
@@ -62,7 +64,7 @@ fn segment_paths(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Runs maintenance for more than one scrub pass.
-fn pass<D: keva::storage::Directory>(storage: &mut LogStorage<D>) -> Result<(), StorageError> {
+fn pass<D: keva::node::storage::Directory>(storage: &mut LogStorage<D>) -> Result<(), StorageError> {
     for _ in 0..2 * SCRUB_PAUSE_CALLS {
         storage.maintain(true)?;
     }
@@ -127,7 +129,7 @@ fn a_pass_finds_a_flipped_bit() {
 #[test]
 fn a_pass_runs_between_other_operations() {
     let (_, mut storage) = new_node(1);
-    let mut rng = keva::util::rng::Rng::new(3);
+    let mut rng = keva::common::util::rng::Rng::new(3);
     for round in 0..3000_u32 {
         match rng.range(0, 12) {
             0..=5 => append(&mut storage, 1, &vec![round as u8; rng.range(0, 900) as usize]).unwrap(),
@@ -232,7 +234,7 @@ fn torn_tails_are_sound() {
             set_term(&mut storage, 1);
             append_synced(&mut storage, 1, &[b"one"]);
             cut_power_after(&disk, crash_at);
-            let mut rng = keva::util::rng::Rng::new(crash_at * 8 + mode);
+            let mut rng = keva::common::util::rng::Rng::new(crash_at * 8 + mode);
             for _ in 0..30 {
                 let payload = vec![5; rng.range(0, 1500) as usize];
                 if append(&mut storage, 1, &payload).and_then(|()| storage.sync()).is_err() {
@@ -348,7 +350,7 @@ fn a_bus_error_is_reported() {
         watch_for_bus_errors().unwrap();
         let file = fs::OpenOptions::new().read(true).write(true).open(path).unwrap();
         let shrinks = file.try_clone().unwrap();
-        let region = keva::storage::MappedFile::map(file).unwrap();
+        let region = keva::node::storage::MappedFile::map(file).unwrap();
         shrinks.set_len(0).unwrap();
         std::hint::black_box(region.read(5000, 1)[0]);
         unreachable!("a byte that is not there was read");

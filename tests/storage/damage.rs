@@ -1,10 +1,10 @@
 //! Disks that lose or change data, misplaced files, and files of a newer Keva. Each case is reported or harmless, and
 //! no durable entry is dropped silently.
 
-use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::{LogStorage, salvage};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::storage::{LogStorage, salvage};
 
 use crate::helpers::{FIRST, SECOND, VOTE, cut_power_after, damage, new_sole_voter, refusal};
 use support::sim_disk::SimDisk;

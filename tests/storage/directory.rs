@@ -6,10 +6,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use keva::limits::{PAYLOAD_BYTES_MAX, SEGMENT_BYTES};
-use keva::raft::storage::{NodeStorage, Storage, StorageError};
-use keva::raft::types::{Index, Term};
-use keva::storage::{DataDir, Directory, LogStorage, Region, StorageOptions, Writer};
+use keva::common::limits::{PAYLOAD_BYTES_MAX, SEGMENT_BYTES};
+use keva::node::raft::storage::{NodeStorage, Storage, StorageError};
+use keva::node::raft::types::{Index, Term};
+use keva::node::storage::{DataDir, Directory, LogStorage, Region, StorageOptions, Writer};
 
 use support::cluster::wait_until;
 use support::disks::file_names;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use keva::raft::storage::{
+use keva::node::raft::storage::{
     ErasureStage, NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
-use keva::raft::types::Index;
+use keva::node::raft::types::Index;
 
 use crate::helpers::{cut_everywhere, id, leave_space, names_with, new_node, sync_fully};
 use support::sim_disk::SimDisk;

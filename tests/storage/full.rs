@@ -1,9 +1,9 @@
 //! Full disks: growth is refused in time, essential writes continue while the reserve lasts, nothing is lost, and freed space is
 //! used again.
 
-use keva::raft::storage::{NodeStorage, Purpose, Storage};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{NodeStorage, Purpose, Storage};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
 use crate::helpers::{leave_space, new_node, sync_fully};
 use support::sim_disk::{Faults, SimDisk};

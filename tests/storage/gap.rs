@@ -1,9 +1,9 @@
 //! A follower drops its applied entries if the leader's snapshot fits on its disk only without them.
 
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::members::configuration_entry;
-use keva::raft::storage::{NodeStorage, Purpose, Storage, has_gap};
-use keva::raft::types::Index;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::members::configuration_entry;
+use keva::node::raft::storage::{NodeStorage, Purpose, Storage, has_gap};
+use keva::node::raft::types::Index;
 
 use crate::helpers::id;
 use support::sim_disk::{Faults, SimDisk};

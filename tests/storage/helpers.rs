@@ -1,9 +1,9 @@
 //! What the storage tests share.
 
-use keva::raft::storage::{Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::storage::{Directory, LogStorage};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::storage::{Directory, LogStorage};
 
 use support::sim_disk::{Faults, SimDisk};
 use support::storage_fixture::{SimStorage, append_synced, must_open, must_open_alone, open, set_term};

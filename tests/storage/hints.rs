@@ -1,10 +1,10 @@
 //! `keva.hints`: what a start learns from it, also when the log has lost its end.
 
-use keva::raft::entry::{EntryKind, encode_entry};
-use keva::raft::members::Configuration;
-use keva::raft::storage::{FileRights, NodeStorage, Storage, lost_entry};
-use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::storage::{check_files, salvage};
+use keva::node::raft::entry::{EntryKind, encode_entry};
+use keva::node::raft::members::Configuration;
+use keva::node::raft::storage::{FileRights, NodeStorage, Storage, lost_entry};
+use keva::node::raft::types::{ClusterId, Index, NodeId};
+use keva::node::storage::{check_files, salvage};
 
 use crate::helpers::{FIRST, id, refusal};
 use support::members::member;

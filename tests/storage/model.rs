@@ -1,9 +1,9 @@
 //! The storage against a plain model, under random operations, crashes at every disk operation, and every subset of
 //! the blocks that a crash may leave.
 
-use keva::limits::LOG_BUFFER_BYTES_MAX;
-use keva::raft::storage::{NodeStorage, Storage, StorageError};
-use keva::raft::types::{HardState, Index, NodeId, Term};
+use keva::common::limits::LOG_BUFFER_BYTES_MAX;
+use keva::node::raft::storage::{NodeStorage, Storage, StorageError};
+use keva::node::raft::types::{HardState, Index, NodeId, Term};
 
 use crate::helpers::{cut_power_after, leave_space, new_node, sync_fully};
 use support::parallel::for_each;

@@ -2,23 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use keva::cli::{EarlierCluster, SavedToken, StoppedNodes as _};
-use keva::kv::attribution::Attribution;
-use keva::kv::command::Write;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::limits::levels::LEVEL;
-use keva::limits::revisions::RECOVERY_LEAP;
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::members::{Configuration, configuration_entry};
-use keva::raft::storage::{NodeStorage as _, Storage, StorageError};
-use keva::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
-use keva::replica::recover::{RemainingData, last_write_time, look, read_state, recover};
-use keva::stopped::Files;
-use keva::storage::{LogStorage, open_single_node};
-use keva::util::rng::Rng;
-use keva::util::time::LogicalTime;
+use keva::common::limits::levels::LEVEL;
+use keva::common::limits::revisions::RECOVERY_LEAP;
+use keva::common::util::rng::Rng;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::Write;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::members::{Configuration, configuration_entry};
+use keva::node::raft::storage::{NodeStorage as _, Storage, StorageError};
+use keva::node::raft::types::{ClusterId, EntryId, HardState, Incarnation, Index, NodeId, Term};
+use keva::node::replica::recover::{RemainingData, last_write_time, look, read_state, recover};
+use keva::node::storage::{LogStorage, open_single_node};
+use keva::tools::stopped::Files;
+use keva::tools::{EarlierCluster, SavedToken, StoppedNodes as _};
 
 use crate::helpers::{cut_everywhere, leave_space};
 use support::members::member;

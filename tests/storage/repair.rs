@@ -1,9 +1,9 @@
 //! A node that may have lost data starts from scratch. Its files are set aside, not deleted. It gets a new ID, which
 //! has no votes or acknowledgements to honour, and the old ID is never used again.
 
-use keva::raft::storage::{NodeStorage, Purpose, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::{LogStorage, salvage};
+use keva::node::raft::storage::{NodeStorage, Purpose, Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::storage::{LogStorage, salvage};
 
 use crate::helpers::{
     FIRST, SECOND, VOTE, cut_everywhere, cut_power_after, leave_space, names_with, new_node, sync_fully,

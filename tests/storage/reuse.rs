@@ -1,9 +1,9 @@
 //! Segment files are reused without clearing. Their stale bytes count neither as records nor as damage.
 
-use keva::raft::storage::{NodeStorage, Purpose, Storage};
-use keva::raft::types::Index;
-use keva::storage::{LogStorage, StorageOptions, check_files};
-use keva::util::rng::Rng;
+use keva::common::util::rng::Rng;
+use keva::node::raft::storage::{NodeStorage, Purpose, Storage};
+use keva::node::raft::types::Index;
+use keva::node::storage::{LogStorage, StorageOptions, check_files};
 
 use crate::helpers::{cut_power_after, id, leave_space, names_with, new_node, new_sole_voter, sync_fully};
 use support::sim_disk::SimDisk;

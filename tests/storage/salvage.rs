@@ -1,7 +1,7 @@
 //! What `keva backup --working-directory` saves of a directory on which no node can start.
 
-use keva::raft::storage::{NodeStorage as _, StorageError};
-use keva::storage::salvage;
+use keva::node::raft::storage::{NodeStorage as _, StorageError};
+use keva::node::storage::salvage;
 
 use crate::helpers::{FIRST, SECOND, id, names_with, new_sole_voter, snapshot_name, sync_fully};
 use support::sim_disk::SimDisk;

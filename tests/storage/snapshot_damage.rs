@@ -1,9 +1,9 @@
 //! Damaged, missing and misplaced snapshots are reported. The log replaces them where it can.
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::Storage;
-use keva::raft::types::Index;
-use keva::storage::{DataDir, LogStorage, StorageOptions};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::Index;
+use keva::node::storage::{DataDir, LogStorage, StorageOptions};
 
 use crate::helpers::{content, damage, id, new_sole_voter, refusal, snapshot_name};
 use support::sim_disk::SimDisk;

@@ -1,9 +1,9 @@
 //! The space that snapshots take, how it is freed, and what happens when the disk is full.
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::{NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage};
-use keva::raft::types::{EntryId, Index, Term};
-use keva::storage::snapshot::snapshots::SNAPSHOT_SLACK_BYTES;
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::raft::storage::{NodeStorage, Purpose, SnapshotMeta, SnapshotProgress, Storage};
+use keva::node::raft::types::{EntryId, Index, Term};
+use keva::node::storage::snapshot::snapshots::SNAPSHOT_SLACK_BYTES;
 
 use crate::helpers::{leave_space, new_sole_voter};
 use support::sim_disk::{Faults, SimDisk};

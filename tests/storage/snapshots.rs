@@ -1,8 +1,8 @@
 //! Snapshots on disk: crashes at every step of taking or installing one, full disks, and log compaction.
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{Index, Term};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::raft::storage::{NodeStorage, SnapshotProgress, Storage, StorageError};
+use keva::node::raft::types::{Index, Term};
 
 use crate::helpers::{content, id, leave_space, new_sole_voter, snapshot_name};
 use support::sim_disk::Faults;

@@ -1,9 +1,9 @@
 //! The storage calls of the event loop never wait for the disk, however slow it is.
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::storage::{NodeStorage, Purpose, SnapshotProgress, Storage};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::{LogStorage, StorageOptions};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::raft::storage::{NodeStorage, Purpose, SnapshotProgress, Storage};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::storage::{LogStorage, StorageOptions};
 
 use support::sim_disk::SimDisk;
 use support::storage_fixture::{append, contents, must_open, options, snapshot_contents};

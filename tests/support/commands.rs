@@ -1,12 +1,12 @@
 //! Short ways to build commands.
 
-use keva::kv::command::{
+use keva::common::limits::WAIT_MS_MAX;
+use keva::common::secrets::TokenHash;
+use keva::node::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, Renewal, RenewalTarget, Requirement, Transaction,
 };
-use keva::kv::tokens::{StoredToken, TokenChange};
-use keva::limits::WAIT_MS_MAX;
-use keva::raft::types::Index;
-use keva::secrets::TokenHash;
+use keva::node::kv::tokens::{StoredToken, TokenChange};
+use keva::node::raft::types::Index;
 
 pub fn put(key: &str, value: &str) -> Command {
     put_if(key, value, Condition::default())

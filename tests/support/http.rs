@@ -4,24 +4,24 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::api::request::hosts::HostNames;
-use keva::api::status::view::{Member, NodeView};
-use keva::config::{Config, LimitSettings};
-use keva::limits::levels::LEVEL;
-use keva::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
-use keva::raft::members::{self, Configuration};
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{ClusterId, Index, NodeId};
-use keva::replica::io::{
+use keva::common::config::{Config, LimitSettings};
+use keva::common::limits::levels::LEVEL;
+use keva::common::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
+use keva::common::util::time::Millis;
+use keva::node::api::request::hosts::HostNames;
+use keva::node::api::status::view::{Member, NodeView};
+use keva::node::raft::members::{self, Configuration};
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{ClusterId, Index, NodeId};
+use keva::node::replica::io::{
     InFlight, Outcome, RaftConfig, ReplicaStatus, Reply, Request, StorageUse, Store, Ticket,
 };
-use keva::replica::replica::ReplicaConfig;
-use keva::replica::submission::Caller;
-use keva::server::BatchSizes;
-use keva::server::client::ClientContext;
-use keva::server::client::clients::Clients;
-use keva::server::node::{Node, Step};
-use keva::util::time::Millis;
+use keva::node::replica::replica::ReplicaConfig;
+use keva::node::replica::submission::Caller;
+use keva::node::server::BatchSizes;
+use keva::node::server::client::ClientContext;
+use keva::node::server::client::clients::Clients;
+use keva::node::server::node::{Node, Step};
 
 use crate::commands;
 use crate::members::{bootstrap, member};

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::action::{Action, Effect};
-use keva::api::keys::content_type::TEXT;
-use keva::http::response::{Body, Response};
-use keva::http::status::Status;
-use keva::server::client::{Call, ClientConnection, ClientContext};
-use keva::util::time::Millis;
+use keva::common::content_type::TEXT;
+use keva::common::util::time::Millis;
+use keva::node::api::action::{Action, Effect};
+use keva::node::http::response::{Body, Response};
+use keva::node::http::status::Status;
+use keva::node::server::client::{Call, ClientConnection, ClientContext};
 
 use crate::http::{Answer, context, parse, request};
 

@@ -1,9 +1,9 @@
 //! One Raft node whose peers are played by the test.
 
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage;
-use keva::raft::types::NodeId;
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::NodeId;
 
 use super::raft_cluster::config;
 use super::raft_text::{envelope_text, parse_envelope};

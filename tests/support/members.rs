@@ -1,9 +1,9 @@
 //! Configurations for tests: nodes with small IDs, named n1, n2 and so on.
 
-use keva::limits::levels::{LEVEL, LEVEL_FIRST};
-use keva::raft::members::{Configuration, Member, Membership, first_entry};
-use keva::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
-use keva::replica::cluster::bootstrap::{BootstrapConfig, PeerInfo};
+use keva::common::limits::levels::{LEVEL, LEVEL_FIRST};
+use keva::node::raft::members::{Configuration, Member, Membership, first_entry};
+use keva::node::raft::types::{ClusterId, Incarnation, Index, NodeId, ProcessId};
+use keva::node::replica::cluster::bootstrap::{BootstrapConfig, PeerInfo};
 
 /// A node with a vote.
 pub fn member(id: NodeId, wait_time_ms: u64) -> Member {

@@ -1,10 +1,10 @@
 //! Starts a real node with a disk in memory and without a network.
 
-use keva::config::Config;
-use keva::replica::replica::{Replica, ReplicaConfig};
-use keva::server::node::Node;
-use keva::server::{BatchSizes, NodeSetup};
-use keva::util::time::Millis;
+use keva::common::config::Config;
+use keva::common::util::time::Millis;
+use keva::node::replica::replica::{Replica, ReplicaConfig};
+use keva::node::server::node::Node;
+use keva::node::server::{BatchSizes, NodeSetup};
 
 use crate::memory_storage::MemoryStorage;
 use crate::pipe::Pipe;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use keva::raft::entry::{Entry, EntryKind};
-use keva::raft::storage::{
+use keva::node::raft::entry::{Entry, EntryKind};
+use keva::node::raft::storage::{
     ErasureStage, FileRights, NodeStorage, Purpose, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage,
     StorageError,
 };
-use keva::raft::types::{EntryId, HardState, Incarnation, Index, ProcessId, Term};
-use keva::replica::io::MemoryUse;
+use keva::node::raft::types::{EntryId, HardState, Incarnation, Index, ProcessId, Term};
+use keva::node::replica::io::MemoryUse;
 
 /// The log, snapshot and hard state of one node, once as written and once as durable.
 #[derive(Clone, Default, Debug)]

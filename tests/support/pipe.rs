@@ -6,10 +6,10 @@ use std::io::{self, ErrorKind, Read};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use keva::net::socket::{Network, Readiness, Socket};
-use keva::net::source::Source;
-use keva::server::node::Node;
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::net::socket::{Network, Readiness, Socket};
+use keva::node::net::source::Source;
+use keva::node::server::node::Node;
 
 use crate::memory_storage::MemoryStorage;
 

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use keva::raft::entry::Entry;
-use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, SnapshotOutcome};
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage;
-use keva::raft::types::{EntryId, Index, NodeId, Term};
+use keva::node::raft::entry::Entry;
+use keva::node::raft::message::{AppendOutcome, Envelope, Message, ReadContext, SnapshotOutcome};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{EntryId, Index, NodeId, Term};
 
 use super::members::state_bytes;
 use super::memory_storage::{MemoryStorage, snapshot_content};

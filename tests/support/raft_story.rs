@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::Write as _;
 
-use keva::raft::raft::ProposeError;
-use keva::raft::storage::Purpose;
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::raft::raft::ProposeError;
+use keva::node::raft::storage::Purpose;
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
 use super::memory_storage::{MemoryStorage, Space};
 use super::raft_cluster::disks::disk;

@@ -9,13 +9,13 @@
 //! snapshot=5@2 size=16                                             a snapshot; crc= when it is not the usual content
 //! ```
 
-use keva::raft::entry::{Entries, Entry, EntryKind, encode_entry};
-use keva::raft::members::Configuration;
-use keva::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
-use keva::raft::raft::Raft;
-use keva::raft::storage::{SnapshotMeta, Storage};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, RoleName, Term};
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::raft::entry::{Entries, Entry, EntryKind, encode_entry};
+use keva::node::raft::members::Configuration;
+use keva::node::raft::message::{AppendOutcome, Envelope, Message, ReadContext, ReadRound, SnapshotOutcome};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::{SnapshotMeta, Storage};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, RoleName, Term};
 
 use super::memory_storage::{snapshot_content, snapshot_meta};
 

@@ -11,7 +11,7 @@ use std::fmt;
 use std::io;
 use std::rc::Rc;
 
-use keva::storage::DiskChange;
+use keva::node::storage::DiskChange;
 
 use super::sim_region::SimDirectory;
 

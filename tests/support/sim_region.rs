@@ -3,9 +3,8 @@
 use std::cell::OnceCell;
 use std::io;
 
-use keva::raft::storage::DiskSpace;
-use keva::raft::storage::Wake;
-use keva::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, Writer, inspect};
+use keva::node::raft::storage::{DiskSpace, Wake};
+use keva::node::storage::{Directory, DiskChange, Helper, Inspection, Region, Unreadable, Writer, inspect};
 
 use super::sim_disk::{HelperWork, NameChange, SimDisk, State};
 

@@ -1,12 +1,12 @@
 //! Compares the states that real nodes have computed, by their files.
 
-use keva::kv::payload::Payload;
-use keva::kv::store::Store;
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::entry::EntryKind;
-use keva::raft::storage::Storage;
-use keva::raft::types::Index;
-use keva::storage::{DataDir, salvage};
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::store::Store;
+use keva::node::raft::entry::EntryKind;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::Index;
+use keva::node::storage::{DataDir, salvage};
 
 use super::cluster::{Cluster, wait_until};
 use super::disks::{file_names, put};

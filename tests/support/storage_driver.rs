@@ -1,14 +1,13 @@
 //! The storage next to a plain model of it, on a disk that crashes: what may be left after a crash, and what must.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
-use keva::raft::entry::{EntryKind, encode_entry};
-use keva::raft::storage::{
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::{EntryKind, encode_entry};
+use keva::node::raft::storage::{
     NodeStorage, SnapshotDraft, SnapshotMeta, SnapshotProgress, Storage, StorageError,
 };
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
-use keva::storage::log::spare::REUSED_FOR_VERSIONS_MAX;
-use keva::storage::log::spare::REUSED_SEGMENTS_MIN;
-use keva::util::rng::Rng;
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::storage::log::spare::{REUSED_FOR_VERSIONS_MAX, REUSED_SEGMENTS_MIN};
 
 use super::sim_disk::{Faults, SimDisk};
 use super::storage_fixture::{

@@ -1,12 +1,12 @@
 //! Storage on a simulated disk, ready for use, and what its tests compare it with.
 #![allow(clippy::unwrap_used, reason = "a test stops at the first surprise")]
 
-use keva::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, Term};
-use keva::storage::{Directory, LogStorage, RecoveryReport, StorageOptions};
-use keva::util::rng::Rng;
+use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
+use keva::common::util::rng::Rng;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::storage::{NodeStorage, SnapshotMeta, SnapshotProgress, Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, Term};
+use keva::node::storage::{Directory, LogStorage, RecoveryReport, StorageOptions};
 
 use super::sim_disk::SimDisk;
 use super::sim_region::SimDirectory;

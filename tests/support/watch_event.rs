@@ -4,7 +4,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use keva::watch::Format;
+use keva::node::watch::Format;
 use serde_json::Value;
 
 /// An event as a client reads it.

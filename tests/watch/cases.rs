@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::Command;
-use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
-use keva::raft::types::Index;
-use keva::replica::io::{Consistency, KeyRange, Ticket};
-use keva::util::time::Millis;
-use keva::watch::{Format, Outlets, Subscriber, Subscription, WaitOutcome, WatchKind};
+use keva::common::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_GRID_MS, WATCH_COMMENT_MS};
+use keva::common::util::time::Millis;
+use keva::node::kv::command::Command;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::{Consistency, KeyRange, Ticket};
+use keva::node::watch::{Format, Outlets, Subscriber, Subscription, WaitOutcome, WatchKind};
 
 use crate::reader::Reader;
 use crate::world::{Pipe, World, put};

@@ -3,14 +3,14 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use keva::api::action::{Action, Delivery, Stream, StreamSource, Submission};
-use keva::api::responder::Answer;
-use keva::http::response::Response;
-use keva::raft::types::Index;
-use keva::replica::io::KeyRange;
-use keva::server::client::{Call, ClientConnection};
-use keva::util::time::Millis;
-use keva::watch::{Format, WatchKind};
+use keva::common::util::time::Millis;
+use keva::node::api::action::{Action, Delivery, Stream, StreamSource, Submission};
+use keva::node::api::responder::Answer;
+use keva::node::http::response::Response;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::KeyRange;
+use keva::node::server::client::{Call, ClientConnection};
+use keva::node::watch::{Format, WatchKind};
 use support::http_connection::BareConnection;
 
 const WATCH: &str = "GET /v1/storage/key/k?watch HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -117,7 +117,7 @@ fn pipelines_end_with_a_stream() {
     client.connection.respond(
         client.now,
         calls[0].id,
-        Ok(Response::empty(keva::http::status::Status::NO_CONTENT)),
+        Ok(Response::empty(keva::node::http::status::Status::NO_CONTENT)),
     );
     assert!(client.connection.stream_unsent_bytes().is_some());
     let text = wire(drain(&mut client));

@@ -1,9 +1,9 @@
 //! Random commands, watchers, slow readers, broken connections, snapshots and short histories.
 
-use keva::kv::command::{Command, Condition, Operation, Transaction};
-use keva::limits::WATCH_COMMENT_MS;
-use keva::replica::io::{KeyRange, Ticket};
-use keva::watch::Format;
+use keva::common::limits::WATCH_COMMENT_MS;
+use keva::node::kv::command::{Command, Condition, Operation, Transaction};
+use keva::node::replica::io::{KeyRange, Ticket};
+use keva::node::watch::Format;
 use proptest::prelude::*;
 
 use crate::reader::Reader;

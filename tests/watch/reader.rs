@@ -1,6 +1,6 @@
 //! A client that watches keys, and compares its events with what has really happened.
 
-use keva::watch::Format;
+use keva::node::watch::Format;
 
 use crate::world::{Record, Truth, WatchKind};
 use support::watch_event::{Event, parse};

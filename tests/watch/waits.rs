@@ -1,10 +1,10 @@
 //! Requests that wait for a change.
 
-use keva::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
-use keva::raft::types::Index;
-use keva::replica::io::{Consistency, KeyRange, Ticket};
-use keva::util::time::Millis;
-use keva::watch::{Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind};
+use keva::common::limits::{WATCH_BYTES_PER_TURN_MAX, WATCH_COMMENT_MS};
+use keva::common::util::time::Millis;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::{Consistency, KeyRange, Ticket};
+use keva::node::watch::{Subscriber, Subscription, WaitFor, WaitOutcome, WatchKind};
 
 use crate::world::{World, put};
 use support::commands::delete;

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use keva::kv::command::Command;
-use keva::kv::history::History;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::limits::WATCH_BUFFER_BYTES_MAX;
-use keva::raft::types::{Incarnation, Index, NodeId};
-use keva::replica::io::{Consistency, KeyRange, Ticket};
-use keva::util::time::{LogicalTime, Millis};
-use keva::watch::{self, DrainNotice, Hub, Outlets, Subscriber, Subscription, WaitOutcome};
+use keva::common::limits::WATCH_BUFFER_BYTES_MAX;
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::command::Command;
+use keva::node::kv::history::History;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
+use keva::node::replica::io::{Consistency, KeyRange, Ticket};
+use keva::node::watch::{self, DrainNotice, Hub, Outlets, Subscriber, Subscription, WaitOutcome};
 
 use crate::reader::Reader;
 
@@ -44,9 +44,9 @@ pub(crate) struct Truth {
 
 impl Truth {
     fn note(&mut self, store: &Store, is_expiry: bool) {
-        let item = |item: &keva::kv::item::Item| (item.revision.0, item.value.to_vec());
+        let item = |item: &keva::node::kv::item::Item| (item.revision.0, item.value.to_vec());
         let state: State = store
-            .range(&keva::kv::range::KeyRange::default())
+            .range(&keva::node::kv::range::KeyRange::default())
             .map(|(key, value)| (key.to_owned(), item(&value)))
             .collect();
         let revision = store.applied_index().0;

@@ -25,7 +25,7 @@ use crate::client::lock::mount_key::{Admission, MountKey};
 use crate::client::lock::renewal::{Renewal, renew};
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{Prepared, Request, TXN_PATH, in_millis};
-use crate::util::holder_name::plain_name;
+use crate::common::util::holder_name::plain_name;
 
 /// Timeout for deleting a lock's key after a signal or a failure, while the user waits.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -231,7 +231,7 @@ impl LockKey {
     }
 
     /// Renews the lock. Returns whether it was still held.
-    pub(super) fn renew(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
+    pub(crate) fn renew(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         match renew(call, &self.key, self.ttl, self.revision)? {
             Renewal::Since(since) => {
                 self.since = since;
@@ -246,7 +246,7 @@ impl LockKey {
 
     /// Extends the lock by writing its key again, if the key still has this client's value. Unlike a renewal, this
     /// needs no known revision.
-    pub(super) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
+    pub(crate) fn rewrite(&mut self, call: &mut Call<'_>) -> Result<bool, Error> {
         let put = json!({"put": self.key, "value": self.value, "ttl": in_millis(self.ttl)});
         let mut write = self.while_held(&[put]).harmless_twice().prepare(call.host());
         let result = send_lock_write(call, &mut write);
@@ -255,7 +255,7 @@ impl LockKey {
 
     /// The condition that this lock is held. It compares the value, not the revision, because a write may have
     /// succeeded without a reply.
-    pub(in crate::client) fn held_condition(&self) -> Value {
+    pub(crate) fn held_condition(&self) -> Value {
         json!({"key": self.key, "value": self.value})
     }
 
@@ -287,7 +287,7 @@ fn replaced() -> Error {
 /// Sends the write of a lock's key, and retries it for as long as the call lasts. Other writes are retried for only
 /// five minutes, because the cluster may then forget their idempotency keys and apply them twice. A lock's write has a
 /// condition that makes this harmless.
-pub(super) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Result<Reply, Error> {
+pub(crate) fn send_lock_write(call: &mut Call<'_>, write: &mut Prepared) -> Result<Reply, Error> {
     loop {
         let result = call.send(write);
         if result.is_ok() || !may_send_again(call) {

@@ -22,9 +22,9 @@ use crate::client::error::{Error, if_condition_met};
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
 use crate::client::transaction::{Operation, transaction};
-use crate::limits::TTL_MS_MAX;
-use crate::services::AwaitedMount;
-use crate::util::holder_name::mount_folder;
+use crate::common::limits::TTL_MS_MAX;
+use crate::common::services::AwaitedMount;
+use crate::common::util::holder_name::mount_folder;
 
 /// How many mount keys a holder lists. One may be its own, and one other is enough to wait.
 const LISTED_KEYS_MAX: usize = 2;

@@ -5,7 +5,7 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::listing::Listing;
 use crate::client::lock::lock_key::LockKey;
-use crate::util::holder_name::is_holder_name;
+use crate::common::util::holder_name::is_holder_name;
 
 /// The most keys below the name of a lock that are searched for the holder of a slot.
 const SLOT_KEYS_MAX: usize = 100;

@@ -15,7 +15,7 @@ use crate::client::transport::request::Prepared;
 
 /// The timeout for deleting the lock's key after an abandoned wait, if the previous request has just failed. It is
 /// short, because the user may already have waited for [`RELEASE_TIMEOUT`].
-pub(super) const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LAST_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a waiter keeps its place in a lock's queue without sending a heartbeat. The lock's TTL applies instead if
 /// it is longer. Without such a limit, dead waiters would get the lock one by one, and each would block it for a TTL.

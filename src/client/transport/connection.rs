@@ -7,8 +7,8 @@ use std::time::Duration;
 use crate::client::host::{Host, Socket};
 use crate::client::transport::endpoint::{Endpoint, EndpointSource};
 use crate::client::transport::request::{Request, in_millis};
-use crate::limits::REQUEST_HEAD_BYTES_MAX;
-use crate::secrets::AccessFile;
+use crate::common::limits::REQUEST_HEAD_BYTES_MAX;
+use crate::common::secrets::AccessFile;
 
 /// The maximum number of header fields in a response. Keva sends fewer than half as many, and proxies add some.
 const HEADERS_MAX: usize = 64;

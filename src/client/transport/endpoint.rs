@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::client::error::Error;
 use crate::client::host::{Host, NodeIdentity, Socket};
-use crate::config::{host_and_port, parse_host_and_port};
-use crate::limits::USER_PORT_DEFAULT;
-use crate::secrets::AccessFile;
-use crate::util::loopback::is_localhost;
+use crate::common::config::{host_and_port, parse_host_and_port};
+use crate::common::limits::USER_PORT_DEFAULT;
+use crate::common::secrets::AccessFile;
+use crate::common::util::loopback::is_localhost;
 
 /// The node to use if neither `--endpoint` nor the access file names any.
 pub(crate) const ENDPOINT_DEFAULT: &str = "127.0.0.1:8380";

@@ -15,7 +15,7 @@ use crate::client::transport::reply::{Reply, UNAUTHORIZED};
 use crate::client::transport::request::{Prepared, RETRY_WINDOW};
 use crate::client::transport::retry::{AttemptTimes, RetryState};
 use crate::client::transport::watchdog::Watchdog;
-use crate::secrets::Token;
+use crate::common::secrets::Token;
 
 /// Pause between two rounds over all nodes, and after a broken stream.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use crate::client::call::{Client, ClientSetup};
 use crate::client::host::{BootTime, Host, NodeIdentity, Socket};
 use crate::client::system::System;
 use crate::client::transport::endpoint::Endpoint;
-use crate::secrets::AccessFile;
+use crate::common::secrets::AccessFile;
 
 /// The first byte that a TLS client sends.
 const TLS_HANDSHAKE: u8 = 0x16;

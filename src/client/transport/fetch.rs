@@ -44,12 +44,12 @@ impl Call<'_> {
     }
 
     /// Like [`Call::fetch_unless_gone`], but only a write that has taken effect is `Ok`.
-    pub(in crate::client) fn apply(&mut self, write: Request) -> Result<Option<Reply>, Error> {
+    pub(crate) fn apply(&mut self, write: Request) -> Result<Option<Reply>, Error> {
         self.fetch_unless_gone(write)?.map(Reply::success).transpose()
     }
 
     /// Like [`Call::fetch`], for a write that the caller may send again later, with the same idempotency key.
-    pub(in crate::client) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
+    pub(crate) fn send(&mut self, prepared: &mut Prepared) -> Result<Reply, Error> {
         let (reply, connection) = self.ask(prepared, false)?;
         if let Some(connection) = connection {
             self.client.nodes.keep_connection(connection, self.now());
@@ -104,7 +104,7 @@ impl Call<'_> {
     }
 
     /// Sleeps until `time`, or until the call is cancelled.
-    pub(in crate::client) fn pause_until(&self, time: BootTime) {
+    pub(crate) fn pause_until(&self, time: BootTime) {
         while !self.is_cancelled() && !self.host().has_passed(time) {
             self.host().sleep(self.host().time_left(time).min(PAUSE));
         }

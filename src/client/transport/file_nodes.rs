@@ -11,8 +11,8 @@ use crate::client::error::Error;
 use crate::client::host::Host;
 use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint, EndpointSource, remote_hosts};
 use crate::client::transport::members::{ListedNode, Members, find, list_text};
-use crate::secrets::{AccessFile, Pin};
-use crate::util::hash::fnv1a_64;
+use crate::common::secrets::{AccessFile, Pin};
+use crate::common::util::hash::fnv1a_64;
 
 /// The timeout for checking whether anything listens at the default address. A connection within this host is accepted
 /// or refused at once, unless a firewall drops it.

@@ -8,7 +8,7 @@ use crate::client::call::Client;
 use crate::client::error::{Error, Refusal};
 use crate::client::fake_host::{A, B, C, FakeHost};
 use crate::client::watch::Watched;
-use crate::secrets::Pin;
+use crate::common::secrets::Pin;
 
 const DEFAULT: &str = "127.0.0.1:8380";
 

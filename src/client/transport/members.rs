@@ -2,8 +2,8 @@
 
 use crate::client::error::Error;
 use crate::client::transport::endpoint::Endpoint;
-use crate::limits::MEMBERS_MAX;
-use crate::secrets::{split_name, with_name};
+use crate::common::limits::MEMBERS_MAX;
+use crate::common::secrets::{split_name, with_name};
 
 /// A node in the list of an access file or of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]

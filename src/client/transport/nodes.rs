@@ -11,7 +11,7 @@ use crate::client::transport::endpoint::{Endpoint, EndpointSource};
 use crate::client::transport::file_nodes::FileNodes;
 use crate::client::transport::known_cluster::KnownCluster;
 use crate::client::transport::reply::Reply;
-use crate::secrets::AccessFile;
+use crate::common::secrets::AccessFile;
 
 /// A connection that was idle for longer is not reused: a router may have dropped its state, so no reply
 /// would come.
@@ -148,7 +148,7 @@ impl Nodes {
     }
 
     /// The endpoint of a client that knows only one node.
-    pub(in crate::client) fn only_endpoint(&self) -> Option<&Endpoint> {
+    pub(crate) fn only_endpoint(&self) -> Option<&Endpoint> {
         let mut in_use = self.endpoints.iter().filter(|endpoint| self.is_in_use(endpoint));
         let first = in_use.next()?;
         if first.has_several_hosts() || in_use.any(|other| !other.is_at(first)) {

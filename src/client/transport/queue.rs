@@ -167,7 +167,7 @@ impl Probe {
 
 impl Call<'_> {
     /// Reads the values of the writes that are queued for a key. Values that are not text are left out.
-    pub(in crate::client) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn waiting_values(&mut self, key: &str) -> Result<Vec<String>, Error> {
         let queue: QueueJson = self.execute(read_queue(key))?.parse()?;
         Ok(queue.waiters.into_iter().filter_map(|waiter| waiter.value).collect())
     }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::client::host::{BootTime, Host};
-use crate::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
-use crate::secrets::Token;
-use crate::util::percent::percent_encoded;
+use crate::common::limits::{IDEMPOTENCY_MS_MIN, WAIT_MS_MAX};
+use crate::common::secrets::Token;
+use crate::common::util::percent::percent_encoded;
 
 /// The path for listing, watching and deleting keys by prefix.
 pub(crate) const KEYS_PATH: &str = "/v1/storage/keys";

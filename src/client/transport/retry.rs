@@ -12,7 +12,7 @@ use crate::client::transport::connection::describe_error;
 use crate::client::transport::endpoint::{ENDPOINT_DEFAULT, Endpoint};
 use crate::client::transport::reply::{FULL, Reply, RetryClass, UNAUTHORIZED};
 use crate::client::transport::request::{RETRY_WINDOW, Request, WAIT_MIN};
-use crate::limits::WAIT_MS_MAX;
+use crate::common::limits::WAIT_MS_MAX;
 
 /// The longest timeout that one attempt gives a node. Old attempts thus end, and cannot pile up during a long call.
 const ATTEMPT_MAX: Duration = Duration::from_secs(60);
@@ -498,7 +498,7 @@ mod tests {
     use crate::client::system::System;
     use crate::client::transport::connection::Connection;
     use crate::client::transport::fake_node::FakeNode;
-    use crate::limits::IDEMPOTENCY_MS_MIN;
+    use crate::common::limits::IDEMPOTENCY_MS_MIN;
 
     /// A retry after the cluster has forgotten the idempotency key could apply the write twice.
     #[test]

@@ -11,7 +11,7 @@ use crate::client::host::{BootTime, Host as _};
 use crate::client::keys::Put;
 use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
 use crate::client::watch::Watched;
-use crate::secrets::Pin;
+use crate::common::secrets::Pin;
 
 const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
 

@@ -11,7 +11,7 @@ use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request, key_path};
 use crate::client::value_json::{LINE_BYTES_MAX, decode_value};
 use crate::client::watch::progress::{EventJson, EventKind, WatchProgress};
-use crate::limits::WATCH_COMMENT_MS;
+use crate::common::limits::WATCH_COMMENT_MS;
 
 /// The read timeout of a watch. A working node sends at least a `bookmark` event within this time.
 const SILENCE_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
@@ -207,7 +207,7 @@ mod tests {
     use std::io::repeat;
 
     use super::*;
-    use crate::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+    use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
     /// The client must read even the longest possible watch event whole. If it cut the event off, every new stream
     /// would start with that event again, and the watch would never advance.

@@ -5,7 +5,7 @@ mod site;
 mod store;
 mod wrapper;
 
-use keva::services::ServiceState::{self, Degraded, Down, Failed, Flapping, Late, Unknown};
+use keva::common::services::ServiceState::{self, Degraded, Down, Failed, Flapping, Late, Unknown};
 
 use self::site::{DAY, HOUR, LIMIT, MINUTE, MONITOR_WAIT, Site, WELL};
 use self::wrapper::{Conditions, ENDLESS, Run};
@@ -168,7 +168,7 @@ fn cut_power_during_job(site: &mut Site) {
     site.hosts[host].is_on = false;
 }
 
-fn report(site: &Site) -> keva::services::Verdict {
+fn report(site: &Site) -> keva::common::services::Verdict {
     site.verdicts().into_iter().find(|verdict| verdict.name == "report").expect("it is named")
 }
 

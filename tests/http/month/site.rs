@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use keva::client::host::Host as _;
-use keva::services::{Kind, Reason, ServiceState, Verdict, judge};
+use keva::common::services::{Kind, Reason, ServiceState, Verdict, judge};
 
 use super::store::{SharedStore, System};
 use super::wrapper::{Conditions, ENDLESS, Run, Wrapper};

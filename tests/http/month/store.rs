@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use keva::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
-use keva::secrets::AccessFile;
-use keva::services::{Cluster, LockPosition, LockUse, ServiceKey};
+use keva::common::secrets::AccessFile;
+use keva::common::services::{Cluster, LockPosition, LockUse, ServiceKey};
 use serde_json::{Value, json};
 
 /// The date at the start, in seconds since 1970.

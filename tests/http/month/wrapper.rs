@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use keva::client::host::Host as _;
 use keva::client::lock::LockKey;
-use keva::client::services::{OwnStatus, Reporter, Round};
 use keva::client::{Client, ClientSetup};
-use keva::services::{Kind, Reason, ReportedState};
+use keva::common::services::{Kind, Reason, ReportedState};
+use keva::tools::reporting::rules::{OwnStatus, Reporter, Round};
 
 use super::store::System;
 

@@ -1,8 +1,8 @@
 //! What a state must agree with: the changes that led to it, and its snapshot.
 
-use keva::kv::history::{Change, ChangeKind};
-use keva::kv::restore::Restore;
-use keva::kv::store::Store;
+use keva::node::kv::history::{Change, ChangeKind};
+use keva::node::kv::restore::Restore;
+use keva::node::kv::store::Store;
 
 use super::{Keys, keys_of};
 use crate::snapshots::{ITEM_HEADER_BYTES, RECORD_HEADER_BYTES, snapshot};

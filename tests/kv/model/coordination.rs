@@ -1,12 +1,12 @@
 //! The model's rules for renewals and lines. It looks at every waiter after every entry, and has no indexes.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write};
-use keva::kv::outcome::{Applied, Refusal, WaitEnd};
-use keva::kv::session::WriteId;
-use keva::kv::store::Store;
-use keva::limits::LEASE_HORIZON_MS;
-use keva::raft::types::{Incarnation, Index, NodeId};
+use keva::common::limits::LEASE_HORIZON_MS;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Acquisition, Command, Condition, Matcher, Renewal, RenewalTarget, Write};
+use keva::node::kv::outcome::{Applied, Refusal, WaitEnd};
+use keva::node::kv::session::WriteId;
+use keva::node::kv::store::Store;
+use keva::node::raft::types::{Incarnation, Index, NodeId};
 
 use super::{Keys, Model, refused};
 use support::commands::acquire;

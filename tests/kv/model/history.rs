@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::Command;
-use keva::kv::history_page::{HistoryQuery, HistoryScope, ListedChange};
-use keva::kv::store::Store;
-use keva::raft::types::Index;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::Command;
+use keva::node::kv::history_page::{HistoryQuery, HistoryScope, ListedChange};
+use keva::node::kv::store::Store;
+use keva::node::raft::types::Index;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;

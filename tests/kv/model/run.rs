@@ -1,16 +1,16 @@
 //! Random steps, applied to the state machine and to its model.
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Command, Write};
-use keva::kv::history::{Change, History};
-use keva::kv::outcome::Applied;
-use keva::kv::payload::Payload;
-use keva::kv::range::KeyRange;
-use keva::kv::store::Store;
-use keva::kv::version::VersionLimits;
-use keva::limits::IDEMPOTENCY_MS_MIN;
-use keva::raft::types::Index;
-use keva::util::time::LogicalTime;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Command, Write};
+use keva::node::kv::history::{Change, History};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::VersionLimits;
+use keva::node::raft::types::Index;
 use proptest::prelude::*;
 
 use super::checks::{assert_same_but_for_renewals, check_whole, largest_part, replay};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use keva::kv::attribution::Attribution;
-use keva::kv::store::Store;
-use keva::kv::version::{After, Before, Version, VersionLimits};
-use keva::raft::types::Index;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::{After, Before, Version, VersionLimits};
+use keva::node::raft::types::Index;
 
 use super::{Key, Model, key_of};
 

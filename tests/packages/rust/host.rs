@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use keva::client::host::{BootTime, Host, NodeIdentity, Socket};
 use keva::client::system::System;
-use keva::secrets::AccessFile;
+use keva::common::secrets::AccessFile;
 
 #[derive(Debug, Default)]
 pub(crate) struct SuspendableHost {

@@ -17,7 +17,7 @@ use keva::client::keys::{NewValue, Put, Versions, Written};
 use keva::client::listing::Listing;
 use keva::client::lock::LockKey;
 use keva::client::{Call, Client, ClientSetup};
-use keva::secrets::AccessFile;
+use keva::common::secrets::AccessFile;
 use serde_json::{Value, json};
 
 use crate::host::SuspendableHost;

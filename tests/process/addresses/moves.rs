@@ -8,7 +8,7 @@ use super::lan::{Lan, Logged, Machine};
 use super::{BOTH, await_both, has_none};
 use crate::upgrade::older_program;
 use crate::used::{Age, test_on_both_ages};
-use keva::services::{CRASH_LOOP_FAILURES, Record};
+use keva::common::services::{CRASH_LOOP_FAILURES, Record};
 use support::cluster::wait_until;
 use support::relay::Relays;
 

@@ -1,6 +1,6 @@
 //! The view Access, and what the other views offer with root's token, a narrow token and none.
 
-use keva::secrets::{Secret, Token};
+use keva::common::secrets::{Secret, Token};
 use serde_json::json;
 
 use super::{Console, url};

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use keva::secrets::Token;
+use keva::common::secrets::Token;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use keva::secrets::Secret;
+use keva::common::secrets::Secret;
 use proptest::prelude::*;
 use proptest::sample::{Index, select, subsequence};
 use proptest::test_runner::RngSeed;

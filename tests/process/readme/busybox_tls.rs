@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 
-use keva::secrets::{Secret, Token};
+use keva::common::secrets::{Secret, Token};
 
 use super::{block_with, has_busybox, shell};
 use crate::program::{append_config, write};

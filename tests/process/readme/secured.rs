@@ -107,7 +107,7 @@ pub(super) fn read_all_pages() {
         for script in preparations {
             site.prepare(script);
         }
-        for block in blocks_in(keva::help::text(page).expect("a page"), "console secured") {
+        for block in blocks_in(keva::common::help::text(page).expect("a page"), "console secured") {
             site.run_block(&block);
             block_count += 1;
         }

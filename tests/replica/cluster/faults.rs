@@ -1,7 +1,7 @@
 //! What can go wrong in a [`Cluster`]: power cuts, full disks, lossy or slow links, paused processes.
 
-use keva::raft::message::Envelope;
-use keva::raft::types::NodeId;
+use keva::node::raft::message::Envelope;
+use keva::node::raft::types::NodeId;
 
 use super::Cluster;
 use support::memory_storage::{Faults, Space, memory_use};

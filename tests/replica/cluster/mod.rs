@@ -6,19 +6,19 @@ mod requests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use keva::kv::command::Command;
-use keva::kv::payload::Payload;
-use keva::limits::HISTORY_BYTES_DEFAULT;
-use keva::limits::levels::LEVEL;
-use keva::raft::members::Configuration;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::raft::Config;
-use keva::raft::storage::Storage;
-use keva::raft::types::{Incarnation, Index, NodeId, ProcessId};
-use keva::replica::io::{ReplicaStatus, Reply, Ticket};
-use keva::replica::replica::{Replica, ReplicaConfig};
-use keva::server::setup::COMMIT_NEWS_PAUSE_MS;
-use keva::util::time::{LogicalTime, Millis};
+use keva::common::limits::HISTORY_BYTES_DEFAULT;
+use keva::common::limits::levels::LEVEL;
+use keva::common::util::time::{LogicalTime, Millis};
+use keva::node::kv::command::Command;
+use keva::node::kv::payload::Payload;
+use keva::node::raft::members::Configuration;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::raft::Config;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::{Incarnation, Index, NodeId, ProcessId};
+use keva::node::replica::io::{ReplicaStatus, Reply, Ticket};
+use keva::node::replica::replica::{Replica, ReplicaConfig};
+use keva::node::server::setup::COMMIT_NEWS_PAUSE_MS;
 
 use support::members::{bootstrap, voters};
 use support::memory_storage::MemoryStorage;

@@ -1,10 +1,10 @@
 //! Client requests to a [`Cluster`], and their replies.
 
-use keva::kv::command::{Command, Write};
-use keva::kv::outcome::Applied;
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Attribution, Consistency, NotApplied, Outcome, Reply, Request, Ticket};
-use keva::replica::submission::Caller;
+use keva::node::kv::command::{Command, Write};
+use keva::node::kv::outcome::Applied;
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{Attribution, Consistency, NotApplied, Outcome, Reply, Request, Ticket};
+use keva::node::replica::submission::Caller;
 
 use super::{Cluster, TIMEOUT_MS};
 pub(crate) use support::commands::{put, put_with_ttl};

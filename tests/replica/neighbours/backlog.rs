@@ -1,6 +1,6 @@
 //! A greedy client writes through all nodes, and the followers apply entries much faster than their busy leader.
 
-use keva::raft::message::Message;
+use keva::node::raft::message::Message;
 
 use super::{KEY, world};
 use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};

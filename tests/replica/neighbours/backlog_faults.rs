@@ -3,8 +3,8 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::raft::storage::Storage;
-use keva::raft::types::Index;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::Index;
 
 use super::backlog::{CYCLE_TURNS, LEADER_TURN_MS, begin_flood};
 use super::{KEY, world};

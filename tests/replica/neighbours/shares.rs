@@ -1,6 +1,6 @@
 //! What happens when a client uses up something that all clients share.
 
-use keva::replica::io::MemoryUse;
+use keva::node::replica::io::MemoryUse;
 use serde_json::json;
 use support::http_message::take_answer;
 

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::{KEY, KEYS, MIB, TXN, puts, transaction, world};
 use crate::whole_nodes::{Pipe, TURN_MS, World, with_token};
-use keva::replica::io::MemoryUse;
+use keva::node::replica::io::MemoryUse;
 use support::memory_node::CONNECTIONS_MAX;
 
 /// Within this many turns, another client has its answer. Without a neighbour, it needs up to 6.

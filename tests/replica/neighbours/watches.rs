@@ -1,6 +1,6 @@
 //! What a watch replays, and what it notices of other keys.
 
-use keva::secrets::TokenHash;
+use keva::common::secrets::TokenHash;
 
 use super::{KEY, KEYS, TXN, puts, world};
 use crate::whole_nodes::{World, with_token};

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::EntryId;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::EntryId;
 
 use super::{PAUSE_MS_MAX, WAIT_TIME_MS, configured, expect_early_election, is_pre_vote, steady, time_write};
 use crate::cluster::{WRITTEN, is_forward};

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use keva::raft::message::Message;
-use keva::replica::io::{Outcome, Request};
+use keva::node::raft::message::Message;
+use keva::node::replica::io::{Outcome, Request};
 
 use super::{PAUSE_MS_MAX, WAIT_TIME_MS, configured, expect_early_election, is_pre_vote, steady, time_write};
 use crate::cluster::{TIMEOUT_MS, node, put_with_ttl, write_of};

@@ -5,9 +5,9 @@ mod failover;
 mod patience;
 mod waiters;
 
-use keva::limits::ELECTION_TIMEOUT_MS_DEFAULT as WAIT_TIME_MS;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::NodeId;
+use keva::common::limits::ELECTION_TIMEOUT_MS_DEFAULT as WAIT_TIME_MS;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::NodeId;
 
 use crate::cluster::{Cluster, WRITTEN, put, write_of};
 use support::memory_storage::MemoryStorage;

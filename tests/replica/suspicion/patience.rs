@@ -1,6 +1,6 @@
 //! Which silences make nodes wait longer before they suspect their leader.
 
-use keva::raft::types::NodeId;
+use keva::node::raft::types::NodeId;
 
 use super::{WAIT_TIME_MS, expect_early_election, expect_no_patience, steady, time_write};
 use crate::cluster::Cluster;

@@ -1,8 +1,8 @@
 //! The waiters of a leader that has gone silent.
 
-use keva::kv::command::{Acquisition, Write};
-use keva::raft::types::NodeId;
-use keva::replica::io::Request;
+use keva::node::kv::command::{Acquisition, Write};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::Request;
 
 use super::{WAIT_TIME_MS, configured, expect_early_election, steady, time_write};
 use crate::cluster::{Cluster, WRITTEN, write_of};

@@ -1,15 +1,15 @@
 //! Tests of the checks: correct behaviour that they must allow, and that seeds reach too rarely. Each test also shows
 //! that the check objects without the reason for its allowance.
 
-use keva::kv::command::{Acquisition, Command, Condition, Renewal, RenewalTarget};
-use keva::kv::outcome::Applied;
-use keva::kv::payload::Payload;
-use keva::kv::session::WriteId;
-use keva::raft::entry::{Entry, EntryKind, encode_entry};
-use keva::raft::members::{Configuration, Member};
-use keva::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, ProcessId, Term};
-use keva::replica::io::Outcome;
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::kv::command::{Acquisition, Command, Condition, Renewal, RenewalTarget};
+use keva::node::kv::outcome::Applied;
+use keva::node::kv::payload::Payload;
+use keva::node::kv::session::WriteId;
+use keva::node::raft::entry::{Entry, EntryKind, encode_entry};
+use keva::node::raft::members::{Configuration, Member};
+use keva::node::raft::types::{ClusterId, EntryId, Incarnation, Index, NodeId, ProcessId, Term};
+use keva::node::replica::io::Outcome;
 
 use super::durable::DurableView;
 use super::late_writes::LateWrites;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use keva::limits::VERSIONS_BYTES_DEFAULT;
+use keva::common::limits::VERSIONS_BYTES_DEFAULT;
 use serde_json::{Value, json};
 
 use super::model::Content;

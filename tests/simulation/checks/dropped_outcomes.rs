@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::kv::command::{Command, Condition, Write};
-use keva::limits::IDEMPOTENCY_MS_MIN;
-use keva::raft::raft::Raft;
-use keva::raft::storage::snapshot_id;
-use keva::raft::types::Term;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::node::kv::command::{Command, Condition, Write};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::snapshot_id;
+use keva::node::raft::types::Term;
 
 use super::model::{Decision, Model};
 use super::record::Record;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use keva::raft::entry::{ENTRY_HEADER_BYTES, Entry};
-use keva::raft::types::{EntryId, Index, NodeId, Term};
+use keva::node::raft::entry::{ENTRY_HEADER_BYTES, Entry};
+use keva::node::raft::types::{EntryId, Index, NodeId, Term};
 
 use support::sim_disk::SimDisk;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::raft::members::Member;
-use keva::raft::types::{Incarnation, NodeId, ProcessId};
+use keva::node::raft::members::Member;
+use keva::node::raft::types::{Incarnation, NodeId, ProcessId};
 
 use super::durable::DurableView;
 use crate::cluster::node::host_index;

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use keva::limits::STANDSTILL_MS;
+use keva::common::limits::STANDSTILL_MS;
 
 use crate::runner::marks::Mark;
 use crate::runner::plan::{Class, Plan};

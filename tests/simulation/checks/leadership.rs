@@ -1,8 +1,8 @@
 //! The history of leadership. What an operator is told about a transfer must be true, and no leader starts a transfer
 //! without a reason.
 
-use keva::raft::raft::Raft;
-use keva::raft::types::{NodeId, Term};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::types::{NodeId, Term};
 
 use crate::runner::plan::Plan;
 use support::storage_fixture::SimStorage;

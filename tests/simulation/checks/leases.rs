@@ -1,7 +1,7 @@
 //! The part of the model that renews keys. It knows only what the log says: a lease's TTL and horizon, not its deadline.
 
-use keva::kv::command::{Renewal, RenewalTarget};
-use keva::raft::types::Index;
+use keva::node::kv::command::{Renewal, RenewalTarget};
+use keva::node::raft::types::Index;
 
 use super::model::{Content, Decision, Kind, Model, Staged, holds, meets};
 use crate::runner::marks::Mark;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use keva::kv::attribution::{Attribution, TIME_S_MAX};
-use keva::kv::command::{Acquisition, Command, Condition, Matcher, Write};
-use keva::kv::session::WriteId;
-use keva::raft::types::{Incarnation, NodeId};
+use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
+use keva::node::kv::command::{Acquisition, Command, Condition, Matcher, Write};
+use keva::node::kv::session::WriteId;
+use keva::node::raft::types::{Incarnation, NodeId};
 
 use super::model::{Decision, Kind, Model, Staged};
 use super::record::value_number;

@@ -1,7 +1,7 @@
 //! Checks of locks and slots: on the state of the nodes, and on what the clients were told.
 
-use keva::kv::range::KeyRange;
-use keva::kv::store::Store;
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::store::Store;
 
 use super::record::{Record, value_number};
 

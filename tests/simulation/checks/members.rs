@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::raft::entry::{Entry, EntryKind};
-use keva::raft::members::{Configuration, Member};
-use keva::raft::raft::Raft;
-use keva::raft::types::{Index, NodeId, Term};
+use keva::node::raft::entry::{Entry, EntryKind};
+use keva::node::raft::members::{Configuration, Member};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::types::{Index, NodeId, Term};
 
 use super::safety::Checks;
 use crate::cluster::node::host_index;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::rc::Rc;
 
-use keva::kv::attribution::Attribution;
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
-use keva::kv::session::WriteId;
-use keva::limits::IDEMPOTENCY_MS_MIN;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::node::kv::attribution::Attribution;
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::node::kv::session::WriteId;
 use serde_json::{Value, json};
 
 use super::dropped_outcomes::DroppedOutcomes;

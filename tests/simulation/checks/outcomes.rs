@@ -1,6 +1,6 @@
 //! Counts the rare outcomes of committed entries, for `--marks`.
 
-use keva::kv::command::{Command, Operation};
+use keva::node::kv::command::{Command, Operation};
 
 use super::model::Decision;
 use super::record::Record;

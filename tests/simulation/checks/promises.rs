@@ -1,7 +1,7 @@
 //! A crash must not take back a promise: what a vote or an acknowledgement says is durable before it is sent.
 
-use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
-use keva::raft::types::{Index, NodeId, Term};
+use keva::node::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
+use keva::node::raft::types::{Index, NodeId, Term};
 
 use super::harm::Harm;
 use super::safety::Checks;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::{Command, Operation, RenewalTarget, Write};
-use keva::kv::payload::Payload;
-use keva::limits::levels::HISTORY_LEVEL;
-use keva::raft::entry::{Entry, EntryKind};
-use keva::raft::members::Configuration;
-use keva::raft::types::{Index, NodeId, Term};
-use keva::replica::io::Reply;
+use keva::common::limits::levels::HISTORY_LEVEL;
+use keva::node::kv::command::{Command, Operation, RenewalTarget, Write};
+use keva::node::kv::payload::Payload;
+use keva::node::raft::entry::{Entry, EntryKind};
+use keva::node::raft::members::Configuration;
+use keva::node::raft::types::{Index, NodeId, Term};
+use keva::node::replica::io::Reply;
 
 use super::late_writes::LateWrites;
 use super::locks;

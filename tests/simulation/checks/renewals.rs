@@ -1,7 +1,7 @@
 //! Checks what clients are told about renewals. Most renewals leave no entry in the log. So a response must agree with
 //! the model at some revision between the request and the response, and each 200 is a promise against true time.
 
-use keva::kv::command::{Command, RenewalTarget};
+use keva::node::kv::command::{Command, RenewalTarget};
 
 use super::model::{Content, Model, holds, meets};
 use super::record::Record;

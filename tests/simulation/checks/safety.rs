@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::limits::REPLACEMENT_SILENCE_MS;
-use keva::raft::entry::Entry;
-use keva::raft::members::Configuration;
-use keva::raft::raft::Raft;
-use keva::raft::storage::{Storage, snapshot_id};
-use keva::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term};
-use keva::replica::replica::Replica;
+use keva::common::limits::REPLACEMENT_SILENCE_MS;
+use keva::node::raft::entry::Entry;
+use keva::node::raft::members::Configuration;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::{Storage, snapshot_id};
+use keva::node::raft::types::{EntryId, Index, NodeId, ProcessId, RoleName, Term};
+use keva::node::replica::replica::Replica;
 
 use super::dropped_outcomes::Skips;
 use super::durable::DurableView;

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::store::Store;
-use keva::limits::{IN_FLIGHT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
-use keva::raft::storage::{ErasureStage, NodeStorage, SnapshotMeta, Storage, StorageError, snapshot_id};
-use keva::raft::types::{EntryId, Index};
-use keva::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
-use keva::replica::replica::Replica;
+use keva::common::limits::{IN_FLIGHT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
+use keva::node::kv::store::Store;
+use keva::node::raft::storage::{
+    ErasureStage, NodeStorage, SnapshotMeta, Storage, StorageError, snapshot_id,
+};
+use keva::node::raft::types::{EntryId, Index};
+use keva::node::replica::leader::appending::UNCOMMITTED_BYTES_MAX;
+use keva::node::replica::replica::Replica;
 
 use super::versions::hash_of;
 use crate::runner::marks::{Mark, Marks};

@@ -1,6 +1,6 @@
 //! Decides which harm to a disk the cluster must survive. The faults do no other harm.
 
-use keva::raft::types::{EntryId, Index};
+use keva::node::raft::types::{EntryId, Index};
 
 use super::durable::DurableView;
 use super::harm::Harm;

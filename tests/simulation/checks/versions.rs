@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
-use keva::kv::command::Command;
-use keva::kv::store::Store;
-use keva::kv::version::{After, Before, Version, VersionLimits};
-use keva::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT};
+use keva::common::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT};
+use keva::node::kv::command::Command;
+use keva::node::kv::store::Store;
+use keva::node::kv::version::{After, Before, Version, VersionLimits};
 
 use super::model::{Content, Model};
 use crate::runner::marks::Mark;

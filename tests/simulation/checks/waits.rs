@@ -1,9 +1,9 @@
 //! The loop waits for the disk only for the reasons that `src/README.md` lists.
 
-use keva::raft::members::Configuration;
-use keva::raft::storage::{SnapshotMeta, Storage as _};
-use keva::raft::types::NodeId;
-use keva::replica::replica::Replica;
+use keva::node::raft::members::Configuration;
+use keva::node::raft::storage::{SnapshotMeta, Storage as _};
+use keva::node::raft::types::NodeId;
+use keva::node::replica::replica::Replica;
 
 use crate::cluster::node::Process;
 use support::sim_disk::SimDisk;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use keva::kv::attribution::{Attribution, TIME_S_MAX};
-use keva::kv::payload::Payload;
-use keva::raft::entry::{Entry, EntryKind};
-use keva::raft::types::{Index, NodeId};
+use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
+use keva::node::kv::payload::Payload;
+use keva::node::raft::entry::{Entry, EntryKind};
+use keva::node::raft::types::{Index, NodeId};
 use serde_json::Value;
 
 use crate::runner::plan::{Class, Plan};

@@ -1,6 +1,6 @@
 //! The end of a run: the faults stop, the cluster must recover in time, and the history must be correct.
 
-use keva::limits::REPLACEMENT_SILENCE_MS;
+use keva::common::limits::REPLACEMENT_SILENCE_MS;
 
 use crate::checks::order;
 use crate::checks::versions::hash_of;

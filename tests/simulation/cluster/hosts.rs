@@ -1,10 +1,10 @@
 //! How processes begin and end, and what happens to their disks in between.
 
-use keva::raft::members::Configuration;
-use keva::raft::raft::Raft;
-use keva::raft::storage::{Storage, StorageError, lost_entry};
-use keva::replica::io::MemberStatus;
-use keva::storage::RecoveryReport;
+use keva::node::raft::members::Configuration;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::{Storage, StorageError, lost_entry};
+use keva::node::replica::io::MemberStatus;
+use keva::node::storage::RecoveryReport;
 
 use crate::checks::Harm;
 use crate::cluster::env::{Env, Event};

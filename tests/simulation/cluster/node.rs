@@ -6,18 +6,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use keva::config::{
+use keva::common::config::{
     AccessSettings, Config, LimitSettings, NodeConfig, Rights, StorageSettings, TokenSettings,
 };
-use keva::kv::attribution::TIME_S_MAX;
-use keva::limits::ADDRESS_UNKNOWN;
-use keva::raft::storage::lost_entry;
-use keva::raft::types::{NodeId, ProcessId, Term};
-use keva::replica::io::{NodeStorage, StorageError, Ticket};
-use keva::secrets::TokenHash;
-use keva::server::{BatchSizes, NodeSetup};
-use keva::storage::{LogStorage, RecoveryReport, StorageOptions};
-use keva::util::time::Millis;
+use keva::common::limits::ADDRESS_UNKNOWN;
+use keva::common::secrets::TokenHash;
+use keva::common::util::time::Millis;
+use keva::node::kv::attribution::TIME_S_MAX;
+use keva::node::raft::storage::lost_entry;
+use keva::node::raft::types::{NodeId, ProcessId, Term};
+use keva::node::replica::io::{NodeStorage, StorageError, Ticket};
+use keva::node::server::{BatchSizes, NodeSetup};
+use keva::node::storage::{LogStorage, RecoveryReport, StorageOptions};
 
 use crate::checks::Harm;
 use crate::checks::waits::Shape;
@@ -104,7 +104,7 @@ impl Clock {
 
 /// What runs on a host: everything that is lost when it ends.
 pub(crate) struct Process {
-    pub(crate) node: keva::server::node::Node<SimStorage>,
+    pub(crate) node: keva::node::server::node::Node<SimStorage>,
     pub(crate) process_id: ProcessId,
     /// The time that the second half of the turn works with.
     pub(crate) now: Millis,
@@ -287,7 +287,7 @@ impl Node {
         let network = HostNetwork { network: Rc::clone(&env.network), host: self.index };
         let now = self.clock.read(env.now);
         let connections_max = setup.config.limits.client_connections_max;
-        let mut node = keva::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
+        let mut node = keva::node::server::node::Node::new(now, setup, Box::new(network), connections_max)?;
         if let Some((records_max, memory_bytes_max)) = plan.outcome_limits() {
             node.replica.limit_outcomes(records_max, memory_bytes_max);
         }
@@ -359,9 +359,9 @@ impl Node {
 
     /// The storage's random generator. Its first draw becomes the node ID, if one is needed, and must encode this host:
     /// see [`host_index`].
-    fn storage_rng(&mut self) -> keva::util::rng::Rng {
+    fn storage_rng(&mut self) -> keva::common::util::rng::Rng {
         loop {
-            let rng = keva::util::rng::Rng::new(self.rng.u64(..));
+            let rng = keva::common::util::rng::Rng::new(self.rng.u64(..));
             if host_index(NodeId(rng.clone().range(1, u64::MAX))) == self.index {
                 return rng;
             }

@@ -1,14 +1,14 @@
-//! The simulated network as nodes see it: the sockets of `keva::net::socket`.
+//! The simulated network as nodes see it: the sockets of `keva::node::net::socket`.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-use keva::net::socket::{self, Readiness};
-use keva::net::source::Source;
-use keva::peer::greeting::Greeting;
-use keva::util::pack::pack;
+use keva::common::util::pack::pack;
+use keva::node::net::socket::{self, Readiness};
+use keva::node::net::source::Source;
+use keva::node::peer::greeting::Greeting;
 
 use crate::cluster::network::{Network, ReadEnd, Socket, Status};
 

@@ -1,17 +1,17 @@
-//! One turn of a node: runs the steps of `keva::server::node`, with checks before and after each. The process may pause
+//! One turn of a node: runs the steps of `keva::node::server::node`, with checks before and after each. The process may pause
 //! or die between any two steps.
 
-use keva::api::action::{Delivery, Effect};
-use keva::limits::STANDSTILL_MS;
-use keva::limits::levels::LEVEL_FIRST;
-use keva::net::source::Source;
-use keva::peer::PeerEvent;
-use keva::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage;
-use keva::replica::io::{Applied, NotApplied, Outcome, TransferError};
-use keva::server::node::Step;
-use keva::util::time::Millis;
+use keva::common::limits::STANDSTILL_MS;
+use keva::common::limits::levels::LEVEL_FIRST;
+use keva::common::util::time::Millis;
+use keva::node::api::action::{Delivery, Effect};
+use keva::node::net::source::Source;
+use keva::node::peer::PeerEvent;
+use keva::node::raft::message::{AppendOutcome, Envelope, Message, SnapshotOutcome};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage;
+use keva::node::replica::io::{Applied, NotApplied, Outcome, TransferError};
+use keva::node::server::node::Step;
 
 use crate::checks::Harm;
 use crate::checks::waits::Waits;
@@ -437,7 +437,7 @@ fn note_sent(env: &mut Env, node: usize, envelope: &Envelope, raft: &Raft<SimSto
     match &envelope.message {
         Message::Forward { payloads } => {
             for payload in payloads {
-                let number = keva::util::hash::fnv1a_64(&payload[..24]);
+                let number = keva::common::util::hash::fnv1a_64(&payload[..24]);
                 if !env.checks.forwarded.insert((node, number)) {
                     env.marks.hit(Mark::WriteResent);
                 }

@@ -1,9 +1,9 @@
 //! One run: the event loop over nodes, clients and faults.
 
-use keva::raft::storage::StorageError;
-use keva::raft::types::{Incarnation, NodeId};
-use keva::server::node::Step;
-use keva::storage::LogStorage;
+use keva::node::raft::storage::StorageError;
+use keva::node::raft::types::{Incarnation, NodeId};
+use keva::node::server::node::Step;
+use keva::node::storage::LogStorage;
 
 use crate::checks::Harm;
 use crate::cluster::env::{Env, Event};

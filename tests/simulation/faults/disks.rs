@@ -1,7 +1,7 @@
 //! Disk faults: crashes, flipped bits and misplaced blocks.
 
-use keva::raft::entry::Entry;
-use keva::raft::storage::StorageError;
+use keva::node::raft::entry::Entry;
+use keva::node::raft::storage::StorageError;
 
 use crate::checks::durable::has_prefix;
 use crate::faults::Faults;

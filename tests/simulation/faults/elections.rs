@@ -5,8 +5,8 @@ use crate::cluster::node::Node;
 use crate::faults::{Death, Faults, Order};
 use crate::runner::marks::Mark;
 use crate::runner::plan::{Class, exponential};
-use keva::raft::storage::Storage;
-use keva::raft::types::RoleName;
+use keva::node::raft::storage::Storage;
+use keva::node::raft::types::RoleName;
 use support::sim_disk::SimDisk;
 
 /// The aimed faults that are in progress.

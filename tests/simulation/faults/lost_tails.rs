@@ -3,9 +3,9 @@
 //! The damage stays within what a cluster must survive without its operator: the hint on the disk names the last entry,
 //! the hard state knows of none of the lost entries, and another voter still has them.
 
-use keva::raft::types::Index;
-use keva::replica::io::StorageError;
-use keva::server::node::Step;
+use keva::node::raft::types::Index;
+use keva::node::replica::io::StorageError;
+use keva::node::server::node::Step;
 
 use crate::checks::Harm;
 use crate::checks::durable::DurableView;

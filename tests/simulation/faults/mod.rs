@@ -7,8 +7,8 @@ mod lost_tails;
 pub(crate) mod resends;
 
 use fastrand::Rng;
-use keva::limits::IDEMPOTENCY_MS_MIN;
-use keva::replica::leader::expiry::TIME_CHECKPOINT_MS;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::node::replica::leader::expiry::TIME_CHECKPOINT_MS;
 
 use crate::checks::Harm;
 use crate::cluster::env::{Env, Event};

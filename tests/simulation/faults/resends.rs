@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::payload::{deadline_of, id_of};
-use keva::raft::message::{Envelope, Message};
-use keva::raft::types::Term;
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::kv::payload::{deadline_of, id_of};
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::types::Term;
 
 use crate::cluster::env::Env;
 use crate::cluster::node::Process;

@@ -6,11 +6,11 @@
 use std::fmt;
 
 use fastrand::Rng;
-use keva::limits::{
+use keva::common::limits::{
     BACKUP_PIECE_BYTES, HEARTBEATS_PER_ELECTION_TIMEOUT, SNAPSHOT_SLICE_BYTES, VALUE_BYTES_DEFAULT,
 };
-use keva::raft::members::HEARTBEAT_INTERVAL_MS_MAX;
-use keva::server::setup::{LIST_PAUSE_TIMEOUTS, LONE_PAUSE_MS};
+use keva::node::raft::members::HEARTBEAT_INTERVAL_MS_MAX;
+use keva::node::server::setup::{LIST_PAUSE_TIMEOUTS, LONE_PAUSE_MS};
 
 use crate::faults::{LONG, LONG_RUN_US};
 pub(crate) use crate::runner::classes::{Class, Classes, DUTIES};

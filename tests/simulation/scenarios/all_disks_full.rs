@@ -1,9 +1,9 @@
 //! A final phase of some runs. The disks of all nodes fill up while the cluster has many versions. The leader must shrink
 //! the versions, and give them their budget back when there is space again.
 
-use keva::limits::{VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage;
+use keva::common::limits::{VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage;
 use serde_json::{Value, json};
 
 use crate::cluster::world::World;

@@ -2,11 +2,11 @@
 //! pause, so its read barrier passes only after that deadline, and more renewals arrive meanwhile. The key must stay.
 
 use fastrand::Rng;
-use keva::api::action::Effect;
-use keva::kv::command::{Condition, RenewalTarget};
-use keva::raft::types::Term;
-use keva::server::node::Step;
-use keva::util::time::LogicalTime;
+use keva::common::util::time::LogicalTime;
+use keva::node::api::action::Effect;
+use keva::node::kv::command::{Condition, RenewalTarget};
+use keva::node::raft::types::Term;
+use keva::node::server::node::Step;
 
 use crate::cluster::world::World;
 use crate::runner::marks::Mark;

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use keva::api::responder::NodeState as _;
-use keva::api::status::cluster;
-use keva::replica::io::{Outcome, Request};
-use keva::server::node::Step;
+use keva::node::api::responder::NodeState as _;
+use keva::node::api::status::cluster;
+use keva::node::replica::io::{Outcome, Request};
+use keva::node::server::node::Step;
 
 use crate::cluster::world::World;
 use crate::runner::failure::catch;

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use keva::peer::Peers;
-use keva::peer::greeting::Identity;
-use keva::raft::members::Member;
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
-use keva::secrets::Keyring;
-use keva::storage::{Directory as _, DiskChange};
-use keva::util::time::Millis;
+use keva::common::secrets::Keyring;
+use keva::common::util::time::Millis;
+use keva::node::peer::Peers;
+use keva::node::peer::greeting::Identity;
+use keva::node::raft::members::Member;
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{EntryId, Index, NodeId, RoleName, Term};
+use keva::node::storage::{Directory as _, DiskChange};
 
 use crate::cluster::network::{Network, Status};
 use crate::cluster::sockets::HostNetwork;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
-use keva::limits::{APPEND_ENTRIES_BYTES_MAX, IN_FLIGHT_BYTES_MAX};
-use keva::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
-use keva::raft::raft::Raft;
-use keva::raft::snapshot_sender::SNAPSHOT_IN_FLIGHT_BYTES_MAX;
-use keva::raft::storage::Storage as _;
+use keva::common::limits::{APPEND_ENTRIES_BYTES_MAX, IN_FLIGHT_BYTES_MAX};
+use keva::node::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::snapshot_sender::SNAPSHOT_IN_FLIGHT_BYTES_MAX;
+use keva::node::raft::storage::Storage as _;
 
 use crate::cluster::logger::LINES;
 use crate::cluster::world::World;

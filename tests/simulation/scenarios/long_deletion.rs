@@ -2,7 +2,7 @@
 //! nodes then answer ahead of their state machines, and each response must still be true at the revision that it reports.
 
 use fastrand::Rng;
-use keva::kv::command::Command;
+use keva::node::kv::command::Command;
 
 use crate::cluster::world::World;
 use crate::runner::plan::{Class, stream};

@@ -1,7 +1,7 @@
 //! A final phase of some runs: what leases cost, and how long they last. A key is renewed beyond its first horizon. Then
 //! its holder dies, and each leader is replaced before the TTL is over. Minutes pass by leaps of all clocks at once.
 
-use keva::kv::command::{Command, Condition, RenewalTarget};
+use keva::node::kv::command::{Command, Condition, RenewalTarget};
 use serde_json::Value;
 
 use crate::checks::leases::HORIZON_MS;

@@ -5,12 +5,12 @@
 //! `World::explain` checks that no only voter takes its intact disk for a copy.
 
 use fastrand::Rng;
-use keva::peer::PeerEvent;
-use keva::raft::message::Message;
-use keva::raft::storage::{Storage as _, StorageError};
-use keva::raft::types::{Index, NodeId};
-use keva::replica::io::{Consistency, Request};
-use keva::server::node::{Node, Step};
+use keva::node::peer::PeerEvent;
+use keva::node::raft::message::Message;
+use keva::node::raft::storage::{Storage as _, StorageError};
+use keva::node::raft::types::{Index, NodeId};
+use keva::node::replica::io::{Consistency, Request};
+use keva::node::server::node::{Node, Step};
 
 use crate::cluster::world::World;
 use crate::faults::Death;

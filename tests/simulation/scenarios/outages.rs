@@ -2,9 +2,9 @@
 //! after the loss of the leader's host; waiting requests must be answered by then. It also checks that logical time
 //! advances while all hosts sleep.
 
-use keva::limits::IDEMPOTENCY_MS_MIN;
-use keva::raft::types::Term;
-use keva::util::time::LogicalTime;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
+use keva::common::util::time::LogicalTime;
+use keva::node::raft::types::Term;
 
 use crate::cluster::env::Event;
 use crate::cluster::node::Node;

@@ -1,9 +1,9 @@
 //! A final phase of some runs: one line in a healthy cluster. Here a waiter must not only be treated fairly. It must keep
 //! its place, and get the lock even if no memory is left.
 
-use keva::kv::command::{Acquisition, Command, Condition};
-use keva::limits::WAIT_MS_MAX;
-use keva::secrets::TokenHash;
+use keva::common::limits::WAIT_MS_MAX;
+use keva::common::secrets::TokenHash;
+use keva::node::kv::command::{Acquisition, Command, Condition};
 
 use crate::checks::locks::LOCKS;
 use crate::checks::writers::ADMINISTRATOR;

@@ -1,8 +1,8 @@
 //! Requests of the final phases, which are sent from the host of the first holder or auditor.
 
-use keva::kv::command::Acquisition;
-use keva::limits::levels::COORDINATION_LEVEL;
-use keva::server::system::clock::STANDSTILL_ECHO_MS;
+use keva::common::limits::levels::COORDINATION_LEVEL;
+use keva::node::kv::command::Acquisition;
+use keva::node::server::system::clock::STANDSTILL_ECHO_MS;
 
 use crate::checks::writers::ADMINISTRATOR;
 use crate::cluster::node::CLOCK_RATE_MIN;

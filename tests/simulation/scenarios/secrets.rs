@@ -5,7 +5,7 @@
 //! so the nodes get extra rounds.
 
 use fastrand::Rng;
-use keva::server::node::Step;
+use keva::node::server::node::Step;
 use serde_json::{Value, json};
 
 use crate::cluster::node::CLOCK_RATE_MIN;

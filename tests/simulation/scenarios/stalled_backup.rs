@@ -1,8 +1,8 @@
 //! A final phase of some runs: a client stops reading a backup, while its node falls behind and installs a snapshot from
 //! the leader. The node may abort the backup. If it ends the stream cleanly, the backup must be the state at its revision.
 
-use keva::limits::{BACKUP_PIECE_BYTES, WATCH_BUFFER_BYTES_MAX};
-use keva::raft::storage::Storage;
+use keva::common::limits::{BACKUP_PIECE_BYTES, WATCH_BUFFER_BYTES_MAX};
+use keva::node::raft::storage::Storage;
 
 use crate::checks::backup;
 use crate::cluster::world::World;

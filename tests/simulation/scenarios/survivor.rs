@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use keva::kv::item::Item;
-use keva::kv::range::KeyRange;
-use keva::kv::version::Version;
-use keva::limits::revisions::RECOVERY_LEAP;
-use keva::raft::storage::StorageError;
-use keva::raft::types::{ClusterId, Index};
-use keva::replica::recover::{look, recover};
-use keva::replica::replica::Replica;
-use keva::storage::LogStorage;
+use keva::common::limits::revisions::RECOVERY_LEAP;
+use keva::node::kv::item::Item;
+use keva::node::kv::range::KeyRange;
+use keva::node::kv::version::Version;
+use keva::node::raft::storage::StorageError;
+use keva::node::raft::types::{ClusterId, Index};
+use keva::node::replica::recover::{look, recover};
+use keva::node::replica::replica::Replica;
+use keva::node::storage::LogStorage;
 
 use crate::cluster::world::World;
 use crate::runner::marks::Mark;
@@ -105,7 +105,7 @@ impl World {
         let disk = &self.disks[node];
         let crash_at = Some(disk.operations() + rng.u64(..40)).filter(|_| rng.bool());
         disk.update_faults(|faults| faults.crash_at = crash_at);
-        let number = |rng: &mut Rng| keva::util::rng::Rng::new(rng.u64(..));
+        let number = |rng: &mut Rng| keva::common::util::rng::Rng::new(rng.u64(..));
         for _ in 0..2 {
             let opened = LogStorage::open_without_repair(disk.directory(), number(rng));
             let done = opened.and_then(|(mut storage, _): (SimStorage, _)| {

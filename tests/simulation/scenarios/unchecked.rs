@@ -1,10 +1,10 @@
 //! Runs nodes without clients, and without the checks that assume a single history of the cluster.
 
-use keva::raft::storage::StorageError;
-use keva::replica::io::{Outcome, Request, Ticket};
-use keva::replica::replica::Replica;
-use keva::replica::submission::Caller;
-use keva::server::node::{Node, Step};
+use keva::node::raft::storage::StorageError;
+use keva::node::replica::io::{Outcome, Request, Ticket};
+use keva::node::replica::replica::Replica;
+use keva::node::replica::submission::Caller;
+use keva::node::server::node::{Node, Step};
 
 use crate::cluster::env::Event;
 use crate::cluster::world::World;

@@ -2,10 +2,10 @@
 //! of it is kept. They use different tokens, also for keys that those do not allow. `auditor_requests` checks the history.
 
 use fastrand::Rng;
-use keva::kv::command::{Command, Condition, Matcher, Operation, Transaction};
-use keva::kv::range::KeyRange;
-use keva::limits::VERSIONS_BYTES_DEFAULT;
-use keva::raft::types::Index;
+use keva::common::limits::VERSIONS_BYTES_DEFAULT;
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Transaction};
+use keva::node::kv::range::KeyRange;
+use keva::node::raft::types::Index;
 use serde_json::Value;
 
 use crate::checks::order::Span;

@@ -1,7 +1,7 @@
 //! The requests of holders, and the checks of their responses.
 
 use fastrand::Rng;
-use keva::kv::command::{Acquisition, Command, Renewal, RenewalTarget, Requirement};
+use keva::node::kv::command::{Acquisition, Command, Renewal, RenewalTarget, Requirement};
 use serde_json::{Value, json};
 
 use crate::checks::lines::{End, as_put};

@@ -2,9 +2,9 @@
 //! at other nodes, give up, disconnect and die. `holder_requests` checks the responses.
 
 use fastrand::Rng;
-use keva::kv::command::{Acquisition, Command, Condition, Matcher, RenewalTarget, Requirement};
-use keva::limits::WAIT_MS_MAX;
-use keva::raft::types::Index;
+use keva::common::limits::WAIT_MS_MAX;
+use keva::node::kv::command::{Acquisition, Command, Condition, Matcher, RenewalTarget, Requirement};
+use keva::node::raft::types::Index;
 
 use crate::checks::locks::{CLOSED_LOCK, LOCKS, SLOTS_PREFIX};
 use crate::checks::renewals::GROUP_PREFIX;

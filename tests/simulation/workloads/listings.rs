@@ -1,6 +1,6 @@
 //! Listing requests, and the check that every page equals the state at its revision.
 
-use keva::kv::range::KeyRange;
+use keva::node::kv::range::KeyRange;
 use serde_json::Value;
 
 use crate::checks::Record;

@@ -4,10 +4,10 @@
 use std::io::Write as _;
 
 use fastrand::Rng;
-use keva::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
-use keva::kv::range::KeyRange;
-use keva::raft::types::Index;
-use keva::secrets::TokenHash;
+use keva::common::secrets::TokenHash;
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::node::kv::range::KeyRange;
+use keva::node::raft::types::Index;
 use serde_json::{Value, json};
 
 use crate::checks::Record;

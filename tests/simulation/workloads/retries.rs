@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use fastrand::Rng;
-use keva::kv::command::{Command, Operation, Write};
+use keva::node::kv::command::{Command, Operation, Write};
 use serde_json::Value;
 
 use crate::checks::Record;

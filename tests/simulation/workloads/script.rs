@@ -2,7 +2,7 @@
 //! new token, uses it for keys, as Terraform and as Patroni, and removes it. No node may give it a false final answer.
 
 use fastrand::Rng;
-use keva::secrets::TokenHash;
+use keva::common::secrets::TokenHash;
 
 use crate::checks::writers::ADMINISTRATOR;
 use crate::cluster::env::Env;

@@ -2,7 +2,7 @@
 //! slowly, and some disconnect in the middle of an event.
 
 use fastrand::Rng;
-use keva::server::node::WATCH_READ_BARRIER_ELECTIONS;
+use keva::node::server::node::WATCH_READ_BARRIER_ELECTIONS;
 use serde_json::Value;
 
 use crate::checks::locks::{HOLDERS_PREFIX, LOCKS};

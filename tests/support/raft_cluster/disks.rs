@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use keva::raft::storage::{SnapshotProgress, Storage, StorageError};
-use keva::raft::types::{EntryId, HardState, Index, NodeId, Term};
+use keva::node::raft::storage::{SnapshotProgress, Storage, StorageError};
+use keva::node::raft::types::{EntryId, HardState, Index, NodeId, Term};
 
 use super::super::memory_storage::{MemoryStorage, Space, snapshot_content};
 use super::super::raft_text::entry_bytes;
@@ -14,7 +14,7 @@ pub fn disk(snapshot: EntryId, entries: &[EntryId], hard_state: HardState) -> Me
     let mut disk = MemoryStorage::compacted_at(snapshot);
     for id in entries {
         let bytes = entry_bytes(*id, b"");
-        let entry = keva::raft::entry::Entry::decode(&bytes).expect("just encoded");
+        let entry = keva::node::raft::entry::Entry::decode(&bytes).expect("just encoded");
         disk.append(entry).expect("memory does not fail");
     }
     disk.set_hard_state(hard_state).expect("memory does not fail");

@@ -7,12 +7,12 @@ mod network;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, JoinError, Message, ReadContext, RemoveError};
-use keva::raft::raft::{Config, ProposeError, Raft, Synced};
-use keva::raft::storage::{Purpose, Storage, StorageError};
-use keva::raft::types::{EntryId, Index, NodeId, RoleName, Term};
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{Envelope, JoinError, Message, ReadContext, RemoveError};
+use keva::node::raft::raft::{Config, ProposeError, Raft, Synced};
+use keva::node::raft::storage::{Purpose, Storage, StorageError};
+use keva::node::raft::types::{EntryId, Index, NodeId, RoleName, Term};
 
 use super::members::{member, voters};
 use super::memory_storage::MemoryStorage;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use keva::raft::entry::EntryKind;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::storage::StorageError;
-use keva::raft::types::NodeId;
+use keva::node::raft::entry::EntryKind;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::storage::StorageError;
+use keva::node::raft::types::NodeId;
 
 use super::super::raft_text::{envelope_text, kind, parse_envelope};
 use super::Cluster;

@@ -10,8 +10,8 @@ use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 
 use fastrand::Rng;
-use keva::net::socket::Readiness;
-use keva::net::source::Source;
+use keva::node::net::socket::Readiness;
+use keva::node::net::source::Source;
 
 use crate::cluster::env::Event;
 use crate::cluster::sockets::readiness;

@@ -1,6 +1,6 @@
 //! Cut links and sleeping hosts: how both sides resume afterwards, or time out.
 
-use keva::limits::PEER_SILENCE_MS_MAX;
+use keva::common::limits::PEER_SILENCE_MS_MAX;
 
 use super::{Item, Network, Pipe, RETRANSMISSION_US, Socket, Status};
 use crate::cluster::env::Event;

@@ -1,14 +1,14 @@
 //! Situations that show in the next input of a node.
 
-use keva::kv::payload::Payload;
-use keva::peer::PeerEvent;
-use keva::raft::members::Member;
-use keva::raft::message::{Envelope, Message};
-use keva::raft::raft::Raft;
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{NodeId, ProcessId, RoleName};
-use keva::replica::cluster::bootstrap::PeerInfo;
-use keva::util::time::Millis;
+use keva::common::util::time::Millis;
+use keva::node::kv::payload::Payload;
+use keva::node::peer::PeerEvent;
+use keva::node::raft::members::Member;
+use keva::node::raft::message::{Envelope, Message};
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{NodeId, ProcessId, RoleName};
+use keva::node::replica::cluster::bootstrap::PeerInfo;
 
 use crate::checks::Harm;
 use crate::checks::record::tag_of;

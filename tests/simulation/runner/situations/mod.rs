@@ -13,7 +13,7 @@ mod state;
 
 use std::collections::BTreeSet;
 
-use keva::raft::types::{Index, NodeId};
+use keva::node::raft::types::{Index, NodeId};
 
 /// What was seen of a process earlier.
 #[derive(Debug, Default)]

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use keva::api::action::Effect;
-use keva::raft::members::Member;
-use keva::raft::storage::Storage as _;
-use keva::raft::types::NodeId;
-use keva::replica::io::Reply;
+use keva::node::api::action::Effect;
+use keva::node::raft::members::Member;
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::NodeId;
+use keva::node::replica::io::Reply;
 
 use crate::checks::Harm;
 use crate::cluster::env::Env;

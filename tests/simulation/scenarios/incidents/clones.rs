@@ -1,7 +1,7 @@
 //! Two processes with one ID. A clone stops, and neither its original nor a true restart ever does.
 
-use keva::raft::storage::StorageError;
-use keva::replica::io::Consistency;
+use keva::node::raft::storage::StorageError;
+use keva::node::replica::io::Consistency;
 
 use crate::runner::marks::Mark;
 use crate::runner::plan::Class;

@@ -1,9 +1,9 @@
 //! A node remembers what is committed: through a power cut, and against a leader that has forgotten it.
 
-use keva::raft::storage::{Storage as _, StorageError};
-use keva::replica::io::Consistency;
-use keva::replica::recover::read_state;
-use keva::storage::salvage;
+use keva::node::raft::storage::{Storage as _, StorageError};
+use keva::node::replica::io::Consistency;
+use keva::node::replica::recover::read_state;
+use keva::node::storage::salvage;
 
 use crate::runner::marks::Mark;
 use crate::scenarios::incidents::site::Site;

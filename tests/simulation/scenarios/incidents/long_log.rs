@@ -1,8 +1,8 @@
 //! A follower's own log fills its disk. Then the data shrinks, and the leader's snapshot fits only without that log.
 
-use keva::kv::command::Command;
-use keva::raft::storage::has_gap;
-use keva::replica::io::{Consistency, Outcome};
+use keva::node::kv::command::Command;
+use keva::node::raft::storage::has_gap;
+use keva::node::replica::io::{Consistency, Outcome};
 
 use crate::runner::marks::Mark;
 use crate::scenarios::incidents::site::Site;

@@ -1,8 +1,8 @@
 //! Disks lose the last page of the log at a power cut, with an entry that is half a minute old.
 
-use keva::raft::storage::Storage as _;
-use keva::raft::types::{EntryId, NodeId};
-use keva::replica::io::Consistency;
+use keva::node::raft::storage::Storage as _;
+use keva::node::raft::types::{EntryId, NodeId};
+use keva::node::replica::io::Consistency;
 
 use super::commits::{HINT_MS, WRITE_BACK_MS};
 use crate::runner::marks::Mark;

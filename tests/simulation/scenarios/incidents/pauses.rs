@@ -1,6 +1,6 @@
 //! How long writes wait when the leader goes.
 
-use keva::replica::io::Consistency;
+use keva::node::replica::io::Consistency;
 
 use crate::runner::marks::Mark;
 use crate::scenarios::incidents::site::Site;

@@ -1,7 +1,7 @@
 //! Disks or memory are full. A lock still moves, and a flood of locks leaves the space for a deletion.
 
-use keva::kv::command::{Acquisition, Command};
-use keva::replica::io::{NotApplied, Outcome};
+use keva::node::kv::command::{Acquisition, Command};
+use keva::node::replica::io::{NotApplied, Outcome};
 
 use crate::cluster::node::Memory;
 use crate::runner::marks::Mark;

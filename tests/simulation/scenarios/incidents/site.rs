@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use fastrand::Rng;
-use keva::kv::command::Command;
-use keva::kv::outcome::Applied;
-use keva::raft::raft::Raft;
-use keva::raft::storage::StorageError;
-use keva::replica::io::{Consistency, Outcome, Request, Ticket};
-use keva::server::node::Step;
-use keva::storage::LogStorage;
+use keva::node::kv::command::Command;
+use keva::node::kv::outcome::Applied;
+use keva::node::raft::raft::Raft;
+use keva::node::raft::storage::StorageError;
+use keva::node::replica::io::{Consistency, Outcome, Request, Ticket};
+use keva::node::server::node::Step;
+use keva::node::storage::LogStorage;
 
 use crate::cluster::env::Event;
 use crate::cluster::turn::describe;

@@ -1,8 +1,8 @@
 //! Files are deleted under running nodes, in the middle of writes and snapshots. No process ends, and no
 //! acknowledged write is lost.
 
-use keva::raft::storage::Storage as _;
-use keva::replica::io::{Consistency, NotApplied, Outcome};
+use keva::node::raft::storage::Storage as _;
+use keva::node::replica::io::{Consistency, NotApplied, Outcome};
 
 use crate::runner::marks::Mark;
 use crate::scenarios::incidents::site::{Site, WRITTEN};

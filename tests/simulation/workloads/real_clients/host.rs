@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use keva::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
-use keva::limits::WATCH_COMMENT_MS;
-use keva::secrets::AccessFile;
+use keva::common::limits::WATCH_COMMENT_MS;
+use keva::common::secrets::AccessFile;
 
 use super::failover::Background;
 use super::links::{Buffers, Ending};

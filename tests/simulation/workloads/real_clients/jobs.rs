@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
-use keva::cli::duration::LOCK_TTL_MS_MIN;
-use keva::client::rollout::ROLLOUT_LOCK_TTL;
 use keva::client::{Client, ClientSetup, Error, ErrorKind, Refusal};
+use keva::tools::deliver::rules::ROLLOUT_LOCK_TTL;
+use keva::tools::duration::LOCK_TTL_MS_MIN;
 
 use super::failover::Site;
 use super::host::{CLUSTER_NAME, Shared, SimHost, address_of, micros};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::Command;
+use keva::node::kv::command::Command;
 
 use super::locks::{HELD_KEY, SLOTS_PREFIX};
 use super::report::KeyClaim;

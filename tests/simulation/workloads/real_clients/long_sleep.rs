@@ -1,7 +1,7 @@
 //! A final phase of some runs: hosts fall asleep in the middle of their calls, and wake when the cluster has forgotten
 //! their idempotency keys. The minutes pass by a leap of all clocks at once.
 
-use keva::limits::IDEMPOTENCY_MS_MIN;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
 
 use super::machine::Machine;
 use crate::cluster::world::World;

@@ -4,7 +4,7 @@
 //! The minutes pass by leaps of all clocks, while the hosts sleep. Each leap is much shorter than the client's retry
 //! window, so only their sum can end the retries.
 
-use keva::limits::IDEMPOTENCY_MS_MIN;
+use keva::common::limits::IDEMPOTENCY_MS_MIN;
 
 use crate::cluster::world::World;
 use crate::runner::marks::Mark;

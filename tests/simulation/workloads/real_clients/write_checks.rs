@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use keva::kv::command::{Command, Condition, Write};
-use keva::secrets::TokenHash;
+use keva::common::secrets::TokenHash;
+use keva::node::kv::command::{Command, Condition, Write};
 
 use super::report::WriteResult;
 use crate::checks::record::{Decision, Record, tag_of};

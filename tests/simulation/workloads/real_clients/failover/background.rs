@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use keva::client::host::BootTime;
-use keva::client::lock::Health;
+use keva::tools::failover::rules::Health;
 
 use super::holding::Holding;
 use super::keeper::Keeper;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 
-use keva::kv::command::Command;
+use keva::node::kv::command::Command;
 
 use super::kernel::FLOATING;
 use super::{KEY, PREFERRED_NAME, Scenario, Site};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use fastrand::Rng;
 use keva::client::lock::Deadlines;
-use keva::client::shutdown::{ExitCause, ExitSignal, Remains, STUCK_AFTER};
+use keva::tools::process::shutdown::{ExitCause, ExitSignal, Remains, STUCK_AFTER};
 
 use super::Scenario;
 use crate::runner::marks::Mark;

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use keva::client::host::{BootTime, Host as _};
-use keva::client::lock::{
-    Admission, Deadlines, Hindrance, Obstacle, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOutcome,
-    TenureStep,
+use keva::client::lock::{Admission, Deadlines};
+use keva::tools::failover::rules::{
+    Hindrance, Obstacle, RenewerStage, Tenure, TenureEnd, TenureFacts, TenureOutcome, TenureStep,
 };
-use keva::client::shutdown::{CommandStage, STUCK_AFTER, Shutdown, ShutdownStep};
+use keva::tools::process::shutdown::{CommandStage, STUCK_AFTER, Shutdown, ShutdownStep};
 
 use super::keeper::Keeper;
 use super::{KEY, Site};

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use keva::client::Client;
 use keva::client::host::{BootTime, Host as _};
-use keva::client::lock::{
-    Candidate, Deadlines, Health, Holder, LockKey, Obstacle, Preference, RELEASE_TIMEOUT, RenewerStage,
-    Standby, StandbyEvent, StopSchedule, Tenure, TenureOptions, WaitEnd,
+use keva::client::lock::{Deadlines, Holder, LockKey, RELEASE_TIMEOUT};
+use keva::tools::failover::rules::{
+    Candidate, Health, Obstacle, Preference, Ranking, RenewerStage, Standby, StandbyEvent, StopSchedule,
+    Tenure, TenureOptions, WaitEnd,
 };
-use keva::client::services::Ranking;
 
 use super::holding::{Errand, Holding};
 use super::keeper::Keeper;

@@ -1,6 +1,7 @@
 //! The thread that looks after the floating addresses.
 
-use keva::client::lock::{AddressEvent, Deadlines, FloatingAddresses, Obstacle};
+use keva::client::lock::Deadlines;
+use keva::tools::failover::rules::{AddressEvent, FloatingAddresses, Obstacle};
 
 use super::Site;
 use super::kernel::{FLOATING, Kernel, SimNetwork};

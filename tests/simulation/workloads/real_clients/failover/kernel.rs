@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use fastrand::Rng;
-use keva::client::lock::{AssignedAddress, Interface, Network, full_length};
+use keva::tools::failover::rules::{AssignedAddress, Interface, Network, full_length};
 
 use super::Flapping;
 use crate::runner::marks::Mark;

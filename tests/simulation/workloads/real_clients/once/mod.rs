@@ -7,7 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keva::client::Client;
 use keva::client::host::Host as _;
-use keva::client::lock::{JobEnd, JobPlan, JobRun, JobStart};
+use keva::tools::failover::rules::{JobEnd, JobPlan, JobRun, JobStart};
 
 pub(super) use self::checks::{OnceChecks, RunEvent};
 use super::host::{SimHost, micros};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keva::client::keys::{Put, Versions};
-use keva::client::rollout::{RolloutChange, StopScope};
 use keva::client::{Client, Error};
+use keva::tools::deliver::rules::{RolloutChange, StopScope};
 
 use super::{CONFIG_KEY, Flaw, HELD_KEY, OTHER_KEYS, RolloutEvent, rollout};
 use crate::runner::marks::Mark;

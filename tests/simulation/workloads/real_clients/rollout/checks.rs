@@ -10,10 +10,10 @@
 
 use std::collections::BTreeMap;
 
-use keva::client::rollout::{
+use keva::client::watch::Values;
+use keva::tools::deliver::rules::{
     HostState, RolloutChange, RolloutReport, RolloutVerdict, Stop, StopScope, Survey,
 };
-use keva::client::watch::Values;
 
 use super::spread::Load;
 use super::{CONFIG_KEY, Flaw, PREFIX, newest_values, rollout};

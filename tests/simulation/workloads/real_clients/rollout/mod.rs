@@ -15,8 +15,8 @@ mod checks;
 mod service;
 mod spread;
 
-use keva::client::rollout::Rollout;
 use keva::client::watch::Values;
+use keva::tools::deliver::rules::Rollout;
 
 pub(super) use self::checks::{RolloutChecks, RolloutEvent};
 pub(super) use self::service::Server;

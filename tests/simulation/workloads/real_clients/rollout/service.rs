@@ -6,12 +6,12 @@ use std::time::Duration;
 use fastrand::Rng;
 use keva::client::host::Host as _;
 use keva::client::keys::Put;
-use keva::client::rollout::{
-    self as protocol, Fault, FaultKind, HostState, Participant, ROLLOUT_LOCK_TTL, Service, Step, Test,
-};
 use keva::client::watch::{KeySet, Values};
 use keva::client::{Client, Error};
-use keva::rollout::{Member, REPORT_TTL};
+use keva::common::rollout::{Member, REPORT_TTL};
+use keva::tools::deliver::rules::{
+    self as protocol, Fault, FaultKind, HostState, Participant, ROLLOUT_LOCK_TTL, Service, Step, Test,
+};
 
 use super::spread::Load;
 use super::{Flaw, PREFIX, RolloutEvent, newest_values, rollout};

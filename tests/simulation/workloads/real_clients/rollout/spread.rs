@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use keva::client::watch::{KeySet, Values};
-use keva::kv::command::Command;
+use keva::node::kv::command::Command;
 use serde_json::Value;
 
 use super::{CONFIG_KEY, OTHER_KEYS, rollout};

@@ -5,8 +5,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keva::client::Client;
 use keva::client::host::Host as _;
-use keva::client::lock::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart, RELEASE_TIMEOUT};
-use keva::services::Reason;
+use keva::client::lock::RELEASE_TIMEOUT;
+use keva::common::services::Reason;
+use keva::tools::failover::rules::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart};
 
 use super::SECOND_US;
 use super::unit::Condition;

@@ -30,7 +30,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use fastrand::Rng;
-use keva::client::services::Goal;
+use keva::tools::failover::rules::Goal;
 
 use self::operator::Order;
 use self::unit::{Condition, Unit};

@@ -1,7 +1,7 @@
 //! The final phase. The units keep what the faults have left, and then change a few more times. Each time, the reports
 //! settle, and a node's verdicts must agree with the truth. At last, a host is lost together with a voter.
 
-use keva::services::{Overview, ServiceState, Verdict};
+use keva::common::services::{Overview, ServiceState, Verdict};
 
 use super::truth::{CRASH_LOOP_US, Situation, Truth};
 use super::unit::{Condition, Unit};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use keva::client::host::Host as _;
-use keva::client::services::{Goal, Placement, Progress};
 use keva::client::{Client, Error};
+use keva::tools::failover::rules::{Goal, Placement, Progress};
 
 use super::Service;
 use super::wrapper::Wrapper;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use keva::client::services::{Goal, Progress};
-use keva::services::{Marks, Record, folder_of};
+use keva::common::services::{Marks, Record, folder_of};
+use keva::tools::failover::rules::{Goal, Progress};
 
 use super::leftovers::Occupation;
 use super::operator::Order;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use keva::services::{ServiceState, folder_of};
+use keva::common::services::{ServiceState, folder_of};
 
 use super::SECOND_US;
 use super::job::LIMIT_US;

@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use keva::client::host::{BootTime, Host as _};
-use keva::client::lock::{
-    Admission, Candidate, Deadlines, Health, Holder, LockKey, Preference, RANK_POLL_INTERVAL, RenewerStage,
-    Standby, StandbyEvent, Tenure, TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd,
-};
-use keva::client::services::{Ranking, Yielding};
-use keva::client::shutdown::{ExitCause, ExitSignal, Remains};
+use keva::client::lock::{Admission, Deadlines, Holder, LockKey};
 use keva::client::{Client, Error};
-use keva::services::Reason;
+use keva::common::services::Reason;
+use keva::tools::failover::rules::{
+    Candidate, Health, Preference, RANK_POLL_INTERVAL, Ranking, RenewerStage, Standby, StandbyEvent, Tenure,
+    TenureEnd, TenureFacts, TenureOptions, TenureStep, WaitEnd, Yielding,
+};
+use keva::tools::process::shutdown::{ExitCause, ExitSignal, Remains};
 
 use super::leftovers::Leftovers;
 use super::mounts::mount_key;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use keva::client::Client;
 use keva::client::host::BootTime;
-use keva::client::services::{OwnStatus, Progress, REPORT_INTERVAL, Reporter, Round, Yielding};
-use keva::services::{Kind, Reason};
+use keva::common::services::{Kind, Reason};
+use keva::tools::failover::rules::{Progress, Yielding};
+use keva::tools::reporting::rules::{OwnStatus, REPORT_INTERVAL, Reporter, Round};
 
 use super::leftovers::Occupation;
 use super::mounts::Mounting;

@@ -1,0 +1,64 @@
+//! Answers a query, for `keva help` and for `/help`: first from the index, then from the text.
+
+use crate::common::help::search::{Section, search};
+use crate::common::help::{find, index};
+
+const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
+
+/// The answer to a query.
+pub(crate) struct Found {
+    /// The sections that the index has for the query.
+    pub(crate) meanings: Vec<Section>,
+    /// The other sections with the query's words, best first.
+    pub(crate) mentions: Vec<Section>,
+}
+
+impl Found {
+    pub(crate) fn all(&self) -> Vec<Section> {
+        [self.meanings.as_slice(), &self.mentions].concat()
+    }
+}
+
+/// Asks the index, and searches the text.
+pub(crate) fn look_up(query: &str) -> Found {
+    let query = subject_of(query);
+    let meanings = index::look_up(query);
+    let mut mentions = find_sections(query);
+    mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
+    Found { meanings, mentions }
+}
+
+fn subject_of(query: &str) -> &str {
+    for question in QUESTIONS {
+        if let Some((start, subject)) = query.split_at_checked(question.len())
+            && start.eq_ignore_ascii_case(question)
+        {
+            return subject;
+        }
+    }
+    query
+}
+
+/// Searches the text of the manual. A query that begins with the name of a page asks for a section of that page, if it
+/// has one with the other words.
+fn find_sections(query: &str) -> Vec<Section> {
+    if let Some((name, rest)) = query.split_once(' ')
+        && let Some(page) = find(name)
+    {
+        let sections = search(rest, Some(page));
+        if !sections.is_empty() {
+            return sections;
+        }
+    }
+    search(query, None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_question_finds_its_subject() {
+        assert_eq!(look_up("How do I retire a host?").meanings[0].title(), "Retire a host");
+    }
+}

@@ -1,0 +1,209 @@
+//! The full-text search of the manual.
+
+use std::cmp::Reverse;
+
+use crate::common::help::{HelpPage, PAGES, terminal};
+
+/// The score of a word in the heading of a section. In its text, each occurrence counts 1, except in examples.
+const HEADING_SCORE: usize = 8;
+/// The maximum number of occurrences of a word that count towards a section's score. A long section must not win only
+/// because it is long.
+const OCCURRENCES_MAX: usize = 3;
+/// The bonus for a section of a guide. A guide answers the usual question, and the reference the rare ones.
+const GUIDE_SCORE: usize = 4;
+/// Longest section whose text is searched, in bytes. A longer section is the source of a program, which has all sorts
+/// of words. Only its heading is searched.
+const SECTION_BYTES_MAX: usize = 32 << 10;
+/// The endings that are removed from a search word, so that "backups" finds "backup", and "deleting" finds "delete".
+const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
+/// Shortest stem that may remain without an ending. A shorter one would match too many words.
+const STEM_BYTES_MIN: usize = 4;
+
+/// A heading, and the text up to the next one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Section {
+    pub(crate) page: &'static HelpPage,
+    pub(crate) markdown: &'static str,
+    cells: &'static str,
+}
+
+impl Section {
+    /// The title of a page, and its introduction.
+    pub(crate) fn first_of(page: &'static HelpPage) -> Section {
+        sections(page)[0]
+    }
+
+    /// The heading, without Markdown marks.
+    pub(crate) fn title(&self) -> String {
+        let heading = self.markdown.lines().next().unwrap_or_default();
+        heading.trim_start_matches(['#', ' ']).replace('`', "")
+    }
+
+    /// The ID that `build.rs` gives the heading in HTML.
+    pub(crate) fn anchor(&self) -> String {
+        let mut anchor = self.title().to_lowercase().replace(' ', "-");
+        anchor.retain(|character| character.is_alphanumeric() || matches!(character, '-' | '_'));
+        anchor
+    }
+
+    /// The beginning of the first paragraph, as plain text. Empty if there are only tables, lists and code.
+    pub(crate) fn excerpt(&self, words_max: usize) -> String {
+        let paragraph = self.cells.lines().skip(1).find(|line| line.matches('\t').count() == 1);
+        let mut words: Vec<&str> = paragraph.unwrap_or_default().split_whitespace().collect();
+        if words.len() > words_max {
+            words.truncate(words_max);
+            words.push("…");
+        }
+        words.join(" ")
+    }
+
+    /// The section, laid out for a terminal: see [`for_terminal`](super::for_terminal).
+    pub(crate) fn for_terminal(&self, columns: usize) -> String {
+        terminal::fit(self.cells, columns)
+    }
+
+    /// How well the section matches the query. `None` if the section lacks one of the words. If the query is an option
+    /// or a setting, such as `wait_time`, it is also passed as `name`, and the section must contain exactly that text.
+    fn score(&self, name: &str, query: &[String]) -> Option<usize> {
+        let is_source = self.markdown.len() > SECTION_BYTES_MAX;
+        let text = if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() };
+        if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
+            return None;
+        }
+
+        let title = self.title().to_lowercase();
+        let prose: String = text.split("```").step_by(2).collect();
+        let mut score = if self.page.group.has_guides() { GUIDE_SCORE } else { 0 };
+        for wanted in query {
+            score += occurrences(&prose, wanted);
+            if occurrences(&title, wanted) > 0 {
+                score += HEADING_SCORE;
+            }
+        }
+        Some(score)
+    }
+}
+
+/// How often a text in lower case has a form of the word, up to [`OCCURRENCES_MAX`]. It looks for the word's stem,
+/// which is faster than splitting the text into words. Speed matters, because a node serves no requests while it
+/// searches.
+fn occurrences(text: &str, wanted: &str) -> usize {
+    let matches = text.match_indices(stem(wanted)).filter(|(start, _)| {
+        let (before, rest) = text.split_at(*start);
+        let word = rest.split(|character: char| !character.is_alphanumeric()).next().unwrap_or(rest);
+        !before.ends_with(char::is_alphanumeric) && is_form_of(word, wanted)
+    });
+    matches.take(OCCURRENCES_MAX).count()
+}
+
+/// The sections of `page`, or of all pages, that have all words of the query. The best one comes first, and
+/// none is better than a section whose whole heading is the query.
+pub(super) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
+    // The parts of a name such as --if-changed or wait_time are common words.
+    let is_name = !query.contains(' ') && (query.starts_with("--") || query.contains('_'));
+    let name = if is_name { query.to_lowercase() } else { String::new() };
+    let query = words(query);
+    if query.is_empty() {
+        return Vec::new();
+    }
+
+    // Across all pages, one word is a subject, and no heading.
+    let may_be_heading = page.is_some() || query.len() > 1;
+
+    let mut distinct = query.clone();
+    distinct.sort();
+    distinct.dedup();
+
+    let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
+    let mut found = Vec::new();
+    for section in pages.flat_map(sections) {
+        // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
+        if may_be_heading && words(&section.title()).concat() == query.concat() {
+            found.push((usize::MAX, section));
+        } else if let Some(score) = section.score(&name, &distinct) {
+            found.push((score, section));
+        }
+    }
+    found.sort_by_key(|(score, _)| Reverse(*score));
+    found.into_iter().map(|(_, section)| section).collect()
+}
+
+pub(crate) fn words(text: &str) -> Vec<String> {
+    let parts = text.split(|character: char| !character.is_alphanumeric());
+    parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
+}
+
+fn is_form_of(word: &str, wanted: &str) -> bool {
+    if wanted.len() < STEM_BYTES_MIN {
+        return word == wanted || word.strip_suffix('s') == Some(wanted);
+    }
+    word.starts_with(stem(wanted))
+}
+
+pub(super) fn stem(word: &str) -> &str {
+    let mut stems = ENDINGS.iter().filter_map(|ending| word.strip_suffix(ending));
+    stems.find(|stem| stem.len() >= STEM_BYTES_MIN).unwrap_or(word)
+}
+
+/// Splits a page at its headings, which are the same in its Markdown and its plain text.
+pub(super) fn sections(page: &'static HelpPage) -> Vec<Section> {
+    let mut is_code = false;
+    let markdown_parts = split_before(page.markdown(), |line| {
+        is_code ^= line.trim_start().starts_with("```");
+        !is_code && line.starts_with('#')
+    });
+    // The head of a table is bold too, but has several cells.
+    let cell_parts =
+        split_before(page.cells(), |line| line.starts_with('\x1b') && line.matches('\t').count() == 1);
+
+    let parts = markdown_parts.into_iter().zip(cell_parts);
+    parts.map(|(markdown, cells)| Section { page, markdown, cells }).collect()
+}
+
+/// Splits a text before each heading but the first.
+fn split_before(text: &str, mut is_heading: impl FnMut(&str) -> bool) -> Vec<&str> {
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    for line in text.split_inclusive('\n') {
+        if is_heading(line) && end > 0 {
+            parts.push(&text[start..end]);
+            start = end;
+        }
+        end += line.len();
+    }
+    parts.push(&text[start..]);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_section_is_found_by_its_page_and_title() {
+        for page in &PAGES {
+            let all = sections(page);
+            assert_eq!(all.iter().map(|section| section.markdown).collect::<String>(), page.markdown());
+            assert_eq!(all.iter().map(|section| section.cells).collect::<String>(), page.cells());
+            for section in all {
+                let title = section.title();
+                assert!(!title.contains('\''), "a list of sections puts this into quotes: {title}");
+                assert!(section.cells.lines().next().unwrap().contains(&title), "{}: {title}", page.name);
+                assert!(page.html().contains(&format!(" id=\"{}\"", section.anchor())), "{title}");
+                assert!(!section.excerpt(usize::MAX).contains('\x1b'), "{title}");
+                assert_eq!(search(&title, Some(page))[0].markdown, section.markdown, "{title}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_section_needs_every_word_in_some_form() {
+        let best = |query| search(query, None).first().map(Section::title);
+        assert_eq!(best("Replacing hosts").as_deref(), Some("Replace a host"));
+        assert!(best("cas").is_some_and(|title| title.contains("compare and swap")));
+        assert_eq!(best("tls certificate").as_deref(), Some("TLS certificates for HTTPS"));
+        assert_eq!(best("replace host xylophone"), None);
+        assert_eq!(best("--"), None);
+    }
+}

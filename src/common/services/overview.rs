@@ -1,0 +1,128 @@
+//! The answer of `GET /v1/services`. All its text is printable ASCII.
+
+use serde::{Deserialize, Serialize};
+
+use crate::common::services::facts::{Kind, Reason};
+use crate::common::services::ranks::Rank;
+
+/// The verdicts on all requested services.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Overview {
+    /// Whether there is at least one service, and all are `ok`.
+    pub ok: bool,
+    pub services: Vec<Verdict>,
+}
+
+/// The health of one service, with the states of its hosts and the problems that were found.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct Verdict {
+    pub name: String,
+    pub kind: Option<Kind>,
+    /// The state of the most severe problem, or `Ok` if there is none.
+    pub state: ServiceState,
+    /// Whether the service works now, and would still work after the loss of any one host.
+    pub survives: bool,
+    pub hosts: Vec<HostVerdict>,
+    pub problems: Vec<ServiceProblem>,
+}
+
+/// The health of a service, from worst to best. If several states apply, the service has the worst.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum ServiceState {
+    Unknown,
+    Flapping,
+    Down,
+    Failed,
+    Late,
+    Degraded,
+    Ok,
+}
+
+/// One reason why a service is not `ok`, with a text for the operator.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct ServiceProblem {
+    pub state: ServiceState,
+    pub host: Option<String>,
+    pub text: String,
+}
+
+/// The state of one host in a service. A host with two daemon processes is listed twice.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct HostVerdict {
+    pub name: String,
+    pub state: HostState,
+    pub since: Option<String>,
+    pub last_end: Option<ShownEnd>,
+    /// A text for the operator: how the last run ended, and remarks such as "unproved".
+    pub summary: String,
+    /// How long a job may go without a success, or a script without a ping, before it is late.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit_seconds: Option<u64>,
+    #[serde(default, skip_serializing_if = "Rank::is_ordinary")]
+    pub rank: Rank,
+    /// When `keva drain` has marked the host. `None` if it is not drained.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drained_since: Option<String>,
+}
+
+/// The end of a host's last run, as the API shows it: its reason, its time, and the length of the run.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct ShownEnd {
+    #[serde(flatten)]
+    pub reason: Reason,
+    pub time: Option<String>,
+    pub seconds: Option<u64>,
+}
+
+/// What one host of a service is doing now.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[serde(rename_all = "kebab-case")]
+pub enum HostState {
+    Active,
+    Ready,
+    /// The host invokes `keva once` on schedule, but is not running the job now.
+    Idle,
+    /// The service runs, but without the newest values of its keys.
+    Outdated,
+    Starting,
+    Stopping,
+    Sick,
+    Gone,
+}
+
+impl Verdict {
+    pub(super) fn new(name: String, kind: Option<Kind>) -> Verdict {
+        Verdict {
+            name,
+            kind,
+            state: ServiceState::Ok,
+            survives: false,
+            hosts: Vec::new(),
+            problems: Vec::new(),
+        }
+    }
+
+    /// The text of the last problem of this host. That is the most specific one, such as the cause of its flapping.
+    pub(crate) fn complaint_about(&self, host: &str) -> Option<&str> {
+        let problem = self.problems.iter().rfind(|problem| problem.host.as_deref() == Some(host))?;
+        Some(&problem.text)
+    }
+
+    pub(super) fn add_problem(&mut self, state: ServiceState, host: Option<&str>, text: impl Into<String>) {
+        self.state = self.state.min(state);
+        self.problems.push(ServiceProblem { state, host: host.map(String::from), text: text.into() });
+    }
+}
+
+impl ServiceState {
+    pub const ALL: [ServiceState; 7] = [
+        ServiceState::Unknown,
+        ServiceState::Flapping,
+        ServiceState::Down,
+        ServiceState::Failed,
+        ServiceState::Late,
+        ServiceState::Degraded,
+        ServiceState::Ok,
+    ];
+}

@@ -1,0 +1,252 @@
+//! `/v1/access`: lists and changes the tokens that the cluster stores.
+
+use serde::{Deserialize, Serialize};
+
+use crate::common::config::{ROOT, Rights, check_identity};
+use crate::common::content_type::JSON;
+use crate::common::limits::TOKEN_PREFIX_BYTES_MAX;
+use crate::common::secrets::TokenHash;
+use crate::node::api::action::{Action, Routed, Subject, Submission};
+use crate::node::api::auth::access::Access;
+use crate::node::api::auth::access_file::FileResponder;
+use crate::node::api::auth::grant::{KnownToken, Source};
+use crate::node::api::keys::write::WriteResponder;
+use crate::node::api::request::HttpRequest;
+use crate::node::api::request::condition::refuse_conditions;
+use crate::node::api::request::headers::{ALLOW_READ, check_body, check_method, idempotency_key};
+use crate::node::api::request::query::{Query, bad_parameter};
+use crate::node::api::responder::{Answer, NodeState, Responder};
+use crate::node::http::problem::Problem;
+use crate::node::http::response::Response;
+use crate::node::http::status::Status;
+use crate::node::kv::command::{Command, Write};
+use crate::node::replica::io::{Reply, Request, Store, StoredToken, TokenChange, Tokens};
+
+/// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
+/// byte.
+pub(crate) const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+
+/// The body of `PUT`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct BodyJson {
+    /// The hash of the token. `None` with `?rights`, which changes only the rights.
+    sha256: Option<String>,
+    #[serde(default)]
+    read: Vec<String>,
+    #[serde(default)]
+    write: Vec<String>,
+}
+
+/// One token in the response to `GET /v1/access`.
+#[derive(Serialize)]
+struct TokenJson<'a> {
+    name: &'a str,
+    read: &'a [String],
+    write: &'a [String],
+    sha256: String,
+    source: &'static str,
+}
+
+/// Parses a request for the list, or for an access file.
+pub(crate) fn route_list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    check_method(request.head, ALLOW_READ)?;
+    let query = Query::parse(query, &["file", "timeout"])?;
+    let timeout_ms = query.timeout_ms()?;
+    let submission = if query.flag("file")? {
+        Submission::once(Request::Barrier, timeout_ms, FileResponder::new(request))
+    } else {
+        Submission::once(Request::Barrier, timeout_ms, ListResponder)
+    };
+    Ok(Action::Submit(Submission { subject: Subject::Tokens, ..submission }))
+}
+
+#[derive(Debug)]
+struct ListResponder;
+
+impl Responder for ListResponder {
+    fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
+        Ok(render_tokens(node.access(), node.tokens()))
+    }
+}
+
+/// Parses a request that changes the token `name`.
+pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -> Result<Routed, Problem> {
+    let HttpRequest { head, length, grant, .. } = *request;
+    check_method(head, "PUT, DELETE")?;
+    let is_put = head.method == "PUT";
+    let known: &[&str] = if is_put { &["replace", "rights", "timeout"] } else { &["timeout"] };
+    let query = Query::parse(query, known)?;
+    refuse_conditions(head, "a token has no revision")?;
+    check_identity(name)
+        .map_err(|problem| bad_token(format!("the name of the token is invalid: {problem}")))?;
+    if is_put {
+        let advice = "the hash and the rights of a token are sent as JSON in the request's body";
+        check_body(head, length, advice)?;
+    }
+    let replace = query.flag("replace")?;
+    let is_rights = query.flag("rights")?;
+    if replace && is_rights {
+        return Err(bad_parameter("replace and rights cannot be combined"));
+    }
+    let idempotency_key = idempotency_key(head)?;
+    let timeout_ms = query.timeout_ms()?;
+    grant.check_administrator()?;
+
+    let name = name.to_owned();
+    Ok(Routed::needs_body(TOKEN_BODY_BYTES_MAX, move |body| {
+        let change = if is_rights {
+            parse_rights(name, &body)?
+        } else if is_put {
+            parse_put(name, replace, &body)?
+        } else {
+            removal(name)?
+        };
+        let command = Command::Token(Box::new(change));
+        command.check().map_err(|error| bad_token(error.to_string()))?;
+        let write = Write::new(command, idempotency_key);
+        Ok(Action::once(Request::Write(write), timeout_ms, ChangeResponder))
+    }))
+}
+
+fn parse_body(body: &[u8]) -> Result<BodyJson, Problem> {
+    serde_json::from_slice(body).map_err(|error| {
+        bad_token(format!(r#"the body must be like {{"sha256":"...","read":["app/"],"write":[]}}: {error}"#))
+    })
+}
+
+fn parse_rights(name: String, body: &[u8]) -> Result<TokenChange, Problem> {
+    let BodyJson { sha256, read, write } = parse_body(body)?;
+    if sha256.is_some() {
+        return Err(bad_token("with ?rights, the body must have no sha256"));
+    }
+    if name == ROOT {
+        return Err(bad_token("root always has all rights"));
+    }
+    Ok(TokenChange::SetRights { name, read, write })
+}
+
+fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
+    let BodyJson { sha256, read, write } = parse_body(body)?;
+    let hash = sha256.as_deref().and_then(TokenHash::parse);
+    let hash = hash.ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
+    if name == ROOT && !replace {
+        return Err(exists("the token root always exists; to replace it, add --replace (?replace)".into()));
+    }
+    Ok(TokenChange::Put { token: StoredToken { name, sha256: hash.0, read, write }, replace })
+}
+
+fn removal(name: String) -> Result<TokenChange, Problem> {
+    if name == ROOT {
+        return Err(not_removable("the token root cannot be removed; replace it instead".into()));
+    }
+    Ok(TokenChange::Remove { name })
+}
+
+#[derive(Debug)]
+struct ChangeResponder;
+
+impl Responder for ChangeResponder {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        WriteResponder::default().respond(reply, node)
+    }
+
+    /// Always true: a token change is checked against this node's tokens, so they must be up to date.
+    fn depends_on_state(&self, _node: &dyn NodeState) -> bool {
+        true
+    }
+
+    fn resolve(
+        &mut self,
+        request: &mut Request,
+        _store: &Store,
+        node: &dyn NodeState,
+    ) -> Result<(), Problem> {
+        let Request::Write(Write { command: Command::Token(change), .. }) = request else {
+            unreachable!("{request:?} changes no token");
+        };
+        check_token_change(node.access(), node.tokens(), change)
+    }
+}
+
+/// Checks a change against the tokens that this node has from keva.toml and the secret.
+///
+/// # Errors
+/// The name or the hash belongs to one of these.
+pub(crate) fn check_token_change(
+    access: &Access,
+    stored: &Tokens,
+    change: &TokenChange,
+) -> Result<(), Problem> {
+    for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
+        let has_name = |name: &str| *source == Source::File && name == local_name;
+        match change {
+            TokenChange::Put { token: StoredToken { name, .. }, .. }
+            | TokenChange::SetRights { name, .. }
+                if has_name(name) =>
+            {
+                return Err(exists(format!(
+                    "keva.toml has a token {local_name}; choose another name, or delete its [[token]] table \
+                     and restart the nodes"
+                )));
+            }
+            TokenChange::Put { token, .. } if token.sha256 == hash.0 => {
+                return Err(exists(format!("this is the token {local_name} already; create a new token")));
+            }
+            TokenChange::Remove { name } if has_name(name) && stored.get(name).is_none() => {
+                return Err(not_removable(format!(
+                    "the token {name} is in keva.toml; delete its [[token]] table on every node, and restart \
+                     the nodes"
+                )));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// All tokens that this node accepts, except those that prove possession of the secret.
+#[must_use]
+pub(crate) fn render_tokens(access: &Access, stored: &Tokens) -> Response {
+    let all = Rights::all();
+    let mut tokens = Vec::new();
+    for (_, StoredToken { name, sha256, read, write }) in stored.iter() {
+        let write = if name == ROOT { &all.write } else { write };
+        tokens.push(TokenJson {
+            name,
+            read,
+            write,
+            sha256: TokenHash(*sha256).to_string(),
+            source: "cluster",
+        });
+    }
+
+    let local_from = |source| access.local_tokens().filter(move |(_, token)| token.source == source);
+    let mut local: Vec<_> = local_from(Source::File).collect();
+    // While the secret is being rotated, clients use the last one.
+    if stored.get(ROOT).is_none()
+        && let Some(root) = local_from(Source::DerivedRoot).last()
+    {
+        local.push(root);
+    }
+    for (name, KnownToken { hash, rights: Rights { read, write }, .. }) in local {
+        let source = if name == ROOT { "secret" } else { "keva.toml" };
+        tokens.push(TokenJson { name, read, write, sha256: hash.to_string(), source });
+    }
+
+    tokens.sort_by_key(|token| token.name);
+    let tokens = serde_json::to_string(&tokens).expect("the list is valid JSON");
+    Response::new(Status::OK, JSON, format!("{{\"tokens\":{tokens}}}\n"))
+}
+
+fn bad_token(detail: impl Into<String>) -> Problem {
+    Problem::bad_request("bad-token", detail.into())
+}
+
+fn exists(detail: String) -> Problem {
+    Problem::new(Status::CONFLICT, "token-exists", detail)
+}
+
+fn not_removable(detail: String) -> Problem {
+    Problem::new(Status::CONFLICT, "token-not-removable", detail)
+}

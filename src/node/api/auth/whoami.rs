@@ -1,0 +1,68 @@
+//! `/v1/whoami`: the client's own name and rights.
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+
+use crate::common::config::Rights;
+use crate::common::content_type::JSON;
+use crate::node::api::action::Action;
+use crate::node::api::request::HttpRequest;
+use crate::node::api::request::headers::{ALLOW_READ, check_method};
+use crate::node::api::request::query::Query;
+use crate::node::api::responder::{Answer, Page};
+use crate::node::api::status::view::NodeView;
+use crate::node::http::problem::Problem;
+use crate::node::http::response::{Response, SANDBOX};
+use crate::node::http::status::Status;
+
+/// The body of the response. The prefixes are sets, because a token and `[anonymous]` may name the same prefix.
+#[derive(Serialize, Debug)]
+struct Caller {
+    name: Option<String>,
+    read: BTreeSet<String>,
+    write: BTreeSet<String>,
+    root: bool,
+    checks_tokens: bool,
+}
+
+/// Parses the request. With `?login`, a client without a token is asked for one.
+pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
+    let HttpRequest { head, grant, access, .. } = *request;
+    check_method(head, ALLOW_READ)?;
+    let query = Query::parse(query, &["login", "timeout"])?;
+    query.timeout_ms()?;
+    if query.flag("login")? && grant.is_anonymous() {
+        return Err(grant.token_needed());
+    }
+
+    let Rights { read, write } = grant.rights().cloned().unwrap_or_default();
+    let caller = Caller {
+        name: grant.token_name().map(String::from),
+        read: read.into_iter().collect(),
+        write: write.into_iter().collect(),
+        root: grant.is_administrator,
+        checks_tokens: access.asks_for_tokens(),
+    };
+
+    // Rights are guarded like the status: against a removed token, and against a foreign host name. That a
+    // client has none is no secret.
+    if grant.rights().is_some() {
+        Ok(Action::Describe(Box::new(caller)))
+    } else {
+        Ok(Action::Answer(Ok(caller.response())))
+    }
+}
+
+impl Caller {
+    fn response(&self) -> Response {
+        let body = serde_json::to_string(self).expect("names and prefixes are valid JSON") + "\n";
+        Response { policy: Some(SANDBOX), ..Response::new(Status::OK, JSON, body) }
+    }
+}
+
+impl Page for Caller {
+    fn describe(self: Box<Self>, _view: &NodeView<'_>) -> Answer {
+        Ok(self.response())
+    }
+}

@@ -1,0 +1,133 @@
+//! A write on its way into the log. A large one shares its memory with its entry, and gives it up when the
+//! entry is committed, so that a node holds two copies of the value instead of five.
+
+use std::ops::Deref;
+
+use crate::common::util::time::Millis;
+use crate::node::kv::command::{Command, Condition, Write};
+use crate::node::kv::lines::waiter_memory_bytes;
+use crate::node::kv::outcome_expiry::record_bytes_max;
+use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
+use crate::node::kv::session::WriteId;
+use crate::node::kv::store::Store;
+use crate::node::raft::entry::Entries;
+
+/// The size in bytes from which a payload counts as large, so that avoiding copies of it is worth the extra work.
+pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
+
+/// A validated, encoded write, with the facts that the leader needs to admit or reject it. They save decoding most
+/// writes again.
+#[derive(Default, Debug)]
+pub(crate) struct EncodedWrite {
+    pub(super) payload: PayloadBytes,
+    pub(super) kind: WriteKind,
+    /// An upper bound on the size of the write's stored outcome: see [`record_bytes_max`].
+    pub(super) record_bytes_max: u64,
+    /// The estimated work of applying the write: see [`Store::work_of`].
+    pub(super) work_bytes: usize,
+    /// When this node got the write, from a client or a peer.
+    pub(super) arrived_at: Millis,
+}
+
+/// The kinds of write that the leader's admission control treats differently.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(super) enum WriteKind {
+    Upgrade,
+    /// The write takes a lock or a slot.
+    Acquisition {
+        /// The memory that the write needs in the queue for a lock or a slot. `None` if it does not ask to wait there.
+        waiter_bytes: Option<u64>,
+    },
+    #[default]
+    Other,
+}
+
+impl EncodedWrite {
+    /// Wraps `payload`, the encoding of `write`, with the facts that admission control needs.
+    pub(super) fn new(payload: Vec<u8>, write: &Write, store: &Store, arrived_at: Millis) -> EncodedWrite {
+        let kind = match &write.command {
+            Command::Upgrade => WriteKind::Upgrade,
+            Command::Acquire(acquisition) if acquisition.wait_ms.is_some() => {
+                WriteKind::Acquisition { waiter_bytes: Some(waiter_memory_bytes(acquisition)) }
+            }
+            Command::Acquire(_) => WriteKind::Acquisition { waiter_bytes: None },
+            Command::Put { condition, ttl_ms: Some(_), .. } if *condition == Condition::if_absent() => {
+                WriteKind::Acquisition { waiter_bytes: None }
+            }
+            _ => WriteKind::Other,
+        };
+        EncodedWrite {
+            payload: PayloadBytes::Own(payload),
+            kind,
+            record_bytes_max: record_bytes_max(&write.command),
+            work_bytes: store.work_of(&write.command),
+            arrived_at,
+        }
+    }
+
+    pub(super) fn id(&self) -> WriteId {
+        id_of(&self.payload)
+    }
+
+    pub(super) fn idempotency_key(&self) -> Option<&str> {
+        let key = std::str::from_utf8(idempotency_key_of(&self.payload)).expect("it was checked on arrival");
+        if key.is_empty() { None } else { Some(key) }
+    }
+
+    /// Decodes the write. This copies the value, which may have megabytes.
+    pub(super) fn decode(&self) -> Write {
+        Payload::decode(&self.payload).expect("it was checked on arrival").write
+    }
+}
+
+/// An encoded [`Payload`].
+#[derive(Debug)]
+pub(crate) enum PayloadBytes {
+    /// The payload in its own allocation.
+    Own(Vec<u8>),
+    /// The payload inside its log entry, which is the only one in this batch.
+    InEntry(Entries),
+    /// Only the head of the payload. Its entry is being applied, so the write is never sent to a leader again.
+    Committed(Vec<u8>),
+}
+
+impl PayloadBytes {
+    /// The payload for changing its timestamps. If it is shared with a log entry, it is copied first.
+    pub(crate) fn to_mut(&mut self) -> &mut Vec<u8> {
+        match self {
+            PayloadBytes::Own(bytes) => bytes,
+            PayloadBytes::InEntry(_) => {
+                *self = PayloadBytes::Own(self.to_vec());
+                self.to_mut()
+            }
+            PayloadBytes::Committed(_) => unreachable!("a committed write is not offered"),
+        }
+    }
+
+    /// Whether `applied`, the payload of the entry that is being applied under this write's ID, is really this write.
+    pub(crate) fn is_applied_as(&self, applied: &[u8]) -> bool {
+        matches!(self, PayloadBytes::Committed(_)) || is_same_write(self, applied)
+    }
+
+    /// Frees all of the payload but its head, because its entry is committed.
+    pub(crate) fn set_committed(&mut self) {
+        *self = PayloadBytes::Committed(self[..PAYLOAD_HEAD_BYTES].to_vec());
+    }
+}
+
+impl Default for PayloadBytes {
+    fn default() -> PayloadBytes {
+        PayloadBytes::Own(Vec::new())
+    }
+}
+
+impl Deref for PayloadBytes {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            PayloadBytes::Own(bytes) | PayloadBytes::Committed(bytes) => bytes,
+            PayloadBytes::InEntry(entries) => entries.iter().next().expect("there is one entry").payload(),
+        }
+    }
+}

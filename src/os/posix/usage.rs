@@ -1,8 +1,0 @@
-//! The resource usage of this process, for `GET /metrics`.
-
-use crate::os::records::ProcessUse;
-
-/// Always `None`. POSIX tells only the peak of the memory, and does not count descriptors.
-pub(crate) fn process_use() -> Option<ProcessUse> {
-    None
-}

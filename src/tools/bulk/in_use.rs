@@ -1,0 +1,245 @@
+//! The keys that a restore or an undo must not write into a cluster that is in use.
+//!
+//! Locks, leader keys and heartbeats describe the present. Their old values would hand a lock to a former holder, or
+//! make a standby of a database believe that it has all commits. [`LIVE_KEYS`] is all that a restore knows of
+//! particular tools, such as Terraform and Patroni.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing, Probe};
+use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::common::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
+use crate::tools::bulk::usage::{Usage, find_usage};
+use crate::tools::failure::Failure;
+use crate::tools::founding::read_after_founding;
+
+/// The longest time to live with which any key counts as a possible lock, such as one that was taken with curl.
+pub(super) const LOCK_TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Why a key of the backup is not written.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Skip {
+    /// The key is a lock of another tool, such as Terraform.
+    Lock { reason: &'static str },
+    /// The key is in a directory of a tool such as Patroni, and a member of that tool's cluster is running.
+    LiveDirectory { directory: String, reason: &'static str },
+    /// This lock of a tool guards the key, and is held.
+    Guarded { lock: String },
+    /// A client holds the key, or may hold it.
+    Held(Usage),
+    /// The key exists, and was to be written only if it is absent.
+    Exists,
+    /// The key exists, and the file's value may be an old ping, with which a job has reported an earlier run.
+    NewerPing,
+}
+
+/// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
+pub(crate) struct InUse {
+    prefix: String,
+    /// The directories in which a tool such as Patroni has a running member, each with the reason to skip its keys.
+    /// Each directory ends with a slash.
+    live_directories: BTreeMap<String, &'static str>,
+}
+
+impl InUse {
+    /// Asks the cluster what is in use below `prefix`. Returns `None` if the cluster has no keys at all.
+    pub(crate) fn find(client: &mut Client, prefix: &str) -> Result<Option<InUse>, Failure> {
+        // A token that may not read all keys cannot show that the cluster is empty.
+        if client.call().may_list("")? && !probe(client, "")?.has_keys {
+            return Ok(None);
+        }
+        InUse::below(client, prefix).map(Some)
+    }
+
+    /// Asks the cluster what is in use below `prefix`. Unlike `find`, it makes no exception for an empty cluster.
+    pub(crate) fn below(client: &mut Client, prefix: &str) -> Result<InUse, Failure> {
+        let mut live_directories = BTreeMap::new();
+        for tool in &LIVE_KEYS {
+            if let ToolKeys::Directories(directories) = &tool.keys {
+                for directory in directories.find_live(client, prefix)? {
+                    live_directories.insert(directory, tool.reason);
+                }
+            }
+        }
+        Ok(InUse { prefix: prefix.to_owned(), live_directories })
+    }
+
+    /// The keys among `keys` that exist now.
+    pub(crate) fn existing(
+        &self,
+        client: &mut Client,
+        keys: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, ListedKey>, Failure> {
+        let mut existing = BTreeMap::new();
+        let Some(listing) = Listing::spanning(&self.prefix, keys) else { return Ok(existing) };
+        client.call().each_key::<Failure>(listing, |listed| {
+            if keys.contains(listed.key.as_str()) {
+                existing.insert(listed.key.clone(), listed);
+            }
+            Ok(())
+        })?;
+        Ok(existing)
+    }
+
+    /// Finds out how each of the `keys` is used. Keys that do not exist are left out.
+    pub(crate) fn usage(
+        &self,
+        client: &mut Client,
+        keys: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, Usage>, Failure> {
+        find_usage(client, &self.prefix, keys)
+    }
+
+    /// A directory in which a tool such as Patroni has a running member.
+    pub(crate) fn first_live_directory(&self) -> Option<&str> {
+        self.live_directories.keys().next().map(String::as_str)
+    }
+
+    /// The reason never to write this key, if there is one. It applies whether or not the key exists now.
+    pub(crate) fn reason_to_skip(&self, key: &str) -> Option<Skip> {
+        if let Some(reason) = lock_reason(key) {
+            return Some(Skip::Lock { reason });
+        }
+
+        for directory in directories_of(key) {
+            if let Some(&reason) = self.live_directories.get(directory) {
+                return Some(Skip::LiveDirectory { directory: directory.to_owned(), reason });
+            }
+        }
+        None
+    }
+}
+
+impl Locks {
+    fn contains(&self, key: &str) -> bool {
+        let Some(path) = key.strip_prefix(self.prefix) else { return false };
+        let Some((_, name)) = path.rsplit_once('/') else { return false };
+        self.names.contains(&name)
+    }
+
+    /// The key of the tool's lock in the same directory as `key`. It has the first of `names`, because that key exists
+    /// while the lock is held.
+    fn beside(&self, key: &str) -> Option<String> {
+        let (path, _) = key.strip_prefix(self.prefix)?.rsplit_once('/')?;
+        Some(format!("{}{path}/{}", self.prefix, self.names.first()?))
+    }
+}
+
+/// The reason to skip this key, if it is the lock of a tool such as Terraform.
+pub(crate) fn lock_reason(key: &str) -> Option<&'static str> {
+    for tool in &LIVE_KEYS {
+        if let ToolKeys::Locks(locks) = &tool.keys
+            && locks.contains(key)
+        {
+            return Some(tool.reason);
+        }
+    }
+    None
+}
+
+/// The lock of a tool that protects this key while it is held, such as the lock of a Terraform state.
+pub(crate) fn guarding_lock(key: &str) -> Option<String> {
+    for tool in &LIVE_KEYS {
+        if let ToolKeys::Locks(locks) = &tool.keys
+            && let Some(lock) = locks.beside(key)
+            && lock.len() <= KEY_BYTES_MAX
+        {
+            return Some(lock);
+        }
+    }
+    None
+}
+
+/// What a client can see of a tool's lock.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LockState {
+    Free,
+    Held,
+    /// The client's token may not read the lock.
+    Hidden,
+}
+
+/// Reads a lock that [`guarding_lock`] has named.
+pub(crate) fn lock_state(client: &mut Client, lock: &str) -> Result<LockState, Failure> {
+    if !client.call().may_list(lock)? {
+        return Ok(LockState::Hidden);
+    }
+    let is_held = client.call().get(lock)?.is_some();
+    Ok(if is_held { LockState::Held } else { LockState::Free })
+}
+
+impl Directories {
+    /// The directories of this tool that have a live member, and may have keys with this prefix.
+    fn find_live(&self, client: &mut Client, prefix: &str) -> Result<Vec<String>, Failure> {
+        let mut members = self.live_members(client, prefix)?;
+        // The prefix may be a part of a directory that does not include the members.
+        for directory in directories_of(prefix) {
+            let beside = format!("{directory}{}", self.members);
+            if beside.len() > KEY_BYTES_MAX {
+                continue;
+            }
+            let is_readable = client.call().may_list(&beside)?;
+            if is_readable {
+                members.extend(self.live_members(client, &beside)?);
+            }
+        }
+
+        let mut directories = Vec::new();
+        for (directory, member) in members {
+            if directory.starts_with(self.default_prefix) {
+                directories.push(directory);
+                continue;
+            }
+            let is_of_this_tool = self.has_member_fields(client, &member)?;
+            if is_of_this_tool {
+                directories.push(directory);
+            }
+        }
+        Ok(directories)
+    }
+
+    /// Finds the tool's directories that have a live member below `prefix`, and maps each to the key of one such
+    /// member. A member is live if its key has a time to live.
+    fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
+        let mut members = BTreeMap::new();
+        let listing = Listing::limited(prefix, PAGE_KEYS_MAX);
+        client.call().each_key::<Failure>(listing, |ListedKey { key, ttl, .. }| {
+            let parent = key.trim_end_matches(|character| character != '/');
+            if let Some(directory) = parent.strip_suffix(self.members)
+                && directory.ends_with('/')
+                && ttl.is_some()
+            {
+                members.insert(directory.to_owned(), key.clone());
+            }
+            Ok(())
+        })?;
+        Ok(members)
+    }
+
+    fn has_member_fields(&self, client: &mut Client, key: &str) -> Result<bool, Failure> {
+        let Some(item) = client.call().get(key)? else { return Ok(false) };
+        let member: Value = serde_json::from_slice(&item.value).unwrap_or_default();
+        Ok(self.member_fields.iter().any(|field| member.get(*field).is_some()))
+    }
+}
+
+/// Lists the keys of tools that a restore skips, for its help.
+pub(crate) fn skipped_tool_keys() -> String {
+    let summaries: Vec<&str> = LIVE_KEYS.iter().map(|tool| tool.summary).collect();
+    summaries.join(", ")
+}
+
+/// Each beginning of `key` that ends with a slash, the shortest first.
+fn directories_of(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('/').map(move |(slash, _)| &key[..=slash])
+}
+
+/// Asks for the cluster's revision, and whether it has keys with this prefix. Waits for a cluster that is still
+/// bootstrapping, because a restore often follows the start of a new cluster at once.
+pub(crate) fn probe(client: &mut Client, prefix: &str) -> Result<Probe, Failure> {
+    Ok(read_after_founding(client, |mut call| call.probe(prefix))?)
+}

@@ -1,0 +1,34 @@
+//! The commands that bring the keys of a prefix to programs: as variables, and as files.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `pull`, `env` | the commands, and what each does to its `target`: files, or a program |
+//! | `follow` | the loop in which both commands wait for changes |
+//! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or roll back |
+//! | `periodic_check` | the check between changes, for `--service` |
+//! | `rollout` | `keva rollout`, and the threads that connect a host to a rollout |
+//! | `rules` | the decisions of a rollout: which host tries a change, and when it stops the others |
+//! | `template` | one file from many keys |
+//! | `fallback` | the first read, during an outage |
+//! | `push`, `push_files`, `push_link` | `keva push`, which writes files as keys |
+
+mod delivery;
+mod directory;
+pub(super) mod env;
+mod exclude;
+mod fallback;
+mod file_names;
+mod follow;
+mod periodic_check;
+pub(super) mod prefix;
+pub(super) mod pull;
+pub(super) mod push;
+mod push_files;
+mod push_link;
+mod readers;
+mod report;
+pub(super) mod rollout;
+pub mod rules;
+mod target;
+mod template;
+mod trial_options;

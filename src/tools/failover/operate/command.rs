@@ -1,0 +1,37 @@
+//! `keva service`: the commands that change one service.
+
+use clap::{Args, Subcommand};
+
+use crate::tools::failover::install::Install;
+use crate::tools::failover::install::uninstall::Uninstall;
+use crate::tools::failover::operate::placement::Move;
+use crate::tools::failure::Failure;
+use crate::tools::process::signals::Signals;
+
+/// The arguments of `keva service`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(arg_required_else_help = false)]
+pub struct Service {
+    #[command(subcommand)]
+    command: ServiceCommand,
+}
+
+#[derive(Subcommand, Clone, PartialEq, Eq, Debug)]
+enum ServiceCommand {
+    /// Run a service on this host, now and at every boot, as a systemd unit
+    Install(Install),
+    /// Stop a service on this host, and remove its unit
+    Uninstall(Uninstall),
+    /// Move a service to another host
+    Move(Move),
+}
+
+impl Service {
+    pub(crate) fn run(&self, signals: &Signals) -> Result<(), Failure> {
+        match &self.command {
+            ServiceCommand::Install(install) => install.run(signals),
+            ServiceCommand::Move(arguments) => arguments.run(),
+            ServiceCommand::Uninstall(uninstall) => uninstall.run(signals),
+        }
+    }
+}

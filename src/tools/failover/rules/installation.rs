@@ -1,0 +1,34 @@
+//! Prepares this host's record for the start of a service that the operator has just installed.
+//!
+//! A mistyped option causes a crash loop within seconds. If those failures stayed on record, the corrected unit would
+//! not report for a minute, and the service would not move to this host by itself for a day.
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::transaction::{Condition, transaction};
+use crate::tools::reporting::rules::{RECORD_TTL, Roster, RosterHost, put_fact, reported_name};
+
+impl Call<'_> {
+    /// Lets this host report the start of `service` at once. If the unit has changed, that also clears the host's
+    /// failures; the `keva` command that runs the service must then be stopped. A drain or a move stays in effect.
+    pub(crate) fn record_installation(&mut self, service: &str, has_changed: bool) -> Result<(), Error> {
+        let name = reported_name(self.host());
+        let mut roster = Roster::read(self, service)?;
+        // A tool such as Ansible repeats the same installation, which must not hide a broken host.
+        if !has_changed {
+            return roster.ask_for_reports(self);
+        }
+
+        let Some(RosterHost { mut record, revision, .. }) = roster.hosts.remove(&name) else { return Ok(()) };
+        if record.failures.is_empty() && !record.has_failed_start {
+            return Ok(());
+        }
+
+        record.failures.clear();
+        record.has_failed_start = false;
+        let key = roster.folder + &name;
+        let conditions = vec![Condition::Revision(revision).to_json(&key)];
+        self.apply(transaction(conditions, &[&put_fact(&key, &record, RECORD_TTL)?]))?;
+        Ok(())
+    }
+}

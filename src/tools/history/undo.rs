@@ -1,0 +1,333 @@
+//! `keva undo`.
+
+use std::collections::BTreeSet;
+
+use clap::{ArgGroup, Args, value_parser};
+
+use crate::client::Client;
+use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
+use crate::common::util::columns::aligned;
+use crate::common::util::shell::shell_word;
+use crate::tools::bulk::in_use::skipped_tool_keys;
+use crate::tools::failure::Failure;
+use crate::tools::history::changes::{nothing_found, scope_of, warn_of_dropped};
+use crate::tools::history::moment::Moment;
+use crate::tools::history::rewind::{self, Target};
+use crate::tools::history::undo_plan::{Guard, Selection, Step, StepState, has_value, plan, plan_merged};
+use crate::tools::history::undo_report::{Counts, describe, explain};
+use crate::tools::history::undo_writer::write_all;
+use crate::tools::history::{last_change, next_command, undo_file};
+use crate::tools::mistakes::force::Force;
+use crate::tools::mistakes::names::empty_prefix;
+use crate::tools::mistakes::slash::PrefixReach;
+use crate::tools::terminal::output::print;
+use crate::tools::terminal::table::{counted, quoted};
+
+/// The maximum number of its own revisions that an undo lists in the command for taking it back.
+const REVISIONS_NAMED_MAX: usize = 20;
+
+fn after_help() -> String {
+    let tool_keys = skipped_tool_keys();
+    format!(
+        "\
+An undo writes the old values again, with their content types, and deletes the keys that the write created. \
+It is a write like any other, so a second keva undo KEY takes back the first. With --rev or --to-rev, a \
+second run only does what is left to do. The undone value stays in the history: for a secret, \
+see keva help history.
+
+It leaves alone, and names:
+  - keys that were changed again, and keys whose old value is no longer kept, or was gone before your token was added
+  - keys that have a time to live now, {tool_keys}
+  - a state of Terraform whose lock is held
+
+Examples:
+  keva undo app/db
+  keva history --prefix app/     (shows the revision of a deletion by prefix)
+  keva undo --rev 345 --dry-run
+  keva undo --prefix app/ --to 10m --dry-run
+
+Exit codes (the same with --dry-run):
+  0  all selected keys that you may write are as they were before the write
+  1  a key was left alone, the history lacks some or all of the write, or the command failed
+  2  invalid usage, or a suspected mistake; nothing was changed"
+    )
+}
+
+/// The arguments of `keva undo`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = after_help())]
+#[command(group = ArgGroup::new("writes").args(["rev", "to", "to_rev"]))]
+pub struct Undo {
+    /// The key whose last write is undone; with --rev, --to or --to-rev: the only key to undo
+    #[arg(required_unless_present_any = ["rev", "prefix"])]
+    key: Option<String>,
+
+    /// Undo all that the write with this revision changed; keva history shows the revisions
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    rev: Option<u64>,
+
+    /// Go back to the key's last other value, past the writes that have changed nothing
+    #[arg(long, conflicts_with_all = ["writes", "prefix"])]
+    last_change: bool,
+
+    /// Undo all writes after this time: 10m for ten minutes ago, or 2026-12-26T08:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = Moment::parse, allow_hyphen_values = true)]
+    to: Option<Moment>,
+
+    /// Undo all writes after this revision
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    to_rev: Option<u64>,
+
+    /// With --rev, --to or --to-rev: undo only the keys that begin with this prefix
+    #[arg(long, value_name = "PREFIX", requires = "writes", conflicts_with = "key")]
+    prefix: Option<String>,
+
+    /// Print what would happen to each key, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    force: Force,
+}
+
+impl Undo {
+    /// Takes back the selected changes.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        let scope = scope_of(self.key.as_deref(), self.prefix.as_deref());
+        let target = self.to.map(Target::Time).or(self.to_rev.map(Target::Revision));
+        let Selection { changes, subject, command, gap } = match (target, scope) {
+            (Some(target), _) => rewind::select(&mut client, scope, target)?,
+            (None, Scope::Key(key)) if self.last_change => last_change::select(&mut client, key)?,
+            (None, _) => self.select_write(&mut client, scope)?,
+        };
+
+        let is_one_write = target.is_none() && !self.last_change;
+        let mut steps =
+            if is_one_write { plan(&mut client, changes)? } else { plan_merged(&mut client, changes)? };
+        if !self.force.is_given() {
+            self.force.refuse(self.suspicions(&mut client, &steps)?)?;
+        }
+        if let [step] = &steps[..]
+            && let StepState::LeftAlone(obstacle) = &step.state
+        {
+            return Err(Failure::no(format!(
+                "cannot undo {subject} of {}: {}",
+                quoted(&step.change.key),
+                explain(step, obstacle)
+            )));
+        }
+        let remarks = if is_one_write { self.remarks(&mut client, &steps[0].change)? } else { String::new() };
+
+        let mut revisions = Vec::new();
+        let written = if self.dry_run { Ok(()) } else { write_all(&mut client, &mut steps, &mut revisions) };
+
+        // A closed output must not hide a failure.
+        let report = describe(&subject, &steps, self.dry_run) + &remarks + &next_commands(scope, &revisions);
+        let printed = print(report.as_bytes());
+        if let Err(failure) = written {
+            return Err(unfinished(&mut client, scope, &steps, &command, &failure));
+        }
+        check_complete(&Counts::of(&steps, self.dry_run), gap)?;
+        printed
+    }
+
+    fn suspicions(&self, client: &mut Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
+        let mut suspicions = Vec::new();
+        if let Some(prefix) = &self.prefix {
+            suspicions.extend(empty_prefix(prefix));
+            // The undo also brings back keys that the cluster no longer has.
+            let mut reach = PrefixReach::in_cluster(client, prefix)?;
+            for step in steps {
+                reach.add(&step.change.key);
+            }
+            suspicions.extend(reach.suspicion("leave out --prefix"));
+        }
+
+        for step in steps {
+            if let Guard::Hidden(lock) = &step.guard
+                && step.is_pending()
+            {
+                suspicions.push(format!(
+                    "this token may not read {}, so the undo cannot see whether it is held; use a token that may",
+                    quoted(lock)
+                ));
+                break;
+            }
+        }
+        Ok(suspicions)
+    }
+
+    /// Reads the changes to undo: at least one. All values are read before the first write, because the
+    /// undo's own writes may push them out of the history.
+    fn select_write(&self, client: &mut Client, scope: Scope<'_>) -> Result<Selection, Failure> {
+        let limit = if self.key.is_some() { Some(1) } else { None };
+        let query = Query { scope, revision: self.rev, limit, with_values: true };
+        let Changes { changes, dropped } = client.call().history(&query)?;
+        let Some(first) = changes.first() else { return Err(nothing_found(&query)) };
+
+        let mut gap = None;
+        // If the change of a single key was found, the dropped ones are of other keys.
+        if dropped > 0 && self.key.is_none() {
+            warn_of_dropped(first.revision, dropped);
+            gap = Some(format!("{} no longer in the history", counted(dropped, "change")));
+        }
+        let subject = first.describe_write();
+        let command = next_command::undo(first.revision, scope);
+        Ok(Selection { changes, subject, command, gap })
+    }
+
+    /// Notes for a user who has given a key but no revision: the write to undo has changed nothing, was itself an undo,
+    /// or has changed other keys too.
+    fn remarks(&self, client: &mut Client, change: &HistoryChange) -> Result<String, Failure> {
+        let mut remarks = String::new();
+        if self.rev.is_some() {
+            return Ok(remarks);
+        }
+
+        let revision = change.revision;
+        if has_kept_value(client, change)? {
+            let command = next_command::undo_last_change(&change.key);
+            remarks += &format!(
+                "note: revision {revision} did not change the value; to undo the last change: {command}\n"
+            );
+        } else if let Some(earlier) = undone_by(client, change)? {
+            remarks += &format!(
+                "note: revision {revision} had itself taken back revision {earlier}. Another undo only \
+                 switches between these two values\n"
+            );
+        }
+
+        let query = Query { scope: Scope::All, revision: Some(revision), limit: Some(2), with_values: false };
+        if client.call().history(&query)?.changes.len() > 1 {
+            let command = next_command::undo(revision, Scope::All);
+            remarks += &format!("note: revision {revision} changed other keys too; to undo all: {command}\n");
+        }
+        Ok(remarks)
+    }
+}
+
+/// Whether the key's last change has written the same value again.
+fn has_kept_value(client: &mut Client, change: &HistoryChange) -> Result<bool, Failure> {
+    let Previous::Kept(old) = &change.previous else { return Ok(false) };
+    Ok(change.latest && change.size == Some(old.size) && has_value(client, &change.key, old)?)
+}
+
+/// The revision that `change` has itself undone, if any. That is the key's preceding change, if the key now has the
+/// value that it had before both.
+fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>, Failure> {
+    let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
+    let changes = client.call().history(&query)?.changes;
+    let [last, earlier] = &changes[..] else { return Ok(None) };
+
+    let is_as_before = match &earlier.previous {
+        Previous::Kept(old) => last.size == Some(old.size) && has_value(client, &change.key, old)?,
+        // Deleting a new key is usually no undo.
+        Previous::Absent | Previous::Unknown | Previous::NotKept { .. } => false,
+    };
+    let is_same_change = last.revision == change.revision;
+    Ok(if is_same_change && is_as_before { Some(earlier.revision) } else { None })
+}
+
+/// Suggests the commands that take back an undo which has written these `revisions`, or find an older value.
+fn next_commands(scope: Scope<'_>, revisions: &[Option<u64>]) -> String {
+    let is_complete = revisions.iter().all(Option::is_some);
+    let revisions: Vec<u64> = revisions.iter().flatten().copied().collect();
+    let command = match revisions.as_slice() {
+        _ if !is_complete => String::from("keva undo --rev, for each of its writes in keva history"),
+        [] => return String::new(),
+        [revision] => next_command::undo(*revision, scope),
+        [first, .., last] if revisions.len() > REVISIONS_NAMED_MAX => {
+            format!("keva undo --rev, for each of its {} writes from {first} to {last}", revisions.len())
+        }
+        _ => {
+            let numbers: Vec<String> = revisions.iter().map(u64::to_string).collect();
+            format!("for rev in {}; do keva undo --rev $rev; done", numbers.join(" "))
+        }
+    };
+
+    let mut rows = vec![[String::from("to take this undo back:"), command]];
+    if let Scope::Key(key) = scope {
+        rows.push([String::from("to find an older value:"), next_command::history(key)]);
+    }
+    format!("\n{}", aligned(&rows))
+}
+
+fn check_complete(counts: &Counts, gap: Option<String>) -> Result<(), Failure> {
+    let mut missing = Vec::new();
+    if counts.left_alone > 0 {
+        missing.push(format!("{} left alone", counted(counts.left_alone, "key")));
+    }
+    missing.extend(gap);
+
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let reason = format!("the undo is not complete: {}", missing.join(", "));
+    let is_partly_done = counts.restored + counts.deleted > 0;
+    Err(if is_partly_done { Failure::failed(reason) } else { Failure::no(reason) })
+}
+
+/// The error of an undo whose write has failed: how far it got, and how to go on.
+fn unfinished(
+    client: &mut Client,
+    scope: Scope<'_>,
+    steps: &[Step],
+    command: &str,
+    failure: &Failure,
+) -> Failure {
+    let revision = steps[0].change.revision;
+    let Counts { restored, deleted, pending, .. } = Counts::of(steps, false);
+    let written = restored + deleted;
+    let stopped = format!(
+        "the undo stopped after {written} of {} were confirmed: {failure}",
+        counted(written + pending, "key")
+    );
+
+    let unwritten: Vec<&Step> =
+        steps.iter().filter(|step| step.is_pending() && step.old_value().is_some()).collect();
+    let mut advice = format!("When the cluster accepts writes again, continue with: {command}");
+    if !are_still_kept(client, scope, &unwritten) {
+        advice += "\n";
+        advice += &save_rest(revision, &unwritten, pending - unwritten.len() as u64);
+    }
+    Failure::caused_by(failure.clone(), format!("{stopped}. {advice}"))
+}
+
+/// Creates a backup file with the old values that a failed undo has not restored, and returns advice on using it.
+/// `deletions` is the number of keys still to be deleted, which a backup cannot express.
+fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
+    let mut caveat = String::new();
+    if deletions > 0 {
+        caveat = format!(", and does not delete the {} that the write created", counted(deletions, "key"));
+    }
+
+    match undo_file::save(revision, steps) {
+        Ok(path) => format!(
+            "The history may no longer have the other old values, so they are saved in a file; delete it \
+             afterwards. Use it only if the undo cannot continue, because a restore overwrites newer \
+             values{caveat}. The last resort is: keva restore --merge {}",
+            shell_word(&path.to_string_lossy())
+        ),
+        Err(error) => {
+            format!("The history may no longer have the other old values, and they cannot be saved: {error}")
+        }
+    }
+}
+
+/// Whether the cluster confirms that its history has the old values of these steps.
+fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step]) -> bool {
+    if steps.is_empty() {
+        return true;
+    }
+
+    let query = Query { scope, revision: None, limit: None, with_values: false };
+    let Ok(Changes { changes, .. }) = client.call().history(&query) else { return false };
+    let kept: BTreeSet<(&str, u64)> = changes.iter().filter_map(replaced_value).collect();
+    steps.iter().filter_map(|step| replaced_value(&step.change)).all(|value| kept.contains(&value))
+}
+
+/// The key and the revision of the value that a change has replaced, if that is kept.
+fn replaced_value(change: &HistoryChange) -> Option<(&str, u64)> {
+    let Previous::Kept(old) = &change.previous else { return None };
+    Some((&change.key, old.revision))
+}

@@ -1,0 +1,120 @@
+//! `keva get`.
+
+use std::io::{IsTerminal as _, stdout};
+use std::time::Duration;
+
+use clap::{Args, value_parser};
+
+use crate::client::Client;
+use crate::client::listing::{ListedKey, Listing};
+use crate::common::config::pattern_hint;
+use crate::common::util::text::for_terminal;
+use crate::tools::duration::duration;
+use crate::tools::failure::Failure;
+use crate::tools::keys::listing::{Format, print_listing};
+use crate::tools::mistakes::folders::{folder_hint, warn_of_awaited_folder};
+use crate::tools::mistakes::force::Force;
+use crate::tools::terminal::output::{is_attended, print, print_json, print_line};
+
+/// The arguments of `keva get`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+pub struct Get {
+    /// The key
+    #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
+    key: Option<String>,
+
+    /// Print all keys that begin with this prefix, with their values, one line of JSON each
+    #[arg(long, value_name = "PREFIX", conflicts_with_all = ["revision", "wait"])]
+    prefix: Option<String>,
+
+    /// Print the key's revision instead of its value, for use with --if-rev
+    #[arg(long)]
+    revision: bool,
+
+    /// Read from one node without asking the other nodes; the value may be out of date
+    #[arg(long)]
+    stale: bool,
+
+    /// Print this value if the key does not exist; if no node answers, the command still fails
+    #[arg(long, value_name = "VALUE", conflicts_with_all = ["prefix", "stale", "revision"])]
+    #[arg(allow_hyphen_values = true)]
+    default: Option<String>,
+
+    /// How long to wait for the key to exist [default: do not wait]
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "stale")]
+    wait: Option<Duration>,
+
+    /// Print the value that the key had at this revision; keva history shows the revisions
+    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
+    #[arg(conflicts_with_all = ["prefix", "default", "wait"])]
+    at: Option<u64>,
+
+    #[command(flatten)]
+    force: Force,
+}
+
+impl Get {
+    /// Prints a key's value or revision, or all keys with a prefix.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        match &self.key {
+            Some(key) => self.print_one(&mut client, key),
+            None => self.print_all(&mut client),
+        }
+    }
+
+    fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
+        if self.wait.is_some() && is_attended() {
+            warn_of_awaited_folder(client, "get", key);
+        }
+
+        let mut call = client.call();
+        let found = match (self.at, self.wait) {
+            (Some(revision), _) => Some(call.get_at(key, revision, self.stale)?),
+            (None, Some(wait)) => call.wait_for(key, wait)?,
+            (None, None) if self.stale => call.get_stale(key)?,
+            (None, None) => call.get(key)?,
+        };
+
+        match (found, &self.default) {
+            (Some(item), _) if self.revision => print_line(item.revision),
+            (Some(item), _) => print_value(&item.value),
+            (None, Some(default)) => print_value(default.as_bytes()),
+            (None, None) => {
+                let hint = folder_hint(client, key);
+                Err(Failure::no(format!("there is no key \"{key}\"{hint}")))
+            }
+        }
+    }
+
+    /// Prints all keys with the prefix, and their values.
+    fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        self.force.refuse(pattern_hint(prefix))?;
+        let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
+        print_listing(client, listing, &mut JsonLines)
+    }
+}
+
+/// The output format that prints each key as a line of JSON.
+struct JsonLines;
+
+impl Format for JsonLines {
+    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
+        out.extend_from_slice(json.as_bytes());
+        out.push(b'\n');
+    }
+
+    fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
+        print_json(out)
+    }
+}
+
+/// Prints a value unchanged. A terminal gets it without control characters, and with a newline so that the
+/// prompt starts on its own line.
+fn print_value(value: &[u8]) -> Result<(), Failure> {
+    if !stdout().is_terminal() {
+        return print(value);
+    }
+    let text = for_terminal(&String::from_utf8_lossy(value));
+    print_line(text.strip_suffix('\n').unwrap_or(&text))
+}

@@ -1,0 +1,57 @@
+//! Tells a dry run what the nodes would refuse, without a write that would raise the revision.
+
+use crate::client::Client;
+use crate::common::config::Rights;
+use crate::tools::failure::Failure;
+use crate::tools::mistakes::force::Force;
+use crate::tools::terminal::table::quoted;
+
+/// Collects the writes of a dry run, to fail if the nodes would refuse one for its size or for a missing right.
+pub(crate) struct WriteCheck {
+    rights: Rights,
+    first_forbidden: Option<String>,
+    largest_key: String,
+    largest_bytes: usize,
+}
+
+impl WriteCheck {
+    pub(crate) fn new(client: &mut Client) -> WriteCheck {
+        let rights = match client.call().writable_prefixes() {
+            Ok(write) => Rights { read: Vec::new(), write },
+            // The real run would report this failure; it proves nothing about the rights.
+            Err(_) => Rights::all(),
+        };
+        WriteCheck { rights, first_forbidden: None, largest_key: String::new(), largest_bytes: 0 }
+    }
+
+    pub(crate) fn add(&mut self, key: &str, value_bytes: usize) {
+        if self.first_forbidden.is_none() && !self.rights.may_write(key) {
+            self.first_forbidden = Some(key.to_owned());
+        }
+        if value_bytes > self.largest_bytes {
+            self.largest_key = key.to_owned();
+            self.largest_bytes = value_bytes;
+        }
+    }
+
+    /// Fails as a real run would. `--force` overrules a missing right, so that a token that may only read can show what
+    /// another one would change.
+    pub(crate) fn conclude(self, client: &mut Client, force: Force) -> Result<(), Failure> {
+        if let Some(key) = &self.first_forbidden
+            && !force.is_given()
+        {
+            return Err(Failure::denied(format!(
+                "this client may not write {}; use another access file, or add --force to see the dry run anyway",
+                quoted(key)
+            )));
+        }
+        if client.call().is_too_large(&self.largest_key, self.largest_bytes) {
+            return Err(Failure::not_served(too_large(&self.largest_key)));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn too_large(key: &str) -> String {
+    format!("the value of {} is too large; raise max_value_size of the nodes", quoted(key))
+}

@@ -1,0 +1,79 @@
+//! Notices that a command would delete a held lock, or change a Terraform state whose lock is held.
+
+use std::collections::BTreeSet;
+
+use crate::client::Client;
+use crate::client::listing::Listing;
+use crate::common::limits::PAGE_KEYS_MAX;
+use crate::common::services::FOLDER;
+use crate::tools::bulk::in_use::{InUse, LockState, guarding_lock, lock_state};
+use crate::tools::bulk::usage::{Usage, usage_of};
+use crate::tools::failure::Failure;
+use crate::tools::terminal::table::quoted;
+
+/// The locks of tools that guard the keys which a command is going to write or delete.
+#[derive(Default)]
+pub(crate) struct GuardedKeys {
+    locks: BTreeSet<String>,
+}
+
+impl GuardedKeys {
+    /// Counts one key. Only a key such as a state of Terraform costs memory, and a request in `suspicion`.
+    pub(crate) fn add(&mut self, key: &str) {
+        self.locks.extend(guarding_lock(key));
+    }
+
+    /// Describes the first of the locks that is held. Its holder has read the state, and will write it again.
+    pub(crate) fn suspicion(&self, client: &mut Client) -> Result<Option<String>, Failure> {
+        for lock in &self.locks {
+            if lock_state(client, lock)? == LockState::Held {
+                return Ok(Some(format!(
+                    "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
+                    quoted(lock)
+                )));
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Describes a key in use that the deletion of `prefix` would remove. A second holder could then start beside the first.
+///
+/// A time to live alone is no sign of use, or no script could empty a cache.
+pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<String>, Failure> {
+    let mut held = None;
+    let mut guarded = GuardedKeys::default();
+    let mut has_expiring = false;
+    client.call().each_preview(Listing::limited(prefix, PAGE_KEYS_MAX), |preview| {
+        let usage = usage_of(&preview);
+        let key = preview.listed.key;
+        guarded.add(&key);
+        match usage {
+            // A wrapper writes its report again.
+            Usage::Renewed if key.starts_with(FOLDER) => {}
+            Usage::Awaited | Usage::Renewed | Usage::Locked => {
+                held.get_or_insert((key, usage));
+            }
+            Usage::Expiring(_) => has_expiring = true,
+            Usage::Permanent => {}
+        }
+    })?;
+
+    if let Some((key, usage)) = held {
+        return Ok(Some(format!(
+            "{} is in use: {usage}. Without that key, a second holder can start beside the first; stop its \
+             holder first",
+            quoted(&key)
+        )));
+    }
+    if let Some(suspicion) = guarded.suspicion(client)? {
+        return Ok(Some(suspicion));
+    }
+    if has_expiring && let Some(directory) = InUse::below(client, prefix)?.first_live_directory() {
+        return Ok(Some(format!(
+            "a running Patroni uses the keys in {}; stop Patroni on all hosts first",
+            quoted(directory)
+        )));
+    }
+    Ok(None)
+}

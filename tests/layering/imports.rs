@@ -1,0 +1,75 @@
+//! Which part of the source may import which.
+
+/// The folders that have layers, each with its modules from the lowest to the highest. A module may import only those
+/// before it. The empty name is `src`.
+const LAYERS: [(&str, &str); 5] = [
+    ("", "build common client node tools start program"),
+    ("common", "limits os util content_type live_keys secrets config logging help services rollout"),
+    ("node", "raft storage kv replica net http metrics watch peer api server"),
+    (
+        "tools",
+        "effects failure terminal duration process wait_notice options founding bulk mistakes keys history import \
+         backup reporting deliver admin failover command_line stopped",
+    ),
+    ("tools::failover", "rules systemd group lock install operate"),
+];
+
+/// Imports that are forbidden although they lead downwards.
+const WALLS: [(&str, &str); 3] = [
+    ("node", "client"),
+    ("tools", "node"),
+    // The node knows its disk only through the traits in `raft`.
+    ("node", "node::storage"),
+];
+
+/// Imports that pass a wall.
+const DOORS: [(&str, &str); 3] =
+    [("tools::stopped", "node"), ("tools", "node::storage::names"), ("node::storage", "node::storage")];
+
+pub(crate) fn is_below(path: &str, module: &str) -> bool {
+    path == module || path.starts_with(&format!("{module}::"))
+}
+
+/// The module of `folder` that has `path`.
+fn child<'a>(folder: &str, path: &'a str) -> Option<&'a str> {
+    let rest = if folder.is_empty() { path } else { path.strip_prefix(folder)?.strip_prefix("::")? };
+    rest.split("::").next().filter(|name| !name.is_empty())
+}
+
+fn layer(modules: &str, name: &str) -> Option<usize> {
+    modules.split_whitespace().position(|module| module == name)
+}
+
+/// The broken rule, if a module has no place in the layers.
+pub(crate) fn check_place(module: &str) -> Option<String> {
+    for (folder, modules) in LAYERS {
+        if let Some(name) = child(folder, module)
+            && layer(modules, name).is_none()
+        {
+            return Some(format!("{name} has no layer; add it to tests/layering/imports.rs"));
+        }
+    }
+    None
+}
+
+/// The broken rule, if `module` must not import `path`.
+pub(crate) fn check(module: &str, path: &str) -> Option<String> {
+    if path.is_empty() {
+        return Some(format!("{module} must not import the whole crate"));
+    }
+    for (folder, modules) in LAYERS {
+        let (Some(from), Some(to)) = (child(folder, module), child(folder, path)) else { continue };
+        // An item of the folder's head has no layer, and lies above all.
+        let is_downwards = layer(modules, to).is_some_and(|lower| Some(lower) <= layer(modules, from));
+        if !is_downwards {
+            return Some(format!("{from} must not import {to}, which lies above it"));
+        }
+    }
+
+    let is_crossed = |(from, to): &(&str, &str)| is_below(module, from) && is_below(path, to);
+    if DOORS.iter().any(is_crossed) {
+        return None;
+    }
+    let (from, to) = WALLS.into_iter().find(is_crossed)?;
+    Some(format!("{from} must not import {to}"))
+}
