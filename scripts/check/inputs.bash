@@ -5,12 +5,12 @@
 # Groups of files, as git takes patterns: a folder includes its files, and * also matches a slash.
 readonly READ_BY_NO_STAGE='.github/SECURITY.md .github/*.png tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
-readonly KEY_COMMANDS='src/tools/history src/tools/import src/tools/keys src/tools/failover/lock'
-readonly ABOVE_THE_CORE='src/node/api src/tools src/client src/help src/packages src/node/server src/common/services'
+readonly KEY_COMMANDS='src/tools/history src/tools/import src/tools/keys src/tools/failover/group src/tools/failover/lock'
+readonly ABOVE_THE_CORE='src/node/api src/tools src/client src/help src/packages src/node/server src/common/help src/common/services'
 readonly RUST_TESTS='tests/*.rs tests/raft tests/simulation tests/mutants'
 readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft tests/replica tests/simulation tests/storage tests/watch tests/mutants'
 readonly SYSTEM_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/engines tests/hosts tests/packages tests/shared_disk'
-readonly NOT_SIMULATED='*.md src/node/api/page src/tools/*/* src/packages'
+readonly NOT_SIMULATED="*.md src/node/api/page src/packages src/tools/admin src/tools/backup src/tools/failover/install $KEY_COMMANDS"
 readonly PLANTED_BUGS='scripts/mutants.sh tests/mutants'
 readonly COPIED_UNITS=tests/process/stored/bd80092-examples
 readonly PACKAGING='LICENSE scripts/package* scripts/patroni.sh tests/boot.sh'

@@ -7,7 +7,7 @@
 //! A host that is drained, or whose last start has failed, is a *last resort*. Before it starts anything, it passes the
 //! lock to any ready host that is none. That cannot go round either.
 //!
-//! This file defines ranks and fitness. `client/services/ranking.rs` applies them to the queue of a lock.
+//! This file defines ranks and fitness. `failover/rules/ranking.rs` applies them to the queue of a lock.
 
 use serde::{Deserialize, Serialize};
 

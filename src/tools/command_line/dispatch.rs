@@ -41,7 +41,7 @@ use crate::tools::keys::txn::Txn;
 use crate::tools::keys::watch::Watch;
 use crate::tools::process::signals::Signals;
 
-/// The commands that need the code of a node, which `cli` must not import.
+/// The commands that need the code of a node, which `tools` must not import.
 pub(crate) trait NodeCommands {
     /// Runs `keva check`.
     fn check(&self, working_directory: &Path, verbose: bool) -> Result<(), Failure>;

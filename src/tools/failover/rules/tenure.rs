@@ -19,11 +19,11 @@
 //! such a process could still start the service.
 //!
 //! A lock can be lost at any step, and then the deadlines matter more than the order. Step 3 ends by `kill_at`, shortly
-//! before the lock can expire. The addresses do not wait for step 5: their thread (`cli/lock/address/keeper.rs`)
+//! before the lock can expire. The addresses do not wait for step 5: their thread (`failover/lock/address/keeper.rs`)
 //! removes them at `kill_at`, or as soon as the key is known to be gone.
 //!
-//! This file only decides. `cli/lock/holding.rs` executes the steps, and so does the simulator. The details of steps 3
-//! to 5 are in `client/shutdown.rs`, `stop.rs` and `addresses.rs`.
+//! This file only decides. `failover/lock/holding.rs` executes the steps, and so does the simulator. The details of steps 3
+//! to 5 are in `process/shutdown.rs`, `stop.rs` and `addresses.rs`.
 
 use std::time::Duration;
 

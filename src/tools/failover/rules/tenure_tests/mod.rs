@@ -1,6 +1,6 @@
 //! Explores [`Tenure`] together with [`Shutdown`], over all orders of up to [`DEPTH`] events.
 //!
-//! [`World`] executes their steps as `cli/lock/holding.rs` and `cli/process/running_command.rs` do. It keeps its own
+//! [`World`] executes their steps as `failover/lock/holding.rs` and `tools/process/running_command.rs` do. It keeps its own
 //! record of what has happened, and checks the rules in the heads of `tenure.rs` and `shutdown.rs` against that record.
 //!
 //! A new event needs only a row in [`EVENTS`].

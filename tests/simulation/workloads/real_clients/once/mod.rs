@@ -1,4 +1,4 @@
-//! `keva once --every`, as in `cli/lock/once`, with runs that outlast their period, fail and crash.
+//! `keva once --every`, as in `failover/lock/once`, with runs that outlast their period, fail and crash.
 
 mod checks;
 

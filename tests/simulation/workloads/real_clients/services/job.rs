@@ -1,4 +1,4 @@
-//! `keva once --every 10s --service job -- COMMAND`, as in `cli/lock/once`.
+//! `keva once --every 10s --service job -- COMMAND`, as in `failover/lock/once`.
 
 use std::time::Duration;
 

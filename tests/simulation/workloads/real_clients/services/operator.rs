@@ -1,4 +1,4 @@
-//! `keva service move`, `keva drain` and `keva undrain`, as in `cli/services/placement.rs`.
+//! `keva service move`, `keva drain` and `keva undrain`, as in `failover/operate/placement.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `keva lock --check ... --service worker -- COMMAND`, as in `cli/lock/holding.rs`.
+//! `keva lock --check ... --service worker -- COMMAND`, as in `failover/lock/holding.rs`.
 //!
 //! The tenure advances only between two requests, and the command obeys SIGTERM at once. `Failover` has the hard cases.
 

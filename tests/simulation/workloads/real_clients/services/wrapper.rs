@@ -1,4 +1,4 @@
-//! A process with `--service`. As in `cli/reporting/mod.rs`, its main thread only changes the status, and a second
+//! A process with `--service`. As in `tools/reporting/mod.rs`, its main thread only changes the status, and a second
 //! thread sends the newest one.
 
 use std::time::Duration;
