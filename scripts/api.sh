@@ -23,7 +23,7 @@ must pass through it byte for byte.
 Not tested: watches with GET (they never end; HEAD is tested), waits of more than 20 ms, timeouts of less
 than 4 s.
 
-Both tools are installed from PyPI the first time, into target/api, in the versions that tests/api/requirements.txt
+Both tools are installed from PyPI the first time, into target/api, in the versions that tests/integrations/api/requirements.txt
 names.
 
 Exit code: 0 if all checks pass, 1 if one fails, 2 for wrong usage, 3 if the tools cannot be installed.
@@ -83,9 +83,9 @@ run() {
     local log=$SCRATCH/seed-$1-$2.log code=0 unchecked=()
     if [[ $2 == all ]]; then unchecked=(--exclude-checks positive_data_acceptance); fi
     (
-        export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$ROOT/tests/api/hooks.py
+        export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$ROOT/tests/integrations/api/hooks.py
         timeout --signal INT --kill-after 30 "${minutes}m" "$venv/bin/schemathesis" \
-            --config-file "$ROOT/tests/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
+            --config-file "$ROOT/tests/integrations/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
             --seed "$1" --max-examples "$examples" --continue-on-failure ${unchecked[@]+"${unchecked[@]}"}
     ) >"$log" 2>&1 || code=$?
     if ((code == 124)); then
@@ -106,12 +106,12 @@ try_generated_client() {
     # The generator formats its code with a program that it looks for in PATH.
     PATH=$venv/bin:$PATH openapi-python-client generate --url "$url/v1/openapi.json" --meta none \
         --output-path "$SCRATCH/keva_client" >"$log" 2>&1 || die "no client can be generated; see $log"
-    PYTHONPATH=$SCRATCH "$venv/bin/python" "$ROOT/tests/api/generated_client.py" "$url" ||
+    PYTHONPATH=$SCRATCH "$venv/bin/python" "$ROOT/tests/integrations/api/generated_client.py" "$url" ||
         die "the generated client does not work; see $log"
     echo 'the generated client works'
 }
 
-install_python_tools tests/api/requirements.txt "$venv" || exit 3
+install_python_tools tests/integrations/api/requirements.txt "$venv" || exit 3
 need curl
 find_program
 enter_scratch

@@ -166,6 +166,6 @@ if [[ -n $clients ]]; then
     install_python_tools tests/bench/clients/requirements.txt "$tools"
     if [[ -z ${KEVA_BIN:-} ]]; then cargo build --locked --quiet --release --bin keva; fi
     export KEVA_BIN=${KEVA_BIN:-$CARGO_TARGET_DIR/release/keva}
-    PYTHONPATH=$ROOT/src/packages/python:$ROOT/tests:$ROOT/tests/packages exec "$tools/bin/python" -B tests/bench/clients/measure_clients.py
+    PYTHONPATH=$ROOT/src/packages/python:$ROOT/tests:$ROOT/tests/integrations/packages exec "$tools/bin/python" -B tests/bench/clients/measure_clients.py
 fi
 exec cargo bench --locked --quiet --bench load -- "${arguments[@]}"

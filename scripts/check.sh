@@ -51,7 +51,7 @@ A second run in the same target directory waits for the first.
 Tiers. Each checks all that the ones above it check:
   --quick       while editing
   --commit      before a commit; .ci/run does this, with --strict
-  --gate        after a change in raft, replica, kv, storage or client below src
+  --gate        after a change in raft, replica, kv, storage, client or a folder rules below src
   --night       the long searches, which take hours
   --all         before a release; needs root on Debian
 

@@ -15,7 +15,7 @@ Usage: scripts/drill.sh [OPTIONS]
 Boots three Debians with systemd in namespaces. They get the package, the set-up of "keva help cluster", the services of
 "keva help services" and "keva help groups", and keepalived. A fourth host uses and monitors them. The drill first times
 takeovers and runs each scenario once, bad changes of configuration among them. Then it cuts power and cables at random,
-and freezes, reboots, stops and upgrades hosts. tests/drill/README.md lists the checks.
+and freezes, reboots, stops and upgrades hosts. tests/system/drill/README.md lists the checks.
 
 Needs root on Debian; exits with 3 if it cannot run. The events and journals stay in target/drill/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
@@ -26,7 +26,7 @@ Options:
   --minutes N     how long the random faults go on [default: 5]
   --rounds N      how often each takeover is timed before them; 0 also skips the scenarios [default: 5]
   --seed N        decides the faults, their hosts and their lengths [default: random]
-  --faults LIST   only these kinds, with commas between them; tests/drill/README.md has the names
+  --faults LIST   only these kinds, with commas between them; tests/system/drill/README.md has the names
                   [default: all but busy, compose-moves and flapping-expires]
   --plant NAME    make a mistake in the units, so that the drill must fail; may be repeated
   -h, --help      print this
@@ -62,8 +62,8 @@ mkdir -p -- "$directory"/{logs,run/shared/monitor} "$group"
 cp -- "$program" "$directory/run/keva"
 # Compression would only make the set-up and each upgrade slower.
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/shared" >/dev/null
-cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{drill,excerpts.bash} \
-    tests/process/stored/bd80092-examples "$directory/run/shared"
+cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{system/drill,excerpts.bash} \
+    tests/process/releases/stored/bd80092-examples "$directory/run/shared"
 # All hosts, links and mounts end with this command.
 setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \
-    python3 -B -u tests/drill/drill.py "$directory" "$group" "$@"
+    python3 -B -u tests/system/drill/drill.py "$directory" "$group" "$@"

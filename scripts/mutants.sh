@@ -32,7 +32,7 @@ Options:
   --trace      with --seed: print all that happens
   --shrink     with --seed: look for fewer faults, operations, users, keys and nodes that fail too
   --with KIND, --without KIND, --only KINDS, --nodes N, --users N, --keys N, --operations N, --election-ms N
-               as for scripts/sim.sh, instead of the bug's options in rules.toml
+               as for scripts/simulation.sh, instead of the bug's options in rules.toml
   -h, --help   print this
 TEXT
 }
@@ -228,7 +228,7 @@ look_with_simulator() {
         tail -n 20 <<<"$output"
     elif ! KEVA_MUTANT='' "${simulate[@]}" --start "$found" --seeds 1 >/dev/null 2>&1; then
         print_row "$1" none 'a seed fails without a planted bug; repair that first:'
-        echo "  scripts/sim.sh --seed $found ${advice[*]}"
+        echo "  scripts/simulation.sh --seed $found ${advice[*]}"
     else
         if ((${#plan[@]} == 0)); then echo "$found" >"$record"; fi
         print_row "$1" $((found - start + 1)) "$notice"

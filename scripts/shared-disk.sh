@@ -14,7 +14,7 @@ Usage: scripts/shared-disk.sh [OPTIONS]
 
 Boots three Debians in QEMU, and follows "keva help iscsi": two hosts run a group, and the third is their iSCSI target.
 Clients write to PostgreSQL and to plain files. After each scenario, no acknowledged write may be lost, and the file
-system must be clean. tests/shared_disk/README.md lists the scenarios.
+system must be clean. tests/system/shared-disk/README.md lists the scenarios.
 
 Needs root on Debian for amd64, but no KVM; exits with 3 if it cannot run. The journals stay in target/shared-disk/logs.
 KEVA_BIN names the program [default: an optimized one, built now].
@@ -51,7 +51,7 @@ rm -rf -- "$directory"/{logs,run}
 mkdir -p -- "$directory"/{logs,run/srv}
 cp -- "$program" "$directory/run/keva"
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/srv" >/dev/null
-cp -r --parents Cargo.toml src/help tests/{shared_disk,excerpts.bash} "$directory/run/srv"
+cp -r --parents Cargo.toml src/help tests/{system/shared-disk,excerpts.bash} "$directory/run/srv"
 # All hosts, links and mounts end with this command.
 setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \
-    python3 -B -u tests/shared_disk/shared_disk.py "$directory" "$@"
+    python3 -B -u tests/system/shared-disk/shared_disk.py "$directory" "$@"

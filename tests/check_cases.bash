@@ -21,8 +21,8 @@ case_a_test_that_skips_itself_fails_on_the_build_machine() {
 
 case_the_build_machine_may_lack_what_is_listed() {
     commit_tier_is doors
-    mkdir tests/doors
-    for program in prometheus caddy upstreams traefik dnsmasq certbot ansible backups proxies monitor; do ln -s /bin/true "tests/doors/$program.sh"; done
+    mkdir tests/integrations/doors
+    for program in prometheus caddy upstreams traefik dnsmasq certbot ansible backups proxies monitor; do ln -s /bin/true "tests/integrations/doors/$program.sh"; done
     echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
     MISSING='terraform tofu micromamba' ends_with 0 .ci/run
     said 'Debian has neither Terraform nor OpenTofu'
@@ -36,8 +36,8 @@ case_the_build_machine_may_lack_what_is_listed() {
 case_a_job_fails_if_its_only_stage_is_skipped() {
     commit_tier_is manifests
     echo 'has() { [[ " ${MISSING:-} " != *" $1 "* ]]; }' >>scripts/tools.bash
-    mkdir tests/engines
-    stub ../tests/engines/can_run.sh 'echo no bridges; exit 1'
+    mkdir tests/system/manifests
+    stub ../tests/system/manifests/can_run.sh 'echo no bridges; exit 1'
     ends_with 1 .ci/run manifests
     said 'a check could not run: the files for Kubernetes and Compose were NOT tried: no bridges'
     ends_with 0 scripts/check.sh --commit
@@ -46,7 +46,7 @@ case_a_job_fails_if_its_only_stage_is_skipped() {
     ends_with 0 .ci/run manifests fuzz
     said 'but some checks were skipped'
 
-    stub ../tests/engines/can_run.sh ''
+    stub ../tests/system/manifests/can_run.sh ''
     MISSING='kubelet micromamba' ends_with 1 .ci/run manifests
     said 'a check could not run: kubelet is missing'
 }
@@ -276,8 +276,8 @@ src/help/locks.md             components doors examples scripts
 src/tools/keys/get.rs           doors examples
 src/node/raft/raft.rs              components doors examples seeds
 tests/simulation/corpus       scripts seeds
-tests/process/lock.rs         examples scripts
-tests/process/stored/sample   components doors examples scripts
+tests/process/failover/lock.rs         examples scripts
+tests/process/releases/stored/sample   components doors examples scripts
 unknown                       components doors examples scripts
 TEXT
 }
@@ -286,7 +286,7 @@ case_an_edit_repeats_only_the_searches_that_read_the_file() {
     edits_repeat fuzz mutants oracle simulator states <<'TEXT'
 .github/CONTRIBUTING.md
 src/help/locks.md
-tests/drill/drill.py
+tests/system/drill/drill.py
 src/node/raft/raft.rs              fuzz mutants oracle simulator states
 Cargo.lock                    fuzz mutants oracle simulator states
 src/tools/failover/rules/tenure.rs     fuzz mutants simulator
@@ -356,9 +356,9 @@ case_a_pass_holds_only_for_the_same_files_programs_and_variables() {
     stub newly-installed ''
     repeats '' lints
 
-    chmod -x scripts/sim.sh
+    chmod -x scripts/simulation.sh
     repeats lints lints
-    rm scripts/sim.sh
+    rm scripts/simulation.sh
     repeats lints lints
     stub rustc 'echo rustc 9.1.0'
     repeats lints lints

@@ -51,7 +51,7 @@ timeout 30 sh -c 'until grep -qx new /run/app.conf; do sleep 0.1; done' 2>/dev/n
 echo 'a service got its configuration'
 
 # Users still run copies of the example units that release 0.8.0 shipped.
-copied=/srv/tests/process/stored/bd80092-examples
+copied=/srv/tests/process/releases/stored/bd80092-examples
 systemd-analyze verify $copied/*.service 2>&1 | diff /dev/null -
 run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
 # The drill shortens the period of the crontab line.

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the logic of the scripts: in a copy of them, with a `cargo` that only records how it is called.
-# The stage "scripts" of scripts/check.sh runs this. tests/process/scripts.rs has the tests that need the program.
+# The stage "scripts" of scripts/check.sh runs this. tests/process/manual/scripts.rs has the tests that need the program.
 set -Eeuo pipefail
 unset CDPATH CARGO_TARGET_DIR CARGO_INCREMENTAL KEVA_BIN
 # Git hooks set variables that point to their own repository.
@@ -80,13 +80,13 @@ case_a_cluster_runs_the_quick_build_unless_it_was_made_with_release() {
 }
 
 case_options_are_passed_on_to_the_simulator_and_the_benchmark() {
-    ends_with 0 scripts/sim.sh --seeds 7 --without BitRot --marks
+    ends_with 0 scripts/simulation.sh --seeds 7 --without BitRot --marks
     ends_with 0 scripts/bench.sh --no-install --only size --directory .
     grep -q -e '--test simulation -- --seeds 2000 --jobs 2 --seeds 7 --without BitRot --marks$' calls
     grep -qxF "bench --locked --quiet --bench load -- --only size --directory $(pwd -P)" calls
 
-    ends_with 2 scripts/sim.sh --see 1
-    ends_with 2 scripts/sim.sh 4711
+    ends_with 2 scripts/simulation.sh --see 1
+    ends_with 2 scripts/simulation.sh 4711
     ends_with 2 scripts/bench.sh --second 1
     (($(wc -l <calls) == 2))
 }
@@ -131,7 +131,7 @@ TEXT
 case_a_seed_that_always_fails_finds_no_bug() {
     stub_simulator '$seed == 2'
     ends_with 1 scripts/mutants.sh --quick
-    said 'scripts/sim.sh --seed 2'
+    said 'scripts/simulation.sh --seed 2'
 }
 
 case_a_change_selects_the_bugs_of_its_files_and_entries() {
@@ -216,7 +216,7 @@ change_is_noticed() {
 # shellcheck disable=SC2016 # for sed
 case_a_block_of_the_help_must_exist_exactly_once() {
     commit_tier_is references
-    env -C "$ROOT" cp -r --parents README.md src/help tests/{doors,drill,engines,hosts,packages,shared_disk,fresh.sh,installed.sh} "$PWD"
+    env -C "$ROOT" cp -r --parents README.md src/help tests/{integrations,system,fresh.sh,installed.sh} "$PWD"
     ends_with 0 .ci/run
 
     change_is_noticed src/help/disks.md 's/keva check/keva verify/' 'check-files: src/help/disks.md has 0 matches'

@@ -100,12 +100,12 @@ jobs:
         include:
           - job: commit tier
             stages: --commit
-          - job: simulator
-            stages: simulator
+          - job: simulation
+            stages: simulation
           - job: planted bugs
             stages: mutants
           - job: model checker
-            stages: states
+            stages: model
           - job: storage and decoders
             stages: oracle powercut fuzz
           - job: other systems

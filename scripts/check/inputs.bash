@@ -9,10 +9,10 @@ readonly KEY_COMMANDS='src/tools/history src/tools/import src/tools/keys src/too
 readonly ABOVE_THE_CORE='src/node/api src/tools src/client src/help src/packages src/node/server src/common/help src/common/services'
 readonly RUST_TESTS='tests/*.rs tests/raft tests/simulation tests/mutants'
 readonly CORE_TESTS='tests/config tests/http tests/kv tests/layering tests/raft tests/replica tests/simulation tests/storage tests/watch tests/mutants'
-readonly SYSTEM_TESTS='tests/api tests/bench tests/chaos tests/compare tests/doors tests/drill tests/engines tests/hosts tests/packages tests/shared_disk'
+readonly SYSTEM_TESTS='tests/bench tests/chaos tests/compare tests/integrations tests/system'
 readonly NOT_SIMULATED="*.md src/node/api/page src/packages src/tools/admin src/tools/backup src/tools/failover/install $KEY_COMMANDS"
 readonly PLANTED_BUGS='scripts/mutants.sh tests/mutants'
-readonly COPIED_UNITS=tests/process/stored/bd80092-examples
+readonly COPIED_UNITS=tests/process/releases/stored/bd80092-examples
 readonly PACKAGING='LICENSE scripts/package* scripts/patroni.sh tests/boot.sh'
 
 # What every stage depends on that builds and tests Keva. The commit in the program's version does not count.

@@ -22,7 +22,7 @@ stage references tier=quick computing=20 \
 check_references() {
     if can_check 'the planted bugs' python3 && python3 -c 'import tomllib' 2>/dev/null; then
         scripts/mutants.sh --check
-        python3 -B tests/packages/faults/run.py --check
+        python3 -B tests/integrations/packages/faults/run.py --check
     else
         skip "Python 3.11 or later is missing: the planted bugs were NOT compared with the source; install it"
     fi
@@ -43,7 +43,7 @@ check_scripts() {
     require 'the guard of test networks' ip python3
     skip_on_code_3 'the guard of test networks was NOT tried: that needs network namespaces' tests/harness/test_network.sh
     require 'the cases of keva-scsi' systemd-analyze
-    skip_on_code_3 'keva-scsi was NOT tried: that needs root, and mount namespaces' tests/shared_disk/cases.sh
+    skip_on_code_3 'keva-scsi was NOT tried: that needs root, and mount namespaces' tests/system/shared-disk/cases.sh
 }
 
 stage python tier=quick computing=70 \
@@ -69,12 +69,12 @@ check_javascript() {
     require 'the JavaScript files' javascript-tools
 
     extract_examples "$tools/clients"
-    cp src/packages/node/keva.mjs tests/{bench,process}/clients/*.mjs tests/packages/{,faults/,libraries/}*.mjs "$tools/clients"
+    cp src/packages/node/keva.mjs tests/{bench,process/manual}/clients/*.mjs tests/integrations/packages/{,faults/,libraries/}*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
     cp -R src/node/api/page/. "$tools/console"
     rm -r -- "$tools/console/html"
-    cp tests/process/browser/*.js "$tools/browser"
+    cp tests/process/node/browser/*.js "$tools/browser"
     cp tests/javascript/{biome,tsconfig,tsconfig.console}.json "$tools"
     (
         cd -- "$tools" || exit
@@ -87,7 +87,7 @@ check_javascript() {
 # extract_examples DIRECTORY: writes the programs that "keva help clients" shows.
 extract_examples() {
     rm -rf -- "$1"
-    tests/packages/examples.sh "$1"
+    tests/integrations/packages/examples.sh "$1"
 }
 
 stage lints tier=quick computing=30 programs='' \

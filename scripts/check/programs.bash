@@ -41,12 +41,12 @@ fetch() {
     python-tools) install_python_tools tests/requirements.txt "$FETCHED/python" ;;
     javascript-tools) get npm && install_javascript_tools tests/javascript/package.json "$FETCHED/javascript" ;;
     web-frameworks)
-        install_python_tools tests/packages/web/requirements.txt "$FETCHED/web/python" &&
-            install_javascript_tools tests/packages/web/package.json "$FETCHED/web/javascript"
+        install_python_tools tests/integrations/packages/web/requirements.txt "$FETCHED/web/python" &&
+            install_javascript_tools tests/integrations/packages/web/package.json "$FETCHED/web/javascript"
         ;;
     socket-libraries)
-        install_python_tools tests/packages/libraries/requirements.txt "$FETCHED/libraries/python" &&
-            install_javascript_tools tests/packages/libraries/package.json "$FETCHED/libraries/javascript"
+        install_python_tools tests/integrations/packages/libraries/requirements.txt "$FETCHED/libraries/python" &&
+            install_javascript_tools tests/integrations/packages/libraries/package.json "$FETCHED/libraries/javascript"
         ;;
     age | age-keygen | caddy | nginx | pebble | prometheus | promtool | restic) unpack "$1" ;;
     container-engines) unpack_engines ;;

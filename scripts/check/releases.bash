@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The stages that build this release, and compare it with the last one.
 
-# The commit of the last release. Today's nodes must work beside its nodes. The data of all releases is in tests/process/stored.
+# The commit of the last release. Today's nodes must work beside its nodes. The data of all releases is in tests/process/releases/stored.
 readonly RELEASE=bd8009204eed9aba9c5f4960bb8119e74af0619e
 # Its program never changes, so all clones share it, and `cargo clean` keeps it.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
@@ -50,7 +50,7 @@ compare_answers() { scripts/compare.sh "$1" "$TARGET/release/keva"; }
 
 stage old-tests tier=all \
     help="the examples and recipes in the last release's manual work with today's program and packages" \
-    inputs="$FOR_SYSTEMS tests/packages tests/javascript tests/requirements.txt except *README.md"
+    inputs="$FOR_SYSTEMS tests/integrations/packages tests/javascript tests/requirements.txt except *README.md"
 check_old-tests() {
     local source=$TARGET/old-tests/$RELEASE
     local code=0
@@ -60,8 +60,8 @@ check_old-tests() {
     prepare_old_tests "$RELEASE" "$source"
 
     if can_check "the last release's examples for the packages" git node openssl python-tools javascript-tools; then
-        if ! "$FETCHED/python/bin/python" -B tests/packages/old_tests.py "$source" "$FETCHED/javascript"; then
-            echo tests/packages/old_tests.py >>"$STAGE_RESULTS/failed"
+        if ! "$FETCHED/python/bin/python" -B tests/integrations/packages/old_tests.py "$source" "$FETCHED/javascript"; then
+            echo tests/integrations/packages/old_tests.py >>"$STAGE_RESULTS/failed"
             code=1
         fi
     fi

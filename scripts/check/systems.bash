@@ -2,16 +2,16 @@
 # The stages that try the program as users get it: optimized, packaged, and on other hosts and systems.
 
 stage hosts tier=night \
-    help='bare hosts in network namespaces follow README, become a cluster, and move (tests/hosts);
+    help='bare hosts in network namespaces follow README, become a cluster, and move (tests/system/hosts);
           groups of units on a loop device; needs root' \
-    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/hosts tests/process except src/README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/system/hosts tests/process except src/README.md"
 check_hosts() {
     require 'a cluster on bare hosts' network-namespace dnsmasq busybox openssl python3 node
     use_test_program
-    tests/hosts/first_hour.sh
-    tests/hosts/founding.sh
-    tests/hosts/following.sh
-    tests/hosts/own_certificate.sh
+    tests/system/hosts/first_hour.sh
+    tests/system/hosts/founding.sh
+    tests/system/hosts/following.sh
+    tests/system/hosts/own_certificate.sh
     cargo_test_waiting --test=process -- --ignored groups::
 }
 
@@ -80,13 +80,13 @@ check_macos() {
 
 stage memory tier=all settings='uname -r' \
     help='full nodes in control groups of 64 and 256 MiB, ten minutes each beside greedy clients' \
-    inputs="$FOR_SYSTEMS tests/memory except *.md"
+    inputs="$FOR_SYSTEMS tests/system/memory except *.md"
 check_memory() {
     local mebibytes
     build_optimized
     for mebibytes in 64 256; do
         KEVA_BIN=$TARGET/release/keva skip_on_code_3 'no node ran under a memory limit: that needs root and control groups' \
-            python3 -B tests/memory/full_nodes.py --mebibytes "$mebibytes"
+            python3 -B tests/system/memory/full_nodes.py --mebibytes "$mebibytes"
     done
 }
 
@@ -125,7 +125,7 @@ check_package() {
 
 stage drill tier=all \
     help='three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)' \
-    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/drill except src/README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/system/drill except src/README.md"
 check_drill() {
     skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
     DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \
@@ -137,7 +137,7 @@ check_drill() {
 
 stage shared-disk tier=all \
     help='a group on iSCSI loses no write while its emulated hosts are cut off and paused (shared-disk.sh)' \
-    inputs="$FOR_SYSTEMS $PACKAGING scripts/shared-disk.sh tests/shared_disk except *README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING scripts/shared-disk.sh tests/system/shared-disk except *README.md"
 check_shared-disk() {
     local storage
     for storage in reserved unreserved; do

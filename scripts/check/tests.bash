@@ -149,20 +149,20 @@ check_posix() {
 }
 
 # Fewer seeds would miss some of the rare events that the simulator counts.
-stage simulator tier=night programs='' \
-    help='whole clusters in virtual time, with faults of disks, links, clocks and processes (sim.sh)' \
-    inputs="$FOR_TESTS scripts/sim.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
-check_simulator() { simulate 10000 1000 1000 2000 2000 --marks; }
+stage simulation tier=night programs='' \
+    help='whole clusters in virtual time, with faults of disks, links, clocks and processes (simulation.sh)' \
+    inputs="$FOR_TESTS scripts/simulation.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
+check_simulation() { simulate 10000 1000 1000 2000 2000 --marks; }
 
 stage gate-seeds tier=gate programs='' \
-    help='2,000 of the 16,000 seeds of "simulator"' \
-    inputs="${INPUTS[simulator]}"
+    help='2,000 of the 16,000 seeds of "simulation"' \
+    inputs="${INPUTS[simulation]}"
 check_gate-seeds() { simulate 1400 150 150 150 150; }
 
 # simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
 # failure comes from a change.
 simulate() {
-    local run=(scripts/sim.sh --keep-going --start 1 --jobs "$(nproc)" "${@:6}") code=0
+    local run=(scripts/simulation.sh --keep-going --start 1 --jobs "$(nproc)" "${@:6}") code=0
     "${run[@]}" --seeds "$1" || code=$?
     "${run[@]}" --seeds "$2" --with Failover --nodes 3 --election-ms 300 || code=$?
     "${run[@]}" --seeds "$3" --with Rollout --nodes 3 --election-ms 300 || code=$?
@@ -190,15 +190,15 @@ check_gate-mutants() {
     if has_release "$base"; then scripts/mutants.sh --jobs "$(nproc)" --since "$base"; fi
 }
 
-stage states tier=night programs=python3 \
+stage model tier=night programs=python3 \
     help='every state of small clusters (model.sh)' \
     inputs="$FOR_TESTS $PLANTED_BUGS scripts/model.sh tests/model except *.md $ABOVE_THE_CORE"
-check_states() { scripts/model.sh; }
+check_model() { scripts/model.sh; }
 
-stage model tier=none programs='' \
-    help='like "states", with only the smallest clusters' \
-    inputs="${INPUTS[states]}"
-check_model() { scripts/model.sh --short; }
+stage small-model tier=none programs='' \
+    help='like "model", with only the smallest clusters' \
+    inputs="${INPUTS[model]}"
+check_small-model() { scripts/model.sh --short; }
 
 stage oracle tier=night programs='' \
     help="the same schedules through Keva's Raft and through another implementation (oracle.sh)" \
@@ -212,12 +212,12 @@ check_chaos() { scripts/chaos.sh --minutes 2.5 && scripts/chaos.sh --minutes 2.5
 
 stage fuzz tier=night programs='' \
     help='millions of broken inputs for every decoder (fuzz.sh)' \
-    inputs="$FOR_TESTS keva.toml scripts/fuzz.sh tests/decoders tests/process/stored except *.md $KEY_COMMANDS"
+    inputs="$FOR_TESTS keva.toml scripts/fuzz.sh tests/decoders tests/process/releases/stored except *.md $KEY_COMMANDS"
 check_fuzz() { scripts/fuzz.sh; }
 
 stage powercut tier=night settings='uname -r' \
     help='hundreds of power cuts under the storage and keva pull, on a real file system (powercut.sh)' \
-    inputs="$FOR_TESTS $PLANTED_BUGS scripts/powercut.sh tests/powercut tests/process except *.md"
+    inputs="$FOR_TESTS $PLANTED_BUGS scripts/powercut.sh tests/system/powercut tests/process except *.md"
 check_powercut() {
     follow scripts/powercut.sh
     follow scripts/powercut.sh --mutants

@@ -1,4 +1,4 @@
-# `promtool test rules` for alerts that take hours. tests/process/alerts.rs tests failures of real nodes.
+# `promtool test rules` for alerts that take hours. tests/process/node/alerts.rs tests failures of real nodes.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:

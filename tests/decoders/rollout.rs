@@ -27,7 +27,7 @@ const COST_PER_BYTE: usize = 200;
 
 /// The values that a release wrote into the keys with this prefix.
 fn corpus(prefix: &str) -> Vec<Vec<u8>> {
-    let sample = include_str!("../process/stored/ae888d8-rollout.json");
+    let sample = include_str!("../process/releases/stored/ae888d8-rollout.json");
     let moments: BTreeMap<String, BTreeMap<String, String>> = serde_json::from_str(sample).expect("JSON");
     let keys = moments.into_values().flatten();
     keys.filter(|(key, _)| key.starts_with(prefix)).map(|(_, value)| value.into_bytes()).collect()

@@ -9,7 +9,7 @@ use keva::tools::UndoList;
 use crate::bytes::{below, input, one_in, pick};
 use crate::driver::{bounded, drive};
 
-const RELEASED: &[u8] = include_bytes!("../process/stored/ae888d8-pull/.keva-pull-old/list");
+const RELEASED: &[u8] = include_bytes!("../process/releases/stored/ae888d8-pull/.keva-pull-old/list");
 /// serde reserves at most 1 MiB for a length that it has read: here for one list, and one path in it.
 const RESERVED_BYTES_MAX: usize = 2 << 20;
 

@@ -2,11 +2,14 @@
 
 mod env;
 mod files;
+#[cfg(feature = "tls")]
+pub(crate) mod followed_links;
 mod interruptions;
 mod model;
 #[cfg(feature = "tls")]
 mod modes;
 mod outages;
+pub(crate) mod previews;
 mod reloads;
 mod rollouts;
 mod stored;
@@ -18,9 +21,9 @@ use std::io::{BufRead as _, BufReader};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::long_commands::next_error_line;
 use crate::program::write;
 use crate::used::Age;
+use crate::wrappers::long_commands::next_error_line;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::disks::{empty_directory, file_names};

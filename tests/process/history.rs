@@ -11,10 +11,10 @@ mod undo_interrupted;
 
 use serde_json::{Value, json};
 
-use crate::commands::Shell;
+use crate::keys::commands::Shell;
+use crate::node::secrets::create;
 use crate::program::{outcome, write};
-use crate::secrets::create;
-use crate::stored::unpack_sample;
+use crate::releases::stored::unpack_sample;
 use crate::used::Age;
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{SMALL_FILES, empty_directory, file_names, get, put};

@@ -243,7 +243,7 @@ fn an_exported_time_to_live_replaces_no_key_and_is_named(age: Age) {
 #[cfg(feature = "tls")]
 #[test]
 fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
-    use crate::access::{assert_fails, start, succeed};
+    use crate::admin::access::{assert_fails, start, succeed};
 
     let cluster = start(ClusterOptions::new(1));
     succeed(&cluster, "access add web --read= --write M_");

@@ -1,15 +1,17 @@
 //! `--service` and `keva services`, with real wrappers. All have this host's name; the simulator and the drill have
 //! several hosts.
 
+pub(crate) mod times;
+
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::disks::{SmallDisk, write_until_full};
+use crate::node::disks::{SmallDisk, write_until_full};
 use crate::program::{outcome, write};
-use crate::upgrade::older_program;
+use crate::releases::upgrade::older_program;
 use crate::used::{Age, test_on_both_ages};
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
@@ -202,8 +204,8 @@ fn a_caller_without_the_program_is_sick() {
 #[cfg(feature = "tls")]
 #[test]
 fn a_hold_that_cannot_keep_its_key_is_sick() {
-    let settings = format!("{}write = ['own/', '_services/']\n", crate::access::GUARDED);
-    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(&settings));
+    let settings = format!("{}write = ['own/', '_services/']\n", crate::admin::access::GUARDED);
+    let mut cluster = crate::node::secrets::create(&ClusterOptions::new(1).settings(&settings));
     cluster.start_all();
     let caller = Caller::new(&cluster, "caller");
     let _holder = wrap(&caller, "hold own/key v --ttl 3s", "exec sleep 600");
@@ -251,14 +253,14 @@ fn assert_same_results_as_without_option(caller: &Caller, options: &str) -> Stri
 #[cfg(feature = "tls")]
 #[test]
 fn a_missing_right_is_told_only_in_a_terminal() {
-    let settings = format!("{}write = ['own/']\n", crate::access::GUARDED);
-    let mut cluster = crate::secrets::create(&ClusterOptions::new(1).settings(&settings));
+    let settings = format!("{}write = ['own/']\n", crate::admin::access::GUARDED);
+    let mut cluster = crate::node::secrets::create(&ClusterOptions::new(1).settings(&settings));
     cluster.start_all();
     let caller = Caller::new(&cluster, "caller");
     assert_eq!(assert_same_results_as_without_option(&caller, "--timeout 1m"), "");
 
     let (code, output, _) =
-        crate::signals::at_a_terminal(&caller, "keva lock own/lock --service s -- true").end();
+        crate::wrappers::signals::at_a_terminal(&caller, "keva lock own/lock --service s -- true").end();
     assert!(code == Some(0) && output.contains("give the token --write _services/s/"), "{output}");
 }
 

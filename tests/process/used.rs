@@ -77,8 +77,8 @@ impl Age {
 fn start_used(options: &ClusterOptions) -> Cluster {
     // Tokens need a secret, which excludes a trusted network.
     let own_settings = options.settings.replace("trusted_network = true\n", "");
-    let settings = format!("{}{own_settings}{OPEN_TO_ALL}", crate::secrets::SETTINGS);
-    let mut cluster = crate::secrets::create(&options.clone().settings(&settings));
+    let settings = format!("{}{own_settings}{OPEN_TO_ALL}", crate::node::secrets::SETTINGS);
+    let mut cluster = crate::node::secrets::create(&options.clone().settings(&settings));
 
     let founders = Founders::start(&cluster);
     founders.write_pings();
@@ -120,7 +120,7 @@ impl Founders {
 
         let mut config = format!(
             "{}{OPEN_TO_ALL}{SMALL_FILES}[limits]\nrequest_timeout = '5m'\n",
-            crate::secrets::SETTINGS
+            crate::node::secrets::SETTINGS
         );
         for (offset, identity) in [0, PORT_DISTANCE].into_iter().zip(FOUNDERS) {
             config +=

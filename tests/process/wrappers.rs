@@ -1,13 +1,19 @@
 //! One table: each wrapper and each pair of them, over each kind of program, for each way of ending. A process must get
 //! one signal, and finish its cleanup. Nothing may outlive a lock.
 
+pub(crate) mod long_commands;
+#[cfg(posix_back_end)]
+pub(crate) mod posix;
+pub(crate) mod signals;
+pub(crate) mod wrapper_events;
+
 use std::fs;
 use std::io::Write as _;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::program::{make_pipe, write};
-use crate::signals::{at_a_terminal, send};
+use crate::wrappers::signals::{at_a_terminal, send};
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, wait_for, wait_until};
 

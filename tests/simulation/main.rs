@@ -1,5 +1,5 @@
 //! The simulator runs whole clusters in one thread: the production code of the nodes, with virtual time, a faulty network
-//! and faulty disks. A seed decides everything that happens, so every failure can be repeated. `scripts/sim.sh --help` says
+//! and faulty disks. A seed decides everything that happens, so every failure can be repeated. `scripts/simulation.sh --help` says
 //! how to run it. Some runs also have the production code of the client, on threads that take turns with the simulator.
 //!
 //! A run has two phases. First, clients send requests while faults happen. Then the faults end, the cluster must recover
@@ -55,7 +55,7 @@
 //! 2. Give it an interval in `Faults::schedule`, and an effect in `Faults::strike`. Draw only from `Faults::rng` of the new
 //!    class. Ask `Checks::may_harm` before you destroy data.
 //! 3. End any lasting effect in `World::calm_down`.
-//! 4. Add a `Mark` for the situation that it should cause, before `AddressAdded`. Then `scripts/sim.sh --marks` fails if
+//! 4. Add a `Mark` for the situation that it should cause, before `AddressAdded`. Then `scripts/simulation.sh --marks` fails if
 //!    that never happens.
 //!
 //! # How to add an operation

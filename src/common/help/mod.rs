@@ -2,7 +2,7 @@
 //! examples.
 //!
 //! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
-//! at run time. `commands.md` and `settings.md` are generated: see `tests/process/generated_pages.rs`.
+//! at run time. `commands.md` and `settings.md` are generated: see `tests/process/command_line/generated_pages.rs`.
 
 mod index;
 pub(crate) mod lookup;

@@ -4,7 +4,7 @@
 //! a dry run. It names the likely meaning, and exits with the usage code. `--force` overrules it: see `force`.
 //!
 //! No refusal may follow from a command's own earlier success, or stop a wrapper that has started before. A warning is
-//! only for cases in which nothing is lost, wrong or disclosed. `tests/process/mistakes` has rows for every command.
+//! only for cases in which nothing is lost, wrong or disclosed. `tests/process/command_line/mistakes` has rows for every command.
 
 pub(super) mod delegated;
 pub(super) mod dry_run;

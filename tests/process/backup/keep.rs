@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime};
 
-use crate::disks::SmallDisk;
+use crate::node::disks::SmallDisk;
 use crate::program::{keva, outcome, read, save_directory, write};
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, report, wait_for, wait_until};

@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use super::{change, expect_warning, set, sorted_names, start};
-use crate::disks::SmallDisk;
+use crate::node::disks::SmallDisk;
 use crate::program::{outcome, read};
 use support::caller::Caller;
 use support::cluster::{Cluster, report};

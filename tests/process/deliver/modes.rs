@@ -3,9 +3,9 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use crate::access::succeed;
+use crate::admin::access::succeed;
+use crate::node::secrets::create;
 use crate::program::{outcome, write};
-use crate::secrets::create;
 use support::cluster::{Cluster, ClusterOptions};
 use support::launch;
 

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::{set, skip_to_warning, start, wait_text};
 use crate::program::write;
-use crate::signals::at_a_terminal;
+use crate::wrappers::signals::at_a_terminal;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::launch;

@@ -13,8 +13,8 @@ use support::caller::Caller;
 use support::cluster::Cluster;
 use support::launch;
 
-const PULL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/stored/ae888d8-pull");
-const ROLLOUT: &str = include_str!("../stored/ae888d8-rollout.json");
+const PULL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/process/releases/stored/ae888d8-pull");
+const ROLLOUT: &str = include_str!("../releases/stored/ae888d8-rollout.json");
 
 /// The pull has replaced, added and deleted files, and turned a file into a folder and a folder into a file.
 #[test]

@@ -2,7 +2,7 @@
 
 use super::{change, expect_warning, set, sorted_names, start, wait_text};
 use crate::program::write;
-use crate::signals::at_a_terminal;
+use crate::wrappers::signals::at_a_terminal;
 use support::caller::Caller;
 use support::cluster::wait_until;
 

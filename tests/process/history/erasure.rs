@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::commands::Shell;
+use crate::keys::commands::Shell;
 use support::cluster::{Cluster, wait_until};
 use support::disks::{empty_directory, file_names, stop, wait_said};
 

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{LOCAL, assert_lines, set, start};
-use crate::commands::Shell;
+use crate::keys::commands::Shell;
 use support::cluster::wait_until;
 
 /// The second of the newest change.
@@ -61,7 +61,7 @@ fn a_key_that_has_pushed_its_own_changes_out_is_named() {
 fn the_limit_counts_the_changes_of_the_writer_across_pages() {
     use serde_json::json;
 
-    use crate::access::{assert_fails, start, succeed};
+    use crate::admin::access::{assert_fails, start, succeed};
     use crate::program::write;
     use support::cluster::ClusterOptions;
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::assert_lines;
-use crate::access::{assert_fails, start, succeed};
+use crate::admin::access::{assert_fails, start, succeed};
 use crate::program::write;
 use support::cluster::ClusterOptions;
 

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{LOCAL, assert_lines, delete_prefix, keep_history, paste, read, send, set, start_at, transact};
-use crate::commands::Shell;
+use crate::keys::commands::Shell;
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::Cluster;
 

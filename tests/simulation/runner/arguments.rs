@@ -1,4 +1,4 @@
-//! The command line. `scripts/sim.sh --help` explains the options.
+//! The command line. `scripts/simulation.sh --help` explains the options.
 
 use std::fmt::Debug;
 use std::num::NonZero;
@@ -13,7 +13,7 @@ use crate::runner::run::Run;
 /// The simulator runs its named tests, unless it gets one of the [`Options`].
 #[derive(Parser, Debug)]
 #[command(name = "simulation", no_binary_name = true, args_override_self = true)]
-#[command(after_help = "scripts/sim.sh --help describes the options for seeds.")]
+#[command(after_help = "scripts/simulation.sh --help describes the options for seeds.")]
 #[command(mut_arg("nocapture", |option| option.alias("no-capture")))]
 pub(crate) struct CommandLine {
     #[command(flatten)]

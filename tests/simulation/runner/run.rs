@@ -39,7 +39,7 @@ impl Run {
         let Some(goal) = self.missed_goal(&report) else { return Ok(report) };
         Err(format!(
             "seed {} passes the checks, but does not reach {goal:?}: {}\n  \
-             if it is a line of the corpus, find a new seed: scripts/sim.sh --update-corpus",
+             if it is a line of the corpus, find a new seed: scripts/simulation.sh --update-corpus",
             self.seed,
             goal.text()
         ))
@@ -90,7 +90,7 @@ impl Run {
     pub(crate) fn command(&self) -> String {
         match std::env::var("KEVA_MUTANT") {
             Ok(bug) => format!("scripts/mutants.sh {bug} --seed {}{}", self.seed, self.options()),
-            Err(_) => format!("scripts/sim.sh --seed {}{}", self.seed, self.options()),
+            Err(_) => format!("scripts/simulation.sh --seed {}{}", self.seed, self.options()),
         }
     }
 

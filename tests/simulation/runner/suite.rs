@@ -31,7 +31,7 @@ pub(crate) use named;
 
 pub(crate) fn tests() -> Vec<Trial> {
     let cuts = Trial::test("cuts::the_status_keeps_its_promises", || {
-        if try_all_cuts() { Ok(()) } else { Err("again: scripts/sim.sh --cuts".into()) }
+        if try_all_cuts() { Ok(()) } else { Err("again: scripts/simulation.sh --cuts".into()) }
     });
     let mut tests = vec![cuts.with_ignored_flag(true)];
     for run in corpus::runs() {

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::{Fleet, STOP};
 use crate::deliver::{change, set, skip_to_warning, start};
 use crate::program::write;
-use crate::upgrade::older_program;
+use crate::releases::upgrade::older_program;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::launch;

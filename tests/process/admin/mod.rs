@@ -1,0 +1,10 @@
+//! The operator's commands for a cluster and its tokens.
+
+#[cfg(feature = "tls")]
+pub(crate) mod access;
+#[cfg(feature = "tls")]
+pub(crate) mod access_files;
+#[cfg(feature = "tls")]
+pub(crate) mod access_nodes;
+pub(crate) mod init;
+pub(crate) mod status_wait;

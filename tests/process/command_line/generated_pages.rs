@@ -1,0 +1,174 @@
+//! The pages `commands` and `settings` are generated from the program's arguments and from keva.toml. After a
+//! change, run `UPDATE_GOLDENFILES=1 cargo test --test process generated_pages`.
+
+use std::path::Path;
+
+use clap::{Arg, Command};
+use keva::tools::{COMMAND_GROUPS, command_line};
+
+use crate::program::{read, write};
+
+/// Most commands have these. The page describes them once.
+const SHARED_OPTIONS: [&str; 4] = ["endpoint", "timeout", "access-file", "detailed-exit-codes"];
+
+fn check_page(name: &str, generated: &str) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("src/help/{name}.md"));
+    let generated = format!("{}\n", generated.trim_end());
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() && read(&path) != generated {
+        write(&path, &generated);
+    }
+    assert!(read(&path) == generated, "{name}.md is outdated: run this test with UPDATE_GOLDENFILES=1");
+}
+
+/// Text that Markdown shows as it is.
+fn escaped(text: &str) -> String {
+    let words: Vec<&str> = text.split_whitespace().collect();
+    words.join(" ").replace('|', "\\|").replace('*', "\\*").replace('<', "\\<")
+}
+
+fn is_shared(option: &Arg) -> bool {
+    option.get_long().is_some_and(|name| SHARED_OPTIONS.contains(&name))
+}
+
+fn option_table<'a>(options: impl Iterator<Item = &'a Arg>) -> String {
+    let mut rows = String::new();
+    for option in options {
+        if option.is_hide_set() || matches!(option.get_id().as_str(), "help" | "version") {
+            continue;
+        }
+
+        let mut meaning = escaped(&option.get_help().expect("each option has a text").to_string());
+        if option.get_action().takes_values()
+            && let [default] = option.get_default_values()
+            && !default.is_empty()
+        {
+            meaning += &format!(" [default: {}]", default.display());
+        }
+        if let Some(variable) = option.get_env() {
+            meaning += &format!(" [variable: `{}`]", variable.display());
+        }
+        rows += &format!("| `{}` | {meaning} |\n", option.to_string().replace('|', "\\|"));
+    }
+
+    if rows.is_empty() { rows } else { format!("| Argument | Meaning |\n|---|---|\n{rows}\n") }
+}
+
+fn command_section(words: &str, command: &Command) -> String {
+    let about = escaped(&command.get_about().expect("each command has a text").to_string());
+    let mut text = format!("### {words}\n\n{about}.");
+    for alias in command.get_visible_aliases() {
+        text += &format!(" Its other name is `{alias}`.");
+    }
+
+    let is_inherited = |option: &Arg| option.is_global_set() && !command.has_subcommands();
+    let options = command.get_arguments().filter(|option| !is_shared(option) && !is_inherited(option));
+    text += &format!("\n\n{}", option_table(options));
+    for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
+        text += &command_section(&format!("{words} {}", subcommand.get_name()), subcommand);
+    }
+    text
+}
+
+#[test]
+fn the_page_of_commands_is_current() {
+    let mut program = command_line();
+    program.build();
+    let command = |name| program.find_subcommand(name).expect("a command");
+
+    let mut page = String::from("# Commands\n\n`keva COMMAND --help` adds examples and exit codes.\n\n");
+    page += "## Options of a node\n\nWithout a command, `keva` runs a node.\n\n";
+    page += &option_table(program.get_arguments());
+    page += "## Options of all client commands\n\n";
+    page += &option_table(command("get").get_arguments().filter(|option| is_shared(option)));
+    for (title, names) in COMMAND_GROUPS {
+        page += &format!("## {title}\n\n");
+        for name in names {
+            page += &match *name {
+                "check-config" => command_section("keva check-config", &without_options(command(name))),
+                _ => command_section(&format!("keva {name}"), command(name)),
+            };
+        }
+    }
+    check_page("commands", &page);
+}
+
+/// For a command that has the options of a node.
+fn without_options(command: &Command) -> Command {
+    let about = command.get_about().expect("each command has a text");
+    Command::new("").about(format!("{about}. It takes the options of a node"))
+}
+
+/// The name that a line of keva.toml sets or shows, and the Markdown for that line.
+fn setting_in(line: &str) -> Option<(&str, String)> {
+    if line.starts_with('[') {
+        return Some((line, String::new()));
+    }
+    let (label, assignment) = if let Some(example) = line.strip_prefix("# Example: ") {
+        ("Example", example)
+    } else if line.starts_with("# ") {
+        return None;
+    } else if let Some(default) = line.strip_prefix('#') {
+        ("Default", default)
+    } else {
+        ("Required. Example", line)
+    };
+
+    let (name, _) = assignment.split_once(" = ")?;
+    Some((name, format!("{label}: `{assignment}`\n\n")))
+}
+
+/// Comment lines as paragraphs, and those that are indented as code.
+fn comments_as_markdown(comments: &[&str]) -> String {
+    let mut text = String::new();
+    for lines in comments.chunk_by(|line, next| line.starts_with("#   ") == next.starts_with("#   ")) {
+        if lines[0].starts_with("#   ") {
+            let code: Vec<&str> = lines.iter().map(|line| &line["#   ".len()..]).collect();
+            text += &format!("\n```text\n{}\n```\n\n", code.join("\n"));
+            continue;
+        }
+        for line in lines {
+            let line = escaped(&line[1..]).replace("Danger:", "\n**Danger:**");
+            text += &format!("{line}\n");
+        }
+    }
+    text + "\n"
+}
+
+#[test]
+fn the_page_of_settings_is_current() {
+    // The first paragraph is about the file as an example.
+    let (_, file) =
+        include_str!("../../../keva.toml").split_once("# All nodes can use").expect("a paragraph");
+    let file = format!("# All nodes can use{file}");
+
+    let mut page = String::from("# Settings of keva.toml\n\n");
+    let mut comments = Vec::new();
+    let mut names = Vec::new();
+    for line in file.lines().chain([""]) {
+        if line.starts_with("# A line with '#'") {
+            continue;
+        }
+        if line.is_empty() {
+            if comments.iter().any(|line: &&str| line.ends_with("[anonymous]")) {
+                page += "## [anonymous] and [[token]]\n\n";
+            }
+            page += &comments_as_markdown(&comments);
+            comments.clear();
+        } else if let Some((name, shown)) = setting_in(line) {
+            // The other nodes repeat the settings of the first.
+            if !names.contains(&name) {
+                names.push(name);
+                let level = if name.starts_with('[') || names.len() <= 3 { "##" } else { "###" };
+                page += &format!("{level} {name}\n\n{}{shown}", comments_as_markdown(&comments));
+            }
+            comments.clear();
+        } else {
+            comments.push(line);
+        }
+    }
+
+    while page.contains("\n\n\n") {
+        page = page.replace("\n\n\n", "\n\n");
+    }
+    check_page("settings", &page);
+}

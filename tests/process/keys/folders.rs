@@ -1,0 +1,43 @@
+//! `keva get` and `keva watch` with a folder instead of a key.
+
+use std::io::{BufRead as _, BufReader, Read};
+
+use crate::keys::commands::Shell;
+use support::cluster::Cluster;
+
+fn start() -> (Cluster, Shell) {
+    let cluster = Cluster::start(1);
+    let shell = Shell::new(&[cluster.client_address(0)]);
+    shell.run(&["put", "flags/beta", "false"]);
+    (cluster, shell)
+}
+
+fn first_line(stream: Option<impl Read>) -> String {
+    let mut line = String::new();
+    BufReader::new(stream.expect("it is piped")).read_line(&mut line).expect("text");
+    line
+}
+
+#[test]
+fn get_looks_for_a_folder_only_at_a_terminal() {
+    let (_cluster, shell) = start();
+    let hint = "; for the keys in that folder, use keva get --prefix flags/\n";
+    assert_eq!(shell.fail(&["get", "flags/"], 1, hint), "");
+    shell.fail(&["get", "flags"], 1, "there is no key \"flags\"\n");
+    assert!(shell.in_terminal("get flags", &[]).ends_with(hint));
+    assert!(shell.in_terminal("get flag", &[]).ends_with("there is no key \"flag\"\n"));
+}
+
+#[test]
+fn a_forced_watch_of_a_folder_warns_and_goes_on() {
+    let (cluster, shell) = start();
+    let mut watch = shell.spawn(&["watch", "flags/", "--force", "--", "sh", "-c", "cat; echo"]);
+    let warning = first_line(watch.stderr.take());
+    assert_eq!(cluster.client(0).ask("PUT", "/v1/storage/key/flags/", &[], b"a key").status, 200);
+    let value = first_line(watch.stdout.take());
+    watch.kill().expect("it runs");
+    watch.wait().expect("it ends");
+
+    assert!(warning.ends_with("use keva watch --prefix flags/\n"), "{warning}");
+    assert_eq!(value, "a key\n");
+}

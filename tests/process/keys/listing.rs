@@ -1,0 +1,50 @@
+//! `keva keys` and `keva get --prefix` print the same from a stream and from pages.
+
+use std::io::{BufReader, Write as _};
+use std::net::TcpListener;
+
+use crate::keys::commands::Shell;
+use crate::program::read_request;
+use support::cluster::Cluster;
+use support::disks::put;
+use support::http_client::Connection;
+
+/// Runs a command through a proxy that lets only the first half of the stream through. Returns its output.
+fn run_with_cut_stream(cluster: &Cluster, words: &[&str]) -> Vec<u8> {
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let command = Shell::new(&[proxy.local_addr().expect("it listens")]).spawn(words);
+
+    for is_stream in [true, false] {
+        let mut client = BufReader::new(proxy.accept().expect("it connects").0);
+        let request = read_request(&mut client).expect("a request");
+        assert_eq!((request.contains("limit=all"), request.contains("after=")), (is_stream, !is_stream));
+
+        let answer = Connection::raw(cluster.client_address(0), request).answer();
+        let length = if is_stream { answer.body.len() / 2 } else { answer.body.len() };
+        let head =
+            format!("HTTP/1.1 200 OK\r\nKeva-Revision: {}\r\n\r\n", answer.revision().expect("it has one"));
+        client.get_mut().write_all(&[head.as_bytes(), &answer.body[..length]].concat()).expect("it waits");
+    }
+
+    let output = command.wait_with_output().expect("it ends");
+    assert!(output.status.success(), "{output:?}");
+    output.stdout
+}
+
+#[test]
+fn pages_complete_a_stream_that_was_cut() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for key in ["k/a", "k/b%22%7F", "k/c", "k/d%C2%9B", "k/e%5C", "k/f", "other"] {
+        assert_eq!(put(&mut client, key, "\u{e4}\n").status, 200);
+    }
+    assert_eq!(client.ask("PUT", "/v1/storage/key/k/g", &[], b"\xff").status, 200);
+
+    let direct = Shell::new(&[cluster.client_address(0)]);
+    for line in ["keys k/", "keys k/ --long", "keys k/ --json", "get --prefix k/"] {
+        let words: Vec<&str> = line.split(' ').chain(["--timeout", "4m"]).collect();
+        let whole = direct.run(&words);
+        assert_eq!(whole.matches("k/").count(), 7, "{line}");
+        assert_eq!(String::from_utf8_lossy(&run_with_cut_stream(&cluster, &words)), whole, "{line}");
+    }
+}

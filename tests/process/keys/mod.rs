@@ -1,0 +1,7 @@
+//! The commands that read and write keys.
+
+pub(crate) mod commands;
+pub(crate) mod dropped_answers;
+pub(crate) mod folders;
+pub(crate) mod listing;
+pub(crate) mod renewals;
