@@ -42,7 +42,7 @@ pub enum Refusal {
     VersionGone,
     /// The token, the member or the time to live does not exist.
     Missing,
-    LineFull,
+    QueueFull,
     /// The cluster is out of space: a disk is full, or the memory limit is reached.
     Full,
     /// The node is not in the client's cluster.

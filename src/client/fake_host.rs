@@ -14,25 +14,25 @@ use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
 use crate::common::secrets::AccessFile;
 
 pub(crate) const A: &str = "192.0.2.1:80";
-pub(super) const B: &str = "192.0.2.2:80";
-pub(super) const C: &str = "192.0.2.3:80";
+pub(crate) const B: &str = "192.0.2.2:80";
+pub(crate) const C: &str = "192.0.2.3:80";
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// The scripted reply and delays of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Step {
     /// The HTTP status of the reply. With zero, the connection ends without a reply.
-    pub(super) status: u16,
-    pub(super) body: &'static str,
-    pub(super) connect_after: Duration,
-    pub(super) reply_after: Duration,
+    pub(crate) status: u16,
+    pub(crate) body: &'static str,
+    pub(crate) connect_after: Duration,
+    pub(crate) reply_after: Duration,
     /// Replaces `reply_after` for a health check, and for a read of a lock's queue.
-    pub(super) check_after: Duration,
+    pub(crate) check_after: Duration,
     /// The time from the end of the reply until the connection ends.
-    pub(super) close_after: Duration,
+    pub(crate) close_after: Duration,
     /// How long the host is suspended while it connects, and when it has sent the request.
-    pub(super) sleep_before: Duration,
-    pub(super) sleep_after: Duration,
+    pub(crate) sleep_before: Duration,
+    pub(crate) sleep_after: Duration,
 }
 
 impl Step {
@@ -53,32 +53,32 @@ impl Step {
 
 /// The state of a `FakeHost`: what the test has scripted, and what the client has done.
 #[derive(Debug, Default)]
-pub(super) struct World {
+pub(crate) struct World {
     pub(crate) now: BootTime,
     random: u128,
     /// The scripts for the next connections to the default node. Once they are used up, the node refuses connections.
     pub(crate) steps: VecDeque<Step>,
     /// What the node at each address replies. All other hosts are switched off.
-    pub(super) replies: BTreeMap<String, String>,
+    pub(crate) replies: BTreeMap<String, String>,
     /// The nodes that refuse requests meant for another cluster, by address: each node's cluster ID, and the headers of
     /// its refusal.
-    pub(super) clusters: BTreeMap<&'static str, (u64, String)>,
+    pub(crate) clusters: BTreeMap<&'static str, (u64, String)>,
     /// The delays of slow nodes, by address.
-    pub(super) delays: BTreeMap<&'static str, Step>,
+    pub(crate) delays: BTreeMap<&'static str, Step>,
     /// Replaces the nodes' replies to `/readyz`.
-    pub(super) check_reply: Option<&'static str>,
+    pub(crate) check_reply: Option<&'static str>,
     /// The node at this address loses power at this time.
-    pub(super) power_cut: Option<(&'static str, BootTime)>,
+    pub(crate) power_cut: Option<(&'static str, BootTime)>,
     /// The address of a node whose TLS key is not the pinned one, but whose certificate the system trusts.
-    pub(super) stranger: &'static str,
-    pub(super) names: BTreeMap<&'static str, &'static str>,
+    pub(crate) stranger: &'static str,
+    pub(crate) names: BTreeMap<&'static str, &'static str>,
     /// The lookup of this name never ends.
-    pub(super) hanging_name: &'static str,
-    pub(super) file: String,
-    pub(super) cache: BTreeMap<String, String>,
-    pub(super) cache_writes: usize,
+    pub(crate) hanging_name: &'static str,
+    pub(crate) file: String,
+    pub(crate) cache: BTreeMap<String, String>,
+    pub(crate) cache_writes: usize,
     /// The names that were looked up, and the addresses that were dialled.
-    pub(super) asked: Vec<String>,
+    pub(crate) asked: Vec<String>,
     pub(crate) requests: Vec<String>,
 }
 

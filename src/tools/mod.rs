@@ -50,9 +50,7 @@ pub mod stopped;
 pub(crate) mod terminal;
 mod wait_notice;
 
-pub(crate) use self::backup::restore_tokens::warn_of_recovered_tokens;
 pub use self::backup::stopped_node::{EarlierCluster, SavedToken, StoppedNodes};
-pub(crate) use self::backup::stopped_node::{Founded, SavedKey, StoredKeys};
 pub use self::command_line::arguments::{Invocation, command_line};
 pub use self::command_line::command_groups::COMMAND_GROUPS;
 pub(crate) use self::command_line::dispatch::NodeCommands;

@@ -370,7 +370,7 @@ fn settings_are_read() {
         idle_timeout_ms: 3_600_000,
         head_timeout_ms: 250,
         stall_timeout_ms: 9_000,
-        history_bytes: 64 << 10,
+        recent_changes_bytes: 64 << 10,
         memory_bytes_max: Some(1 << 30),
     };
     assert_eq!(config.limits, limits);

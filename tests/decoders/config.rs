@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use keva::common::config::check::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MAX};
+use keva::common::config::check::{RECENT_CHANGES_BYTES_MAX, SNAPSHOT_LOG_BYTES_MAX};
 use keva::common::config::{Config, LimitSettings};
 use keva::common::limits::{
     CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN, ELECTION_TIMEOUT_MS_MAX,
-    ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MIN, IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX,
+    ELECTION_TIMEOUT_MS_MIN, IDENTITY_BYTES_MAX, NODES_MAX, RECENT_CHANGES_BYTES_MIN, REQUEST_TIMEOUT_MS_MAX,
     REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MIN,
     VALUE_BYTES_MAX,
 };
@@ -66,7 +66,7 @@ fn render(config: &Config) -> String {
         idle_timeout_ms,
         head_timeout_ms,
         stall_timeout_ms,
-        history_bytes,
+        recent_changes_bytes,
         memory_bytes_max,
     } = &config.limits;
     let memory = memory_bytes_max.map_or_else(String::new, |bytes| format!("memory_max = {bytes}\n"));
@@ -89,7 +89,7 @@ fn render(config: &Config) -> String {
         "[limits]\nmax_value_size = {value_bytes_max}\nclient_connections = {client_connections_max}\n\
          request_timeout = '{request_timeout_ms}ms'\nidle_timeout = '{idle_timeout_ms}ms'\n\
          head_timeout = '{head_timeout_ms}ms'\nstall_timeout = '{stall_timeout_ms}ms'\n\
-         history_size = {history_bytes}\n{memory}\
+         history_size = {recent_changes_bytes}\n{memory}\
          [storage]\nsegment_size = {}\nsnapshot_log_size = {}\n",
         config.storage.segment_bytes, config.storage.snapshot_log_bytes
     )
@@ -120,7 +120,7 @@ fn check(config: &Config) {
     assert!(client_times.contains(&limits.idle_timeout_ms));
     assert!(client_times.contains(&limits.head_timeout_ms));
     assert!(client_times.contains(&limits.stall_timeout_ms));
-    assert!((HISTORY_BYTES_MIN..=HISTORY_BYTES_MAX).contains(&limits.history_bytes));
+    assert!((RECENT_CHANGES_BYTES_MIN..=RECENT_CHANGES_BYTES_MAX).contains(&limits.recent_changes_bytes));
     let segment = config.storage.segment_bytes;
     assert!((SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX).contains(&segment));
     assert!(segment.is_multiple_of(SEGMENT_BYTES_UNIT));

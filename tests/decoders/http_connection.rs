@@ -205,7 +205,7 @@ fn ask_node(bytes: &[u8], has_head: bool) {
     let mut client = Client::with(context());
     client.feed(bytes);
     if !has_head {
-        let waiting = client.store().lines().waiter_count();
+        let waiting = client.store().queues().waiter_count();
         assert!(client.responses().len() + waiting >= client.calls.len(), "a call without an answer");
     }
 }

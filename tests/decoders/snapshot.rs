@@ -79,7 +79,7 @@ pub(crate) fn with_every_section() -> Vec<u8> {
         }
         let _ = store.apply(Index(index), Payload { id, time: LogicalTime(index), write });
     }
-    assert_eq!((store.lease_count(), store.lines().waiter_count()), (1, 2));
+    assert_eq!((store.lease_count(), store.queues().waiter_count()), (1, 2));
 
     let befores: Vec<&Before> = store.versions().iter().map(|version| &version.before).collect();
     assert!(

@@ -6,7 +6,7 @@ use crate::callers::{
     ADMIN, ANONYMOUS, AUDITOR, Caller, DBA, EIGHT, EIGHT_S, NINE, NINE_S, OPS, READER, WEB, attribution,
     columns, event_columns, events, guarded, unguarded,
 };
-use crate::lines::answer_of;
+use crate::queues::answer_of;
 use crate::rights::rights;
 use support::http::Client;
 

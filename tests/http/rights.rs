@@ -8,7 +8,7 @@ use keva::common::secrets::{AccessFile, Token};
 use keva::common::util::time::Millis;
 use keva::node::api::action::{Action, Submission};
 use keva::node::api::auth::access::Access;
-use keva::node::api::auth::grant::Grant;
+use keva::node::api::auth::client_rights::ClientRights;
 use keva::node::api::request::hosts::HostNames;
 use keva::node::kv::command::Command;
 use keva::node::kv::version::VersionLimits;
@@ -415,7 +415,7 @@ fn a_client_without_rights_proposes_nothing_for_the_leader() {
     ] {
         let Action::Submit(public) = understood("GET", "/readyz", "", "") else { panic!("a barrier") };
         let action = Action::Submit(Submission { request: Request::Write(command.into()), ..public });
-        assert!(Grant::default().check(&action).is_err(), "{action:?}");
+        assert!(ClientRights::default().check(&action).is_err(), "{action:?}");
     }
 }
 

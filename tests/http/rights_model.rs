@@ -27,7 +27,7 @@ const CHANGES_PER_KEY_MAX: usize = 10;
 #[derive(Clone, Debug)]
 enum Step {
     /// Stores the token with this number, or replaces its rights.
-    Grant {
+    ClientRights {
         token: usize,
         read: Vec<&'static str>,
         write: Vec<&'static str>,
@@ -49,7 +49,7 @@ fn step() -> impl Strategy<Value = Step> {
     let write = prop_oneof![3 => Just(Vec::new()), 1 => subsequence(&PREFIXES[..], 1)];
     prop_oneof![
         8 => (token(), subsequence(&PREFIXES[..], 0..=2), write)
-            .prop_map(|(token, read, write)| Step::Grant { token, read, write }),
+            .prop_map(|(token, read, write)| Step::ClientRights { token, read, write }),
         1 => token().prop_map(|token| Step::Revoke { token }),
         8 => select(&KEYS[..]).prop_map(Step::Put),
         2 => select(&KEYS[..]).prop_map(Step::Delete),
@@ -116,7 +116,7 @@ struct Model {
 impl Model {
     fn apply(&mut self, client: &mut Client, step: Step) {
         match step {
-            Step::Grant { token: number, read, write } => {
+            Step::ClientRights { token: number, read, write } => {
                 let body = json!({"sha256": TOKENS[number].hash().to_string(), "read": read, "write": write});
                 let changed_at =
                     ADMIN.write(client, &format!("PUT /v1/access/{}", TOKENS[number].0), &body.to_string());
@@ -247,7 +247,7 @@ fn run(steps: Vec<Step>, starts: &[prop::sample::Index]) {
     let mut model = Model::default();
     let mut open_watches = Vec::new();
     for step in steps {
-        let granted = if let Step::Grant { token, .. } = step { Some(token) } else { None };
+        let granted = if let Step::ClientRights { token, .. } = step { Some(token) } else { None };
         let is_put = matches!(step, Step::Put(_));
         model.apply(&mut client, step);
 

@@ -109,7 +109,7 @@ fn a_level_can_be_awaited() {
     let waiter = client.open(&http::request("GET", "/v1/storage/keys?folders&wait=1m&since=2", "", ""));
     assert_eq!(waiter.output(), "");
     client.ask(put("b/1", ""));
-    assert_eq!(crate::lines::answer_of(&waiter).text(), "a/\nb/\n");
+    assert_eq!(crate::queues::answer_of(&waiter).text(), "a/\nb/\n");
 }
 
 #[test]

@@ -227,7 +227,7 @@ fn every_outcome_has_an_answer() {
         (Applied::Refused(Refusal::NoTtl { key: key() }), 409),
         (Applied::Refused(Refusal::TooManyToRenew), 409),
         (Applied::Refused(Refusal::OtherSlots { slots: 2 }), 409),
-        (Applied::Refused(Refusal::LineFull), 409),
+        (Applied::Refused(Refusal::QueueFull), 409),
         (Applied::Refused(Refusal::TakenOver), 409),
     ];
     for (outcome, status) in rows {

@@ -13,7 +13,7 @@ use crate::writes::{Machine, id};
 use support::commands::{add, append, delete, forget, op_get, put, put_if, typed, when};
 
 fn repeated(revision: u64, first: Applied) -> Applied {
-    Applied::Repeated { revision: Index(revision), first: Box::new(first) }
+    Applied::Retry { revision: Index(revision), first: Box::new(first) }
 }
 
 fn absent() -> Condition {
@@ -106,10 +106,10 @@ fn the_oldest_key_is_dropped_when_the_outcomes_are_too_large() {
     for n in 0..most {
         assert!(matches!(state.run_once(0, &n.to_string(), read()), Applied::Transaction(_)));
     }
-    assert!(matches!(state.run_once(0, "0", read()), Applied::Repeated { .. }));
+    assert!(matches!(state.run_once(0, "0", read()), Applied::Retry { .. }));
     let _ = state.run_once(0, "one more", read());
     assert!(state.store.snapshot_bytes() < (IDEMPOTENCY_BYTES_MAX + value.len()) as u64 + 1000);
-    assert!(matches!(state.run_once(0, "1", read()), Applied::Repeated { .. }));
+    assert!(matches!(state.run_once(0, "1", read()), Applied::Retry { .. }));
     assert!(matches!(state.run_once(0, "0", read()), Applied::Transaction(_)));
 }
 
@@ -127,7 +127,7 @@ fn with_stored_reads(level: u16) -> (Machine, Command) {
 
 /// The values that a retry gets. A forgotten one is `None`.
 fn values_for_retry(state: &mut Machine, name: &str, command: &Command) -> Vec<Option<String>> {
-    let Applied::Repeated { first, .. } = state.run_once(0, name, command.clone()) else {
+    let Applied::Retry { first, .. } = state.run_once(0, name, command.clone()) else {
         panic!("the retry was executed")
     };
     let Applied::Transaction(TransactionResult { results, .. }) = *first else { panic!("{first:?}") };

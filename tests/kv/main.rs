@@ -3,15 +3,15 @@
 
 mod commands;
 mod expiry;
-mod history;
 mod idempotency;
 mod leases;
-mod lines;
 mod listing;
 mod memory;
 mod model;
 mod parts;
 mod payloads;
+mod queues;
+mod recent_changes;
 mod selection;
 mod snapshots;
 mod strategies;

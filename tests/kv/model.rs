@@ -87,7 +87,7 @@ impl Model {
             return Some(Applied::KeyReused);
         }
         self.confirm_grant(name);
-        Some(Applied::Repeated { revision: Index(revision), first: Box::new(outcome) })
+        Some(Applied::Retry { revision: Index(revision), first: Box::new(outcome) })
     }
 
     fn remember(&mut self, revision: u64, name: Option<&str>, command: &Command, outcome: Applied) {
@@ -319,8 +319,8 @@ fn refused() -> Applied {
 fn without_reason(outcome: Applied) -> Applied {
     match outcome {
         Applied::Refused(_) => refused(),
-        Applied::Repeated { revision, first } => {
-            Applied::Repeated { revision, first: Box::new(without_reason(*first)) }
+        Applied::Retry { revision, first } => {
+            Applied::Retry { revision, first: Box::new(without_reason(*first)) }
         }
         other => other,
     }

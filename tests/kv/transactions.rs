@@ -51,7 +51,7 @@ fn remembered_outcomes_have_a_bound() {
         let revision = state.store.applied_index();
         let first = Box::new(outcome);
         let again = state.run_once(0, &format!("n{operations}"), command);
-        assert_eq!(again, Applied::Repeated { revision, first });
+        assert_eq!(again, Applied::Retry { revision, first });
     }
     assert!((970..1000).contains(&count), "{count}");
     // The longest keys alone are not too long.

@@ -3,9 +3,9 @@
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::Attribution;
 use keva::node::kv::command::{Command, Write};
-use keva::node::kv::history::{Change, ChangeKind};
 use keva::node::kv::outcome::Applied;
 use keva::node::kv::payload::Payload;
+use keva::node::kv::recent_changes::{Change, ChangeKind};
 use keva::node::kv::session::WriteId;
 use keva::node::kv::store::Store;
 use keva::node::raft::types::{Incarnation, NodeId};

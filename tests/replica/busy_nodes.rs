@@ -38,7 +38,7 @@ fn a_heartbeat_counts_on_a_connection_that_closes_after_it() {
             assert_eq!(world.connect(leader, &with_header("GET /readyz", heartbeat)).statuses(), [200]);
         }
         assert!(waiter.is_open(), "full: {is_full}");
-        assert_eq!(world.nodes[leader].replica.store().lines().waiter_count(), 1);
+        assert_eq!(world.nodes[leader].replica.store().queues().waiter_count(), 1);
     }
 }
 

@@ -111,7 +111,7 @@ fn uncommitted_bytes_are_bounded() {
     let in_flight = cluster.replica(leader).in_flight();
     assert!(in_flight.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX, "{in_flight:?}");
     assert!(in_flight.uncommitted_bytes + value.len() > UNCOMMITTED_BYTES_MAX, "{in_flight:?}");
-    assert!(in_flight.held_bytes > 0, "{in_flight:?}");
+    assert!(in_flight.forwarded_bytes > 0, "{in_flight:?}");
 }
 
 /// Each message carries at least one write, however large that is.
@@ -180,13 +180,13 @@ fn a_long_log_is_applied_in_portions() {
 #[test]
 fn the_history_of_changes_is_bounded() {
     let mut cluster = Cluster::of(vec![MemoryStorage::default()], 7);
-    cluster.history_bytes = 10_000;
+    cluster.recent_changes_bytes = 10_000;
     cluster.start_all();
     let only = cluster.await_leader();
     for n in 0..100 {
         cluster.write(only, &format!("{n}"), &"v".repeat(1_000));
     }
-    let history = cluster.replica(only).history();
+    let history = cluster.replica(only).recent_changes();
     assert!((5..10).contains(&(history.next_number() - history.first_number())));
     assert_eq!(&*history.get(history.next_number() - 1).expect("the newest change is kept").key, "99");
     assert!(history.floor() > Index(50));

@@ -70,7 +70,7 @@ fn a_failed_transfer_does_not_block_the_stop() {
     let write = cluster.start_write(follower, "k", "v");
     cluster.run(10);
     assert_eq!(cluster.reply(write), None);
-    assert!(cluster.replica(leader).in_flight().held_bytes > 0, "held back by the leader");
+    assert!(cluster.replica(leader).in_flight().forwarded_bytes > 0, "held back by the leader");
     cluster.run(ELECTION_TIMEOUT_MS);
     assert!(cluster.replica(leader).raft().is_leader());
     assert_eq!(cluster.outcome(write), Some(WRITTEN));

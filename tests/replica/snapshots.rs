@@ -295,7 +295,7 @@ fn a_restart_restores_the_history_after_the_snapshot() {
     writes.retain(|(revision, _)| *revision > snapshot);
     assert!(!writes.is_empty(), "some writes are only in the log");
     writes.push((cluster.write(id, "newest", "v"), "newest".into()));
-    let history = cluster.replica(id).history();
+    let history = cluster.replica(id).recent_changes();
     let first = history.number_after(snapshot).expect("the history starts at the snapshot");
     assert_eq!((first, history.number_after(Index(1))), (history.first_number(), None));
     let changes = (first..history.next_number()).map(|number| history.get(number).expect("it is kept"));

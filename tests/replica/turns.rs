@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use keva::common::limits::{APPLY_BYTES_PER_TURN_MAX, HISTORY_BYTES_DEFAULT};
+use keva::common::limits::{APPLY_BYTES_PER_TURN_MAX, RECENT_CHANGES_BYTES_DEFAULT};
 use keva::common::util::time::Millis;
 use keva::node::kv::command::{Command, Write};
 use keva::node::kv::version::VersionLimits;
@@ -122,7 +122,7 @@ fn a_backup_is_forgotten_in_turns() {
     let value = "v".repeat(200);
     let mut writes: Vec<Write> = (1..=6).map(|number| put(&format!("k{number}"), &value).into()).collect();
     // This value uses up the first turn. It also pushes the other values out of the history of changes.
-    writes.push(put("long", &"v".repeat(HISTORY_BYTES_DEFAULT - 200)).into());
+    writes.push(put("long", &"v".repeat(RECENT_CHANGES_BYTES_DEFAULT - 200)).into());
     writes.push(Command::DeletePrefix { prefix: "k".into() }.into());
     let payloads: Vec<_> = writes.into_iter().zip(1..).map(|(write, seq)| payload_of(seq, write)).collect();
     let mut replica = restarted_on(&payloads);

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use keva::common::config::{Config, LimitSettings};
 use keva::common::limits::levels::LEVEL;
-use keva::common::limits::{HISTORY_BYTES_DEFAULT, WAIT_MS_MAX};
+use keva::common::limits::{RECENT_CHANGES_BYTES_DEFAULT, WAIT_MS_MAX};
 use keva::common::util::time::Millis;
 use keva::node::api::request::hosts::HostNames;
 use keva::node::api::status::view::{Member, NodeView};
@@ -87,7 +87,7 @@ fn start_node(
     now: Millis,
     context: &Rc<ClientContext>,
     level: u16,
-    history_bytes: usize,
+    recent_changes_bytes: usize,
     storage: MemoryStorage,
     snapshot_log_bytes: u64,
 ) -> Node<MemoryStorage> {
@@ -110,7 +110,7 @@ fn start_node(
         },
         digest: 0,
         snapshot_log_bytes,
-        history_bytes,
+        recent_changes_bytes,
         keys_per_turn: BatchSizes::default().keys,
     };
 
@@ -147,18 +147,18 @@ impl Client {
 
     /// A client of a cluster that begins at this format level, as one that an earlier release has founded.
     pub fn at_level(level: u16, context: Rc<ClientContext>) -> Client {
-        Client::start(level, context, HISTORY_BYTES_DEFAULT)
+        Client::start(level, context, RECENT_CHANGES_BYTES_DEFAULT)
     }
 
     /// A client of a node that keeps this many bytes of changes for watches.
-    pub fn with_history(history_bytes: usize) -> Client {
-        Client::start(LEVEL, context(), history_bytes)
+    pub fn with_history(recent_changes_bytes: usize) -> Client {
+        Client::start(LEVEL, context(), recent_changes_bytes)
     }
 
-    fn start(level: u16, context: Rc<ClientContext>, history_bytes: usize) -> Client {
+    fn start(level: u16, context: Rc<ClientContext>, recent_changes_bytes: usize) -> Client {
         let now = Millis(1_000);
         let mut client = Client {
-            node: start_node(now, &context, level, history_bytes, MemoryStorage::default(), u64::MAX),
+            node: start_node(now, &context, level, recent_changes_bytes, MemoryStorage::default(), u64::MAX),
             context,
             pipe: Pipe::default(),
             now,
@@ -199,7 +199,8 @@ impl Client {
 
     fn replace_node(&mut self, context: &Rc<ClientContext>, snapshot_log_bytes: u64) {
         let storage = self.node.replica.raft().storage().clone().crash();
-        self.node = start_node(self.now, context, LEVEL, HISTORY_BYTES_DEFAULT, storage, snapshot_log_bytes);
+        self.node =
+            start_node(self.now, context, LEVEL, RECENT_CHANGES_BYTES_DEFAULT, storage, snapshot_log_bytes);
         self.context = Rc::clone(context);
         self.pass(2 * ELECTION_TIMEOUT_MS);
         self.reconnect();

@@ -160,13 +160,13 @@ impl Outlets for Recorder {
 
 impl World {
     fn pump_to(&mut self, recorder: &mut Recorder) {
-        self.hub.pump(self.now, &self.history, &self.store, recorder);
+        self.hub.pump(self.now, &self.recent_changes, &self.store, recorder);
     }
 
     fn add(&mut self, range: KeyRange, format: Format) -> Ticket {
         let id = self.new_id();
         let subscription = Subscription::new(range, WatchKind::Stream(format), None, Consistency::Stale);
-        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.recent_changes, &self.store);
         id
     }
 }
@@ -189,7 +189,7 @@ fn events_are_shared_and_others_left_alone() {
     assert_eq!(recorder.asked.get(), 3);
     let event = |id| &recorder.events[&id][0];
     assert!(Arc::ptr_eq(event(one), event(two)) && Arc::ptr_eq(event(two), event(three)));
-    assert!(!world.hub.has_work(&world.history));
+    assert!(!world.hub.has_work(&world.recent_changes));
 }
 
 /// A turn sends a bounded number of bytes, every watcher gets a share, and no event is lost.
@@ -205,7 +205,7 @@ fn turns_are_bounded_and_fair() {
         world.apply(put("k/1", &[b'x'; 20_000]));
     }
     let mut turns = 0;
-    while world.hub.has_work(&world.history) {
+    while world.hub.has_work(&world.recent_changes) {
         let before = recorder.bytes;
         world.pump_to(&mut recorder);
         turns += 1;
@@ -231,7 +231,7 @@ fn turns_are_bounded_and_fair() {
 fn one_change_for_very_many_takes_several_turns() {
     let mut world = World::new(400_000);
     (0..10_000).for_each(|_| _ = world.add(KeyRange::key("k"), Format::ServerSentEvents));
-    while world.hub.has_work(&world.history) {
+    while world.hub.has_work(&world.recent_changes) {
         world.pump_to(&mut Recorder::default());
     }
     world.apply(put("k", b"v"));
@@ -243,7 +243,7 @@ fn one_change_for_very_many_takes_several_turns() {
     });
     assert!(served.iter().all(|count| *count <= 4_096), "{served:?}");
     assert_eq!(served.iter().sum::<usize>(), 10_000);
-    assert!(!world.hub.has_work(&world.history));
+    assert!(!world.hub.has_work(&world.recent_changes));
 }
 
 /// The memory that an idle watcher takes in the hub.
@@ -256,7 +256,7 @@ fn idle_watchers_are_small() {
         for number in 0..COUNT {
             world.add(KeyRange::key(&format!("application/service/{number}")), Format::ServerSentEvents);
         }
-        while world.hub.has_work(&world.history) {
+        while world.hub.has_work(&world.recent_changes) {
             world.pump_to(&mut recorder);
         }
         recorder = Recorder::default();

@@ -125,7 +125,7 @@ impl Run {
         for at in 0..self.readers.len() {
             let (id, reader) = &mut self.readers[at];
             if self.world.pipes.0[id].is_closed {
-                assert!(self.world.history.first_number() > 1, "closed, though nothing was forgotten");
+                assert!(self.world.recent_changes.first_number() > 1, "closed, though nothing was forgotten");
                 self.world.read(*id, usize::MAX, reader);
                 self.connect(at);
             }
@@ -171,7 +171,7 @@ impl Run {
     fn settle(&mut self) {
         for _ in 0..2_000 {
             self.pump();
-            let mut is_quiet = !self.world.hub.has_work(&self.world.history);
+            let mut is_quiet = !self.world.hub.has_work(&self.world.recent_changes);
             for (id, reader) in &mut self.readers {
                 let pipe = self.world.pipes.0.get_mut(id).expect("a pipe");
                 is_quiet &= pipe.unsent.is_empty() && pipe.is_open;
@@ -193,12 +193,12 @@ proptest! {
     /// For every order of events.
     #[test]
     fn every_watcher_learns_everything(
-        history_bytes in prop_oneof![200usize..4_000, 4_000usize..400_000],
+        recent_changes_bytes in prop_oneof![200usize..4_000, 4_000usize..400_000],
         readers in prop::collection::vec(reader(), 1..4),
         before in prop::collection::vec(command(), 0..6),
         steps in prop::collection::vec(step(), 1..150),
     ) {
-        let mut run = Run { world: World::new(history_bytes), readers: Vec::new() };
+        let mut run = Run { world: World::new(recent_changes_bytes), readers: Vec::new() };
         for command in before {
             run.world.apply(command);
         }

@@ -15,7 +15,7 @@ impl World {
         let (kind, since) = (WatchKind::Wait(wait_for), since.map(Index));
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
         let subscription = Subscription { until: Millis(until), ..subscription };
-        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.recent_changes, &self.store);
         self.pump();
         id
     }
@@ -94,7 +94,7 @@ fn a_long_value_is_not_given_to_all_in_one_turn() {
     world.apply(put("a", &vec![b'x'; WATCH_BYTES_PER_TURN_MAX / 2]));
     let mut ended = Vec::new();
     while ended.len() < all.len() {
-        assert!(ended.is_empty() || world.hub.has_work(&world.history));
+        assert!(ended.is_empty() || world.hub.has_work(&world.recent_changes));
         let some = world.ended();
         assert!((1..=2).contains(&some.len()), "{some:?}");
         ended.extend(some.into_iter().map(|(id, _)| id));
@@ -132,7 +132,10 @@ fn a_wait_has_an_end() {
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 5_000);
     world.apply(put("b", b"x"));
     world.pump();
-    assert_eq!((world.hub.next_deadline(), world.hub.has_work(&world.history)), (Some(Millis(5_000)), false));
+    assert_eq!(
+        (world.hub.next_deadline(), world.hub.has_work(&world.recent_changes)),
+        (Some(Millis(5_000)), false)
+    );
     world.now = Millis(4_999);
     assert_eq!(world.ended(), []);
     world.now = Millis(5_000);
@@ -196,8 +199,8 @@ fn a_restarted_wait_is_registered_once() {
     world.apply(put("a", b"x"));
     let id = world.wait(KeyRange::key("a"), WaitFor::Change, None, 5_000);
     world.now = Millis(5_000);
-    let World { hub, history, store, pipes, now, .. } = &mut world;
-    hub.pump(*now, history, store, pipes);
+    let World { hub, recent_changes, store, pipes, now, .. } = &mut world;
+    hub.pump(*now, recent_changes, store, pipes);
     assert!(hub.take_barrier_request(*now));
     hub.remove(id);
     let kind = WatchKind::Wait(WaitFor::Change);
@@ -207,12 +210,12 @@ fn a_restarted_wait_is_registered_once() {
         *now,
         id,
         Subscription { until: Millis(7_000), ..subscription },
-        history,
+        recent_changes,
         store,
     );
     hub.finish_barrier(true);
-    hub.pump(*now, history, store, pipes);
+    hub.pump(*now, recent_changes, store, pipes);
     hub.remove(id);
     assert_eq!(hub.next_deadline(), None, "no wait is left");
-    hub.pump(Millis(900_000), history, store, pipes);
+    hub.pump(Millis(900_000), recent_changes, store, pipes);
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use keva::common::limits::WATCH_BUFFER_BYTES_MAX;
 use keva::common::util::time::{LogicalTime, Millis};
 use keva::node::kv::command::Command;
-use keva::node::kv::history::History;
 use keva::node::kv::payload::Payload;
+use keva::node::kv::recent_changes::RecentChanges;
 use keva::node::kv::session::WriteId;
 use keva::node::kv::store::Store;
 use keva::node::raft::types::{Incarnation, Index, NodeId};
@@ -124,7 +124,7 @@ impl Outlets for Pipes {
 
 pub(crate) struct World {
     pub(crate) store: Store,
-    pub(crate) history: History,
+    pub(crate) recent_changes: RecentChanges,
     pub(crate) hub: Hub,
     pub(crate) pipes: Pipes,
     pub(crate) truth: Truth,
@@ -136,13 +136,14 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(history_bytes: usize) -> World {
-        let (mut store, history) = (Store::default(), History::new(Index(0), history_bytes));
-        store.set_changes_max(history_bytes);
-        let hub = Hub::new(&history, &store);
+    pub(crate) fn new(recent_changes_bytes: usize) -> World {
+        let (mut store, recent_changes) =
+            (Store::default(), RecentChanges::new(Index(0), recent_changes_bytes));
+        store.set_changes_max(recent_changes_bytes);
+        let hub = Hub::new(&recent_changes, &store);
         World {
             store,
-            history,
+            recent_changes,
             hub,
             pipes: Pipes::default(),
             truth: Truth::default(),
@@ -165,8 +166,8 @@ impl World {
     pub(crate) fn apply(&mut self, command: Command) {
         self.apply_one(command);
         match self.store.take_changes().map(Vec::from_iter) {
-            Some(changes) => self.history.push(changes),
-            None => self.history.clear(self.store.applied_index()),
+            Some(changes) => self.recent_changes.push(changes),
+            None => self.recent_changes.clear(self.store.applied_index()),
         }
     }
 
@@ -183,7 +184,7 @@ impl World {
             self.apply_one(command);
         }
         let _ = self.store.take_changes();
-        self.history.clear(self.store.applied_index());
+        self.recent_changes.clear(self.store.applied_index());
     }
 
     /// Removes the keys whose TTL is over.
@@ -201,7 +202,7 @@ impl World {
 
     /// Whether the history lacks changes that the hub has not seen.
     pub(crate) fn has_gap(&self) -> bool {
-        self.history.floor() > self.hub.revision
+        self.recent_changes.floor() > self.hub.revision
     }
 
     pub(crate) fn watch(&mut self, range: KeyRange, reader: &mut Reader) -> Ticket {
@@ -209,20 +210,21 @@ impl World {
         self.pipes.0.insert(id, Pipe { is_open: true, ..Pipe::default() });
         let applied = self.store.applied_index();
         let since = reader.resume.map(Index);
-        let is_kept = since.is_none_or(|since| since.0 > 0 && self.history.number_after(since).is_some());
+        let is_kept =
+            since.is_none_or(|since| since.0 > 0 && self.recent_changes.number_after(since).is_some());
         let kind = watch::WatchKind::Stream(reader.format);
         let subscription = Subscription::new(range, kind, since, Consistency::Linearizable);
-        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.history, &self.store);
+        self.hub.follow(Subscriber::default(), self.now, id, subscription, &self.recent_changes, &self.store);
         reader.connected(since.unwrap_or(applied).0, !is_kept);
         id
     }
 
     /// Runs a turn, and a second one if the hub needed a read barrier.
     pub(crate) fn pump(&mut self) {
-        self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
+        self.hub.pump(self.now, &self.recent_changes, &self.store, &mut self.pipes);
         if self.hub.take_barrier_request(self.now) {
             self.hub.finish_barrier(!self.is_cut_off);
-            self.hub.pump(self.now, &self.history, &self.store, &mut self.pipes);
+            self.hub.pump(self.now, &self.recent_changes, &self.store, &mut self.pipes);
         }
         self.fired.extend(self.hub.take_wait_outcomes(&self.store));
     }

@@ -261,5 +261,5 @@ fn cleanup<'a>(failed: &'a mut Call<'_>, timeout: Duration) -> Call<'a> {
 
 /// Whether the error means that a write could not join the lock's queue, but may succeed without queueing.
 fn has_no_queue(error: &Error) -> bool {
-    matches!(error.kind, ErrorKind::Refused(Refusal::LineFull | Refusal::Full))
+    matches!(error.kind, ErrorKind::Refused(Refusal::QueueFull | Refusal::Full))
 }

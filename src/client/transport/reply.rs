@@ -178,7 +178,7 @@ impl Reply {
             FULL => Refusal::Full,
             _ if self.is_other_cluster() => Refusal::OtherCluster,
             _ if self.has_code("version-gone") => Refusal::VersionGone,
-            _ if self.has_code("line-full") => Refusal::LineFull,
+            _ if self.has_code("line-full") => Refusal::QueueFull,
             _ if MISSING.iter().any(|code| self.has_code(code)) => Refusal::Missing,
             _ => Refusal::Other,
         }

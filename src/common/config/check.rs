@@ -19,14 +19,14 @@ use super::suggestions::quoted;
 use super::units::{UnitError, parse_bytes, parse_duration_ms, show_bytes, show_duration_ms};
 use crate::common::limits::{
     CLIENT_CONNECTIONS_DEFAULT, CLIENT_CONNECTIONS_MAX, CLIENT_TIMEOUT_MS_MAX, CLIENT_TIMEOUT_MS_MIN,
-    ELECTION_TIMEOUT_MS_DEFAULT, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, HISTORY_BYTES_MIN,
-    IDENTITY_BYTES_MAX, NODES_MAX, REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX,
+    ELECTION_TIMEOUT_MS_DEFAULT, ELECTION_TIMEOUT_MS_MAX, ELECTION_TIMEOUT_MS_MIN, IDENTITY_BYTES_MAX,
+    NODES_MAX, RECENT_CHANGES_BYTES_MIN, REQUEST_TIMEOUT_MS_MAX, REQUEST_TIMEOUT_MS_MIN, SEGMENT_BYTES_MAX,
     SEGMENT_BYTES_MIN, SEGMENT_BYTES_UNIT, SNAPSHOT_LOG_BYTES_MIN, VALUE_BYTES_MAX,
 };
 use crate::common::secrets::{Keyring, TokenHash};
 
 /// Largest `history_size`, in bytes. The history is kept in memory.
-pub const HISTORY_BYTES_MAX: usize = 1 << 30;
+pub const RECENT_CHANGES_BYTES_MAX: usize = 1 << 30;
 /// Smallest `memory_max`, in bytes.
 pub(crate) const MEMORY_BYTES_MIN: u64 = 16 << 20;
 /// Largest `memory_max`, in bytes: 16 TiB, which only catches typing errors.
@@ -353,7 +353,8 @@ impl Source<'_> {
         let idle = Rule::new("idle_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
         let head = Rule::new("head_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
         let stall = Rule::new("stall_timeout", TIME, CLIENT_TIMEOUT_MS_MIN, CLIENT_TIMEOUT_MS_MAX);
-        let history = Rule::new("history_size", SIZE, HISTORY_BYTES_MIN as u64, HISTORY_BYTES_MAX as u64);
+        let history =
+            Rule::new("history_size", SIZE, RECENT_CHANGES_BYTES_MIN as u64, RECENT_CHANGES_BYTES_MAX as u64);
         let memory = Rule::new("memory_max", SIZE, MEMORY_BYTES_MIN, MEMORY_BYTES_MAX);
 
         Ok(LimitSettings {
@@ -367,7 +368,7 @@ impl Source<'_> {
             idle_timeout_ms: self.number(idle, &file.idle_timeout, default.idle_timeout_ms)?,
             head_timeout_ms: self.number(head, &file.head_timeout, default.head_timeout_ms)?,
             stall_timeout_ms: self.number(stall, &file.stall_timeout, default.stall_timeout_ms)?,
-            history_bytes: self.number(history, &file.history_size, default.history_bytes)?,
+            recent_changes_bytes: self.number(history, &file.history_size, default.recent_changes_bytes)?,
             memory_bytes_max: match &file.memory_max {
                 Some(scalar) => Some(self.given_number(memory, scalar)?),
                 None => None,

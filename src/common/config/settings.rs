@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use crate::common::limits::{
-    CLIENT_CONNECTIONS_DEFAULT, HEAD_TIMEOUT_MS_DEFAULT, HISTORY_BYTES_DEFAULT, IDLE_TIMEOUT_MS_DEFAULT,
-    REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, VALUE_BYTES_DEFAULT,
+    CLIENT_CONNECTIONS_DEFAULT, HEAD_TIMEOUT_MS_DEFAULT, IDLE_TIMEOUT_MS_DEFAULT,
+    RECENT_CHANGES_BYTES_DEFAULT, REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, VALUE_BYTES_DEFAULT,
 };
 
 /// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data,
@@ -42,7 +42,7 @@ pub struct LimitSettings {
     /// `stall_timeout`: the longest pause while a client sends a body or reads a response, in milliseconds.
     pub stall_timeout_ms: u64,
     /// `history_size`: bytes of past changes that are kept for watches.
-    pub history_bytes: usize,
+    pub recent_changes_bytes: usize,
     /// `memory_max`: the memory that the process may use, in bytes. With `None`, the limit is the memory of the host or
     /// container, of which keys may use at most 90 %.
     pub memory_bytes_max: Option<u64>,
@@ -66,7 +66,7 @@ impl Default for LimitSettings {
             idle_timeout_ms: IDLE_TIMEOUT_MS_DEFAULT,
             head_timeout_ms: HEAD_TIMEOUT_MS_DEFAULT,
             stall_timeout_ms: STALL_TIMEOUT_MS_DEFAULT,
-            history_bytes: HISTORY_BYTES_DEFAULT,
+            recent_changes_bytes: RECENT_CHANGES_BYTES_DEFAULT,
             memory_bytes_max: None,
         }
     }

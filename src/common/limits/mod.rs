@@ -70,10 +70,10 @@ pub const LEASE_HORIZON_MS: u64 = 10 * 60 * 1000;
 /// The maximum number of slots of one lock, that is, of holders at a time.
 pub const SLOTS_MAX: u32 = 1_000;
 /// The maximum number of waiters in the queue of one lock.
-pub const LINE_WAITERS_MAX: usize = 1_024;
+pub const QUEUE_WAITERS_MAX: usize = 1_024;
 /// The maximum number of bytes of memory for the waiters of all locks. A single log entry may grant all of them their
 /// locks.
-pub const LINES_BYTES_MAX: u64 = 4 << 20;
+pub const QUEUES_BYTES_MAX: u64 = 4 << 20;
 /// How many of the latest grants of locks to waiters can be undone because their client is gone. The key of an older
 /// one stays until it expires.
 pub const RECENT_GRANTS_MAX: usize = 1_024;
@@ -126,9 +126,9 @@ pub const VERSIONS_BYTES_ON_ONE_FULL_DISK: u64 = 1 << 20;
 /// The maximum number of bytes of old versions of keys that are kept while no voter with free disk space can lead.
 pub const VERSIONS_BYTES_ON_FULL_DISK: u64 = 64 << 10;
 /// Default of `history_size`: bytes of past changes that a node keeps for watches.
-pub const HISTORY_BYTES_DEFAULT: usize = 8 << 20;
+pub const RECENT_CHANGES_BYTES_DEFAULT: usize = 8 << 20;
 /// Smallest `history_size`, in bytes.
-pub const HISTORY_BYTES_MIN: usize = 64 << 10;
+pub const RECENT_CHANGES_BYTES_MIN: usize = 64 << 10;
 
 /// The maximum number of nodes in a cluster. Each further voter makes writes slower.
 pub const NODES_MAX: usize = 9;

@@ -1,7 +1,7 @@
 //! Errors from the replica, as problem details that tell the client what to do.
 
 use crate::common::limits::{
-    LINE_WAITERS_MAX, LINES_BYTES_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, TOKENS_MAX,
+    QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, TOKENS_MAX,
 };
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
@@ -192,11 +192,11 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
                 format!("other clients wait for this prefix with slots={slots}; use the same number");
             (Status::CONFLICT, "other-slots", detail)
         }
-        Refusal::LineFull => {
+        Refusal::QueueFull => {
             let detail = format!(
-                "this queue has {LINE_WAITERS_MAX} waiters already, or this client cannot have more of the \
+                "this queue has {QUEUE_WAITERS_MAX} waiters already, or this client cannot have more of the \
                  {} MiB for all queues; try again later, or with a shorter value",
-                LINES_BYTES_MAX >> 20
+                QUEUES_BYTES_MAX >> 20
             );
             (Status::CONFLICT, "line-full", detail)
         }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use crate::common::util::time::LogicalTime;
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::{
     answer_gone, behind, nodes_too_old, not_applied, outcome_unknown, upgrade_needed,
 };
@@ -49,7 +49,7 @@ pub trait NodeState {
     fn access(&self) -> &Access;
 
     /// The rights that the client of this request has now.
-    fn grant(&self, ticket: Ticket) -> Rc<Grant>;
+    fn client_rights(&self, ticket: Ticket) -> Rc<ClientRights>;
 
     /// The whole status. It is too slow to build for each read or write.
     fn view(&self) -> NodeView<'_>;

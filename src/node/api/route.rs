@@ -2,7 +2,7 @@
 
 use crate::node::api::action::{Action, BodyReader, Routed};
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::auth::{tokens, whoami};
 use crate::node::api::integrations;
 use crate::node::api::keys::{backup, history, key, listing, transaction};
@@ -58,12 +58,12 @@ fn find(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Routed, Problem
 /// The host name or path is unknown, the request is malformed, or a right is missing. The request had no
 /// effect, and the connection can be reused after the body is skipped.
 pub(crate) fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Routed, Problem> {
-    let HttpRequest { head, grant, .. } = *request;
+    let HttpRequest { head, client_rights, .. } = *request;
     let routed = parse_target(head, hosts).and_then(|target| find(request, target));
 
     // A page of another web site cannot make a browser send a token, so a request with one is safe from DNS
     // rebinding.
-    if !grant.has_token()
+    if !client_rights.has_token()
         && let Err(unknown_host) = hosts.check(head)
         && !routed.as_ref().is_ok_and(is_public)
     {
@@ -73,12 +73,12 @@ pub(crate) fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Rout
     let routed = routed?;
     match &routed {
         Routed::Ready(action) => {
-            if let Some(location) = https_location(head, hosts, grant, action) {
+            if let Some(location) = https_location(head, hosts, client_rights, action) {
                 return Ok(redirect(location).into());
             }
-            grant.check(action)?;
+            client_rights.check(action)?;
         }
-        Routed::NeedsBody(_) => grant.check_known()?,
+        Routed::NeedsBody(_) => client_rights.check_known()?,
     }
     Ok(routed)
 }
@@ -91,14 +91,14 @@ pub(crate) fn complete(
     routed: Routed,
     body: Vec<u8>,
     access: &Access,
-    grant: &Grant,
+    client_rights: &ClientRights,
 ) -> Result<Action, Problem> {
     let mut action = match routed {
         Routed::Ready(action) => action,
         Routed::NeedsBody(BodyReader { finish, .. }) => finish(body)?,
     };
-    access.check(grant, &action)?;
-    grant.scope_idempotency_key(&mut action);
+    access.check(client_rights, &action)?;
+    client_rights.scope_idempotency_key(&mut action);
     Ok(action)
 }
 
@@ -124,7 +124,7 @@ fn parse_target<'a>(head: &RequestHead<'_, 'a>, hosts: &HostNames) -> Result<Tar
 /// Whether the request needs no right. It is then served under any host name, for health checks.
 fn is_public(routed: &Routed) -> bool {
     match routed {
-        Routed::Ready(action) => Grant::default().check(action).is_ok(),
+        Routed::Ready(action) => ClientRights::default().check(action).is_ok(),
         Routed::NeedsBody(_) => false,
     }
 }
@@ -136,13 +136,13 @@ fn is_public(routed: &Routed) -> bool {
 fn https_location(
     head: &RequestHead<'_, '_>,
     hosts: &HostNames,
-    grant: &Grant,
+    client_rights: &ClientRights,
     action: &Action,
 ) -> Option<String> {
-    let own_address = grant.https_address()?;
+    let own_address = client_rights.https_address()?;
     let is_page = matches!(head.method, "GET" | "HEAD") && prefers_html(head);
     let is_help = head.target.starts_with("/help");
-    let allowed = if is_help { grant.check_known() } else { grant.check(action) };
+    let allowed = if is_help { client_rights.check_known() } else { client_rights.check(action) };
     if !is_page || allowed.is_ok() {
         return None;
     }

@@ -343,9 +343,7 @@ pub(crate) fn encode_outcome(outcome: &Applied) -> Box<[u8]> {
 /// stored.
 pub(crate) fn decode_outcome(bytes: &[u8]) -> Option<Applied> {
     let outcome: Applied = unpack_compact(bytes).ok()??;
-    let is_storable = !matches!(
-        outcome,
-        Applied::Repeated { .. } | Applied::KeyReused | Applied::Skipped | Applied::Waiting
-    );
+    let is_storable =
+        !matches!(outcome, Applied::Retry { .. } | Applied::KeyReused | Applied::Skipped | Applied::Waiting);
     if is_storable { Some(outcome) } else { None }
 }

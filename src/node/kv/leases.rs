@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use crate::common::limits::{LEASE_HORIZON_MS, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX};
 use crate::node::kv::command::{Condition, Renewal, RenewalTarget, Requirement};
-use crate::node::kv::history::ChangeKind;
 use crate::node::kv::item::{Item, Lease};
 use crate::node::kv::outcome::{Applied, Refusal};
+use crate::node::kv::recent_changes::ChangeKind;
 use crate::node::kv::store::Store;
 use crate::node::raft::types::Index;
 

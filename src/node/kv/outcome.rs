@@ -38,7 +38,7 @@ pub enum Applied {
     /// The command could not be executed; nothing changed.
     Refused(Refusal),
     /// The idempotency key was used before for the same write, which was not executed again.
-    Repeated {
+    Retry {
         /// The index of the original write.
         revision: Index,
         /// The outcome of the original write.
@@ -86,7 +86,7 @@ impl Applied {
             Applied::ConditionFailed { .. }
             | Applied::RequirementFailed { .. }
             | Applied::Refused(_)
-            | Applied::Repeated { .. }
+            | Applied::Retry { .. }
             | Applied::KeyReused
             | Applied::Skipped
             | Applied::Waiting
@@ -170,8 +170,9 @@ pub enum Refusal {
         /// The number of slots that the queued writes have specified.
         slots: u32,
     },
-    /// The waiter would exceed `LINE_WAITERS_MAX` or `LINES_BYTES_MAX`.
-    LineFull,
+    /// The waiter would exceed `QUEUE_WAITERS_MAX` or `QUEUES_BYTES_MAX`.
+    #[serde(rename = "LineFull")]
+    QueueFull,
     /// A later write with the same idempotency key has taken the waiter's place.
     TakenOver,
 }

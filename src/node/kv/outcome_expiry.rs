@@ -65,7 +65,7 @@ impl Store {
     /// Whether the outcome for `key` may be evicted by `count` writes, whose [`record_bytes_max`] add up to `bytes`.
     pub(crate) fn may_evict_outcome(&self, key: &str, count: usize, bytes: u64) -> bool {
         // Any entry may also end waits, and each of these leaves an outcome.
-        let waiters = self.lines.waiter_count();
+        let waiters = self.queues.waiter_count();
         self.idempotency.may_evict(key, count + waiters, bytes + (waiters * SHORT_RECORD_BYTES_MAX) as u64)
     }
 

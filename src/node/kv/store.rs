@@ -9,15 +9,15 @@ use crate::common::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::common::util::cache::Batch;
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::attribution::{Attribution, SharedWriters};
-use crate::node::kv::history::{Change, Changes};
 use crate::node::kv::idempotency::{Idempotency, RecordId};
 use crate::node::kv::item::{ITEM_HEADER_BYTES, Item, Lease};
 use crate::node::kv::items::Items;
-use crate::node::kv::lines::{Lines, QueueName};
 use crate::node::kv::outcome::{Applied, WaitEnd};
 use crate::node::kv::page::Page;
 use crate::node::kv::payload::Payload;
+use crate::node::kv::queues::{QueueName, Queues};
 use crate::node::kv::range::KeyRange;
+use crate::node::kv::recent_changes::{Change, Changes};
 use crate::node::kv::session::{Sessions, WriteId};
 use crate::node::kv::snapshot::capture::Capture;
 use crate::node::kv::snapshot::format::{Header, frame_bytes, hash_record, version_for};
@@ -50,7 +50,7 @@ pub struct Store {
     pub(super) sessions: Sessions,
     pub(super) idempotency: Idempotency,
     pub(super) tokens: Tokens,
-    pub(super) lines: Lines,
+    pub(super) queues: Queues,
     pub(super) versions: Versions,
     /// The format level by whose rules entries are applied: see [`Store::set_level`].
     pub(super) level: u16,
@@ -94,7 +94,7 @@ impl PartialEq for Store {
             && self.sessions == other.sessions
             && self.idempotency == other.idempotency
             && self.tokens == other.tokens
-            && self.lines == other.lines
+            && self.queues == other.queues
             && self.versions == other.versions
     }
 }
@@ -201,7 +201,7 @@ impl Store {
     #[must_use]
     pub fn remembers(&self, idempotency_key: &str) -> bool {
         self.idempotency.get(idempotency_key).is_some()
-            || self.lines.with_idempotency_key(idempotency_key).is_some()
+            || self.queues.with_idempotency_key(idempotency_key).is_some()
     }
 
     /// The highest time of any applied entry. It never decreases.
@@ -330,7 +330,7 @@ impl Store {
     /// on all nodes. Old versions do not count, because they are dropped when keys need the memory.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.items.memory_bytes() + self.lines.memory_bytes()
+        self.items.memory_bytes() + self.queues.memory_bytes()
     }
 
     /// The approximate memory of keys, waiters and versions, in bytes.
@@ -394,7 +394,7 @@ impl Store {
     }
 
     pub(super) fn sections(&self) -> Sections<'_> {
-        Sections { tokens: &self.tokens, lines: &self.lines, versions: &self.versions }
+        Sections { tokens: &self.tokens, queues: &self.queues, versions: &self.versions }
     }
 
     fn snapshot_version(&self) -> u32 {

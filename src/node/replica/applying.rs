@@ -17,7 +17,7 @@ use crate::node::raft::entry::{Entry, EntryKind};
 use crate::node::raft::storage::{NodeStorage, SnapshotMeta, StorageError};
 use crate::node::raft::types::{Index, Term};
 use crate::node::replica::io::Outcome;
-use crate::node::replica::lines::waits::QueueStep;
+use crate::node::replica::queues::waits::QueueStep;
 use crate::node::replica::replica::Replica;
 use crate::node::replica::restore::apply_without_command;
 use crate::node::replica::token_log::log_token_change;
@@ -79,7 +79,7 @@ impl CommandTraits {
 fn reply_to(index: Index, applied: Applied) -> (Index, Option<Outcome>) {
     match applied {
         Applied::Skipped => (index, None),
-        Applied::Repeated { revision, first } => (revision, Some(Outcome::Applied(*first))),
+        Applied::Retry { revision, first } => (revision, Some(Outcome::Applied(*first))),
         applied => (index, Some(Outcome::Applied(applied))),
     }
 }
@@ -96,7 +96,7 @@ impl<S: NodeStorage> Replica<S> {
             self.maybe_end_shortage(now);
             self.update_shares();
             // The watchers have yet to get the changes of this turn.
-            self.history.shrink_to(self.shares.bytes(Share::Changes), before);
+            self.recent_changes.shrink_to(self.shares.bytes(Share::Changes), before);
             if self.store.applied_index() == before {
                 self.look_further_ahead()?;
                 self.leader(now).delay_expiries();
@@ -136,7 +136,7 @@ impl<S: NodeStorage> Replica<S> {
     /// event instead. A command for a whole prefix may get a lower limit, because only its changes can be much larger
     /// than the entry's values.
     fn changes_bytes_max(&self, traits: &CommandTraits) -> usize {
-        let bytes_max = self.history.bytes_max();
+        let bytes_max = self.recent_changes.bytes_max();
         if traits.is_for_prefix { bytes_max.min(self.shares.bytes(Share::Changes) / 2) } else { bytes_max }
     }
 
@@ -186,7 +186,7 @@ impl<S: NodeStorage> Replica<S> {
             && has_forgotten
         {
             let keys = if traits.is_for_prefix { Keys::Prefix(name) } else { Keys::One(name) };
-            self.history.withhold(keys, index);
+            self.recent_changes.withhold(keys, index);
         }
         let work = self.work_done(bytes, &applied);
         if traits.is_rewrite && applied.has_renewed() {
@@ -235,10 +235,10 @@ impl<S: NodeStorage> Replica<S> {
 
         let index = self.store.applied_index();
         if let Some(changes) = self.store.take_changes() {
-            self.history.push(changes);
+            self.recent_changes.push(changes);
         }
         if let Some(range) = self.store.take_discarded_range() {
-            self.history.push_gap(index, range);
+            self.recent_changes.push_gap(index, range);
         }
         self.end_waits();
     }
@@ -280,7 +280,7 @@ impl<S: NodeStorage> Replica<S> {
         self.look_ahead = None;
         self.update_shares();
         self.clock.on_installed(snapshot.last.term, self.store.logical_time(), now);
-        self.history.clear(after);
+        self.recent_changes.clear(after);
         self.snapshots.on_restored();
         self.schedule_erasure_if_due();
         log::info!("loaded the leader's snapshot up to entry {}", snapshot.last);

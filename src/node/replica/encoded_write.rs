@@ -5,9 +5,9 @@ use std::ops::Deref;
 
 use crate::common::util::time::Millis;
 use crate::node::kv::command::{Command, Condition, Write};
-use crate::node::kv::lines::waiter_memory_bytes;
 use crate::node::kv::outcome_expiry::record_bytes_max;
 use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
+use crate::node::kv::queues::waiter_memory_bytes;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
 use crate::node::raft::entry::Entries;

@@ -3,15 +3,15 @@
 use crate::common::util::time::Millis;
 pub use crate::node::kv::attribution::Attribution;
 use crate::node::kv::command::Write;
-pub use crate::node::kv::history::{Change, ChangeKind, History};
 pub(crate) use crate::node::kv::history_page::HistoryPage;
 pub use crate::node::kv::history_page::{HistoryQuery, HistoryScope, ListedChange};
 pub use crate::node::kv::item::Item;
-pub(crate) use crate::node::kv::lines::{LinesPage, ListedWaiter};
 pub use crate::node::kv::outcome::{Applied, OperationResult, ReadResult, Refusal, TransactionResult};
 pub use crate::node::kv::page::Listed;
 pub(crate) use crate::node::kv::page::Page;
+pub(crate) use crate::node::kv::queues::{ListedWaiter, QueuesPage};
 pub use crate::node::kv::range::KeyRange;
+pub use crate::node::kv::recent_changes::{Change, ChangeKind, RecentChanges};
 pub(crate) use crate::node::kv::selection::Folder;
 pub use crate::node::kv::selection::{Filter, SelectedPage, Selection, Values};
 pub use crate::node::kv::store::Store;
@@ -135,7 +135,7 @@ pub enum Listing {
     /// One page with folders, a filter or previews.
     Selected(Box<Selection>),
     /// One page of the queues in which writes wait.
-    Lines {
+    Queues {
         /// The maximum number of queues.
         limit: usize,
     },
@@ -171,7 +171,7 @@ pub struct Reply {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
     /// The write was applied or rejected, permanently and with the same result on every node. Never
-    /// [`Applied::Skipped`], [`Applied::Waiting`] or [`Applied::Repeated`]: a retry gets the revision and
+    /// [`Applied::Skipped`], [`Applied::Waiting`] or [`Applied::Retry`]: a retry gets the revision and
     /// outcome of the first attempt.
     Applied(Applied),
     /// The key's value, `None` when it is absent. For [`Request::ReadAt`], `None` means that the value is not known.
@@ -181,7 +181,7 @@ pub enum Outcome {
     /// A page with folders, a filter or previews.
     Selected(Box<SelectedPage>),
     /// A page of the queues for locks and slots.
-    Lines(LinesPage),
+    Queues(QueuesPage),
     /// The number of keys.
     Count(u64),
     /// The waiters, in order.
@@ -367,7 +367,7 @@ pub struct CoordinationStatus {
     /// The number of keys that have a lease.
     pub leases: u64,
     /// The number of queues for locks and slots.
-    pub lines: usize,
+    pub queues: usize,
     /// The number of waiters in all queues.
     pub waiters: usize,
     /// This process's renewals.
@@ -429,7 +429,7 @@ pub struct InFlight {
     /// Linearizable reads, barriers and renewals of this node's clients.
     pub reads: usize,
     /// On the leader: payload bytes of other nodes' writes that are not in the log yet.
-    pub held_bytes: usize,
+    pub forwarded_bytes: usize,
     /// On the leader: payload bytes in the log that are not committed yet.
     pub uncommitted_bytes: usize,
 }

@@ -8,7 +8,7 @@ use crate::node::kv::command::{
     Acquisition, Command, Condition, Operation, RenewalTarget, Requirement, Transaction,
 };
 use crate::node::kv::item::memory_bytes;
-use crate::node::kv::lines::waiter_memory_bytes;
+use crate::node::kv::queues::waiter_memory_bytes;
 use crate::node::kv::store::Store;
 
 /// Bytes assumed for a new counter: the length of the longest number.

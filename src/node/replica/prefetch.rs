@@ -38,7 +38,7 @@ impl<S: NodeStorage> Replica<S> {
         let keys = decoded.iter().filter_map(|payload| payload.write.command.key());
         let keys: Batch<&[u8]> = keys.map(str::as_bytes).collect();
         self.store.prefetch_writes(&keys);
-        self.history.prefetch_oldest(keys.len());
+        self.recent_changes.prefetch_oldest(keys.len());
     }
 
     /// Loads the keys of the reads that are answered next into the CPU cache.

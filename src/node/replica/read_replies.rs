@@ -115,10 +115,10 @@ impl<S: NodeStorage> Replica<S> {
                 let bytes = page.scanned_bytes + page.keys.bytes();
                 (Outcome::Selected(Box::new(page)), bytes)
             }
-            Request::List { range, listing: Listing::Lines { limit }, .. } => {
-                let page = self.store.lines_page(&range, limit);
-                let bytes = page.bytes + self.store.lines().count() * SCANNED_RECORD_BYTES;
-                (Outcome::Lines(page), bytes)
+            Request::List { range, listing: Listing::Queues { limit }, .. } => {
+                let page = self.store.queues_page(&range, limit);
+                let bytes = page.bytes + self.store.queues().count() * SCANNED_RECORD_BYTES;
+                (Outcome::Queues(page), bytes)
             }
             Request::Waiters { key, .. } => {
                 let waiters = self.store.waiters(&key);

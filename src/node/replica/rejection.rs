@@ -25,7 +25,7 @@ pub(super) enum Rejection {
     /// A voter has no memory for the write.
     OutOfMemory,
     /// The client has used up its share of the memory for lock queues.
-    LineFull,
+    QueueFull,
     /// The disk of the leader, or those of a majority, have no space for the write.
     DiskFull,
 }
@@ -41,7 +41,7 @@ impl Rejection {
                 reading("level")
             }
             Rejection::OutOfMemory => Some(Vec::new()),
-            Rejection::LineFull => reading("line"),
+            Rejection::QueueFull => reading("line"),
             Rejection::DiskFull => None,
         };
         Command::Transaction(Transaction { conditions, then: Vec::new(), otherwise })
@@ -57,7 +57,7 @@ impl Rejection {
             Rejection::OutcomeDropped,
             Rejection::Level { old_nodes },
             Rejection::OutOfMemory,
-            Rejection::LineFull,
+            Rejection::QueueFull,
             Rejection::DiskFull,
         ];
         all.into_iter().find(|rejection| rejection.placeholder() == *command)
@@ -77,7 +77,7 @@ impl Rejection {
             Rejection::DiskFull => Outcome::NotApplied(NotApplied::DiskFull),
             Rejection::OutOfMemory => Outcome::NotApplied(NotApplied::OutOfMemory),
             Rejection::OutcomeDropped => Outcome::AnswerGone,
-            Rejection::LineFull => Outcome::Applied(Applied::Refused(Refusal::LineFull)),
+            Rejection::QueueFull => Outcome::Applied(Applied::Refused(Refusal::QueueFull)),
             Rejection::Level { old_nodes } if old_nodes.is_empty() => {
                 Outcome::NotApplied(NotApplied::TooLate)
             }
@@ -98,7 +98,7 @@ mod tests {
             (Rejection::OutcomeDropped, b"\x90\x90\x91\x81\xa3Get\x91\xa5retry"),
             (level, b"\x91\x92\xa5host2\xa6Absent\x90\x91\x81\xa3Get\x91\xa5level"),
             (Rejection::OutOfMemory, b"\x90\x90\x90"),
-            (Rejection::LineFull, b"\x90\x90\x91\x81\xa3Get\x91\xa4line"),
+            (Rejection::QueueFull, b"\x90\x90\x91\x81\xa3Get\x91\xa4line"),
             (Rejection::DiskFull, b"\x90\x90\xc0"),
         ];
         for (rejection, fields) in samples {

@@ -6,7 +6,7 @@
 
 use crate::common::limits::memory::Shares;
 use crate::common::util::time::{LogicalTime, Millis};
-use crate::node::kv::history::History;
+use crate::node::kv::recent_changes::RecentChanges;
 use crate::node::kv::store::Store;
 use crate::node::raft::message::{Envelope, Message, Trouble};
 use crate::node::raft::raft::{Config, Raft};
@@ -21,8 +21,8 @@ use crate::node::replica::erasure::Erasures;
 use crate::node::replica::io::{MemoryUse, NotApplied, Outcome, Reply, Ticket, TurnOutput};
 use crate::node::replica::leader::Leadership;
 use crate::node::replica::level::Levels;
-use crate::node::replica::lines::waits::Waits;
 use crate::node::replica::look_ahead::LookAhead;
+use crate::node::replica::queues::waits::Waits;
 use crate::node::replica::read_rights::ReadRights;
 use crate::node::replica::reads::{Reads, before_first_context};
 use crate::node::replica::renewal::outbox::RenewalOutbox;
@@ -49,7 +49,7 @@ pub struct ReplicaConfig {
     /// is larger.
     pub snapshot_log_bytes: u64,
     /// Bytes of past changes that are kept for watches.
-    pub history_bytes: usize,
+    pub recent_changes_bytes: usize,
     /// How many keys one turn processes for a prefix delete, for count requests, and when it loads the
     /// leader's snapshot.
     pub keys_per_turn: usize,
@@ -71,7 +71,7 @@ pub struct Replica<S: NodeStorage> {
     /// `store`.
     pub(super) restoring: Option<Restoring>,
     /// The latest changes to `store`, without gaps, for watches.
-    pub(super) history: History,
+    pub(super) recent_changes: RecentChanges,
     /// The logical time by which keys expire.
     pub(super) clock: Clock,
     /// The wall-clock time that is recorded in writes, in seconds since 1970.
@@ -182,7 +182,7 @@ impl<S: NodeStorage> Replica<S> {
             membership: MembershipState::default(),
             clock: Clock::starting_at(store.logical_time(), now),
             wall_clock_s: 0,
-            history: History::new(store.applied_index(), config.history_bytes),
+            recent_changes: RecentChanges::new(store.applied_index(), config.recent_changes_bytes),
             keys_per_turn: config.keys_per_turn,
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
@@ -457,8 +457,8 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The latest changes of keys, in the order of the log.
     #[must_use]
-    pub fn history(&self) -> &History {
-        &self.history
+    pub fn recent_changes(&self) -> &RecentChanges {
+        &self.recent_changes
     }
 
     /// Read access to Raft, for the server, the simulator and tests.

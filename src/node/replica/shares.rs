@@ -62,7 +62,7 @@ impl<S: NodeStorage> Replica<S> {
 
     /// The approximate memory of keys and versions in bytes, including old keys that are still being freed.
     #[must_use]
-    pub fn held_bytes(&self) -> u64 {
+    pub fn used_memory_bytes(&self) -> u64 {
         self.store.total_memory_bytes() + ITEM_MEMORY_OVERHEAD_BYTES_MAX * self.store.discarded_count()
     }
 
@@ -103,7 +103,7 @@ impl<S: NodeStorage> Replica<S> {
     /// Lending those is safe, because closing a connection frees its memory at once.
     pub(crate) fn connections_bytes_max(&self) -> usize {
         let unused = |share: Share, used: u64| (self.shares.bytes(share) as u64).saturating_sub(used);
-        let lent = unused(Share::Changes, self.history.bytes() as u64)
+        let lent = unused(Share::Changes, self.recent_changes.bytes() as u64)
             + unused(Share::Outcomes, self.store.outcomes_bytes())
             + unused(Share::Snapshot, self.store.snapshot_saved_bytes())
             + unused(Share::Scans, self.store.scans_bytes());

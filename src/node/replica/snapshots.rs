@@ -221,7 +221,7 @@ impl<S: NodeStorage> Replica<S> {
     /// # Errors
     /// When the storage fails.
     pub fn maintain(&mut self) -> Result<(), StorageError> {
-        self.history.erase_forgotten();
+        self.recent_changes.erase_forgotten();
         self.update_shares();
         // The storage then creates what a new erasure needs.
         self.maintain_erasures()?;

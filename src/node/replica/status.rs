@@ -48,8 +48,8 @@ impl<S: NodeStorage> Replica<S> {
             can_upgrade: self.can_upgrade(),
             coordination: CoordinationStatus {
                 leases: self.store.lease_count(),
-                lines: self.store.lines().count(),
-                waiters: self.store.lines().waiter_count(),
+                queues: self.store.queues().count(),
+                waiters: self.store.queues().waiter_count(),
                 renewals: self.renewals.counts,
                 waits: self.waits.counts,
             },
@@ -153,8 +153,8 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn in_flight(&self) -> InFlight {
         let (writes, write_bytes) = self.writes.in_flight();
-        let (held_bytes, uncommitted_bytes) = self.leadership.in_flight();
+        let (forwarded_bytes, uncommitted_bytes) = self.leadership.in_flight();
         let reads = self.reads.in_flight() + self.renewals.in_flight();
-        InFlight { writes, write_bytes, reads, held_bytes, uncommitted_bytes }
+        InFlight { writes, write_bytes, reads, forwarded_bytes, uncommitted_bytes }
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::node::api::action::{Delivery, Stream, StreamHead, StreamSource, Wait, WaitTarget};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::keys::listing_format::{ListingWriter, tagged};
 use crate::node::api::responder::{ListWaiter, NodeState as _, failure};
 use crate::node::http::problem::Problem;
@@ -86,18 +86,18 @@ impl<S: NodeStorage> Node<S> {
         {
             subscription.since = Some(Index(0));
         }
-        let grant = self.pin_grant(ticket);
-        subscription.writer_prefixes = grant.write_prefixes().to_vec();
+        let client_rights = self.pin_grant(ticket);
+        subscription.writer_prefixes = client_rights.write_prefixes().to_vec();
         let mut subscriber = Subscriber {
             wants_heartbeats: head.has_heartbeats,
             is_event_source: head.is_event_source,
             ..self.subscriber(ticket)
         };
         let prefix = &subscription.range.prefix;
-        subscriber.readable_since = if grant.may_see_history(prefix).is_ok() {
-            self.context.access.hidden_until(&grant, prefix)
+        subscriber.readable_since = if client_rights.may_see_history(prefix).is_ok() {
+            self.context.access.hidden_until(&client_rights, prefix)
         } else {
-            self.replica.readable_since(grant.stored_name(), prefix)
+            self.replica.readable_since(client_rights.stored_name(), prefix)
         };
         self.follow(subscriber, ticket, subscription);
         Ok(())
@@ -109,16 +109,23 @@ impl<S: NodeStorage> Node<S> {
 
     fn follow(&mut self, subscriber: Subscriber, ticket: Ticket, subscription: Subscription) {
         let replica = &self.replica;
-        self.hub.follow(subscriber, self.now, ticket, subscription, replica.history(), replica.store());
+        self.hub.follow(
+            subscriber,
+            self.now,
+            ticket,
+            subscription,
+            replica.recent_changes(),
+            replica.store(),
+        );
     }
 
     /// Records and returns the client's rights at the start of a stream. The token may have gained rights since the
     /// request arrived, and the stream must also end if the token loses those.
-    fn pin_grant(&mut self, ticket: Ticket) -> Rc<Grant> {
-        let grant = self.grant(ticket);
-        self.clients.waiting.get_mut(&ticket).expect("the request is pending").grant =
-            Some(Rc::clone(&grant));
-        grant
+    fn pin_grant(&mut self, ticket: Ticket) -> Rc<ClientRights> {
+        let client_rights = self.client_rights(ticket);
+        self.clients.waiting.get_mut(&ticket).expect("the request is pending").client_rights =
+            Some(Rc::clone(&client_rights));
+        client_rights
     }
 
     pub(super) fn begin_wait(&mut self, mut wait: Box<Wait>, reply: Reply) {
@@ -155,7 +162,7 @@ impl<S: NodeStorage> Node<S> {
     /// Advances the scans, sends this turn's changes to the watchers, and answers the waits that have ended.
     pub(super) fn advance_streams(&mut self) {
         self.scans.advance(self.now, &mut self.replica, &mut self.clients);
-        self.hub.pump(self.now, self.replica.history(), self.replica.store(), &mut self.clients);
+        self.hub.pump(self.now, self.replica.recent_changes(), self.replica.store(), &mut self.clients);
         for (ticket, wait_outcome) in self.hub.take_wait_outcomes(self.replica.store()) {
             if wait_outcome == WaitOutcome::Unsure {
                 self.clients.end(self.now, ticket);

@@ -142,7 +142,7 @@ impl<S: NodeStorage> EventLoop<S> {
             context.responses.time.set(elapsed);
             Clock::millis(elapsed)
         };
-        let data_bytes = self.node.replica.held_bytes();
+        let data_bytes = self.node.replica.used_memory_bytes();
         if let Some(memory) = self.memory.measure(clock, self.node.now, data_bytes) {
             self.node.replica.set_memory_use(memory);
         }

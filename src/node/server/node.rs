@@ -148,7 +148,7 @@ impl<S: NodeStorage> Node<S> {
         let mut node = Node {
             member_names: MemberNames::new(&setup.config.contacts),
             has_unusable_certificate: false,
-            hub: Hub::new(replica.history(), replica.store()),
+            hub: Hub::new(replica.recent_changes(), replica.store()),
             scans: Scans::new(setup.batch_sizes.backup_bytes),
             snapshot_bytes: setup.batch_sizes.snapshot_bytes,
             maintenance_at: now,
@@ -410,7 +410,7 @@ impl<S: NodeStorage> Node<S> {
             || self.replica.has_snapshot_to_write()
             || self.scans.has_work()
             || self.may_start_large_write()
-            || self.hub.has_work(self.replica.history())
+            || self.hub.has_work(self.replica.recent_changes())
     }
 
     /// Whether so many requests are pending that it is better to delay the turn and collect a larger batch.

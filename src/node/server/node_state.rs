@@ -5,7 +5,7 @@ use std::rc::Rc;
 use crate::common::limits::ADDRESS_UNKNOWN;
 use crate::common::util::time::LogicalTime;
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::responder::NodeState;
 use crate::node::api::status::view::{Member, NodeView};
 use crate::node::raft::members;
@@ -41,10 +41,10 @@ impl<S: NodeStorage> NodeState for Node<S> {
         &self.context.access
     }
 
-    fn grant(&self, ticket: Ticket) -> Rc<Grant> {
+    fn client_rights(&self, ticket: Ticket) -> Rc<ClientRights> {
         let pending = self.clients.waiting.get(&ticket);
-        match pending.and_then(|pending| pending.grant.as_ref()) {
-            Some(grant) => self.context.access.renewed(grant),
+        match pending.and_then(|pending| pending.client_rights.as_ref()) {
+            Some(client_rights) => self.context.access.renewed(client_rights),
             None => Rc::default(),
         }
     }

@@ -25,8 +25,8 @@ fn values_of(outcome: &Outcome) -> Vec<&[u8]> {
             page.iter().filter_map(|listed| listed.value).collect()
         }
         Outcome::Waiters(waiters) => waiters.iter().map(|waiter| &*waiter.value).collect(),
-        Outcome::Lines(page) => {
-            page.lines.iter().flat_map(|(_, waiters)| waiters).map(|waiter| &*waiter.value).collect()
+        Outcome::Queues(page) => {
+            page.queues.iter().flat_map(|(_, waiters)| waiters).map(|waiter| &*waiter.value).collect()
         }
         _ => Vec::new(),
     }

@@ -32,7 +32,7 @@ use crate::common::limits::TOKENS_TRUSTED_MS;
 use crate::common::util::time::Millis;
 use crate::node::api::action::{Action, Delivery, Effect, Submission};
 use crate::node::api::auth::access::Denial;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::node::api::responder::failure;
 use crate::node::http::problem::Problem;
@@ -160,15 +160,15 @@ impl<S: NodeStorage> Node<S> {
         if !access.asks_for_tokens() || matches!(action, Action::Deny(_)) {
             return Ok(());
         }
-        match &self.clients.waiting[&ticket].grant {
-            Some(grant) => access.check(grant, action),
+        match &self.clients.waiting[&ticket].client_rights {
+            Some(client_rights) => access.check(client_rights, action),
             None => Ok(()),
         }
     }
 
     /// Refuses a request that was allowed when it was read, but that its token or the node's state now rules out.
     pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
-        let token = self.clients.waiting[&ticket].revocable().and_then(Grant::token);
+        let token = self.clients.waiting[&ticket].revocable().and_then(ClientRights::token);
         match self.context.access.refusal(token, problem) {
             Action::Answer(answer) => self.respond(ticket, answer),
             denial => self.admit(ticket, denial),
@@ -214,7 +214,7 @@ impl<S: NodeStorage> Node<S> {
 
     fn check_undiminished(&self, ticket: Ticket) -> Result<(), Problem> {
         match self.clients.waiting.get(&ticket).and_then(PendingRequest::revocable) {
-            Some(grant) => self.context.access.check_undiminished(grant),
+            Some(client_rights) => self.context.access.check_undiminished(client_rights),
             None => Ok(()),
         }
     }
@@ -411,9 +411,9 @@ impl<S: NodeStorage> Node<S> {
     fn check_continuing(&self, ticket: Ticket, pending: &PendingRequest) -> Result<(), Problem> {
         if let Some(Delivery::Once(responder)) = &pending.delivery
             && let Some(acquisition) = responder.awaited()
-            && let Some(grant) = pending.revocable()
+            && let Some(client_rights) = pending.revocable()
         {
-            return self.context.access.check_acquisition(grant, acquisition);
+            return self.context.access.check_acquisition(client_rights, acquisition);
         }
         self.check_undiminished(ticket)
     }
@@ -421,7 +421,7 @@ impl<S: NodeStorage> Node<S> {
     /// Ends a read, a wait or a stream whose token has lost a right.
     fn end_request(&mut self, ticket: Ticket, problem: Problem) {
         let is_write = self.clients.waiting[&ticket].effect == Effect::Wait;
-        let is_in_line = self.replica.is_in_line(ticket);
+        let is_queued = self.replica.is_queued(ticket);
         let Some(delivery) = self.clients.take_delivery(ticket) else {
             // The stream has started, so it is too late for a refusal.
             Outlets::close(&mut self.clients, ticket);
@@ -430,12 +430,10 @@ impl<S: NodeStorage> Node<S> {
 
         self.replica.cancel(ticket);
         self.hub.remove(ticket);
-        if is_write && !is_in_line {
+        if is_write && !is_queued {
             // It may be in the log, and take its own slot again.
             self.refuse(ticket, outcome_withheld());
-        } else if problem.status == Status::UNAUTHORIZED
-            || matches!(delivery, Delivery::Wait(_))
-            || is_in_line
+        } else if problem.status == Status::UNAUTHORIZED || matches!(delivery, Delivery::Wait(_)) || is_queued
         {
             self.deny(ticket, problem);
         } else {

@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::common::config::{AccessSettings, Config, NodeConfig, ROOT, Rights, host_and_port};
 use crate::common::limits::{
-    ADDRESS_UNKNOWN, BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, HISTORY_BYTES_MIN, SNAPSHOT_SLICE_BYTES,
+    ADDRESS_UNKNOWN, BACKUP_PIECE_BYTES, CLIENTS_REFUSED_MAX, RECENT_CHANGES_BYTES_MIN, SNAPSHOT_SLICE_BYTES,
 };
 use crate::common::secrets::Token;
 use crate::common::util::hash::fnv1a_64;
@@ -23,7 +23,7 @@ use crate::node::replica::cluster::join_list::ListClaim;
 use crate::node::replica::io::{RaftConfig, StorageError};
 use crate::node::replica::replica::ReplicaConfig;
 use crate::node::server::client::ClientContext;
-use crate::node::server::system::memory::history_bytes;
+use crate::node::server::system::memory::recent_changes_bytes;
 
 /// Milliseconds for which the leader delays announcing a new commit index, in the hope of sending it along with new
 /// entries: see [`Config`](crate::node::raft::raft::Config). Under load this saves most commit-only messages, and the turns
@@ -126,7 +126,7 @@ impl<S> NodeSetup<'_, S> {
     pub(super) fn replica_config(&self) -> ReplicaConfig {
         let limits = &self.config.limits;
         // The largest value must fit, or watchers would have to start from scratch after it.
-        let history_bytes_min = limits.value_bytes_max + HISTORY_BYTES_MIN;
+        let recent_changes_bytes_min = limits.value_bytes_max + RECENT_CHANGES_BYTES_MIN;
         ReplicaConfig {
             raft: RaftConfig {
                 id: self.id,
@@ -141,7 +141,7 @@ impl<S> NodeSetup<'_, S> {
             digest: self.digest(),
             snapshot_log_bytes: self.config.storage.snapshot_log_bytes,
             keys_per_turn: self.batch_sizes.keys,
-            history_bytes: history_bytes(limits).max(history_bytes_min),
+            recent_changes_bytes: recent_changes_bytes(limits).max(recent_changes_bytes_min),
         }
     }
 

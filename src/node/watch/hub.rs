@@ -9,7 +9,7 @@ use crate::common::limits::{WATCH_BYTES_PER_TURN_MAX, WATCHERS_MAX, WATCHERS_PER
 use crate::common::util::fair_queue::FairQueue;
 use crate::common::util::time::Millis;
 use crate::node::raft::types::Index;
-use crate::node::replica::io::{Consistency, History, Store, Ticket};
+use crate::node::replica::io::{Consistency, RecentChanges, Store, Ticket};
 use crate::node::watch::event::SharedEvents;
 use crate::node::watch::finder::Finder;
 use crate::node::watch::serving::WATCH_WAKE_BYTES;
@@ -65,7 +65,7 @@ pub struct Hub {
 /// The context of one call of [`Hub::pump`].
 pub(super) struct Turn<'a> {
     pub(super) now: Millis,
-    pub(super) history: &'a History,
+    pub(super) recent_changes: &'a RecentChanges,
     pub(super) store: &'a Store,
     pub(super) outlets: &'a mut dyn Outlets,
     /// The remaining budget of this turn, in bytes of events.
@@ -88,7 +88,7 @@ struct IdleBarrier {
 impl Hub {
     /// A hub without watchers.
     #[must_use]
-    pub fn new(history: &History, store: &Store) -> Hub {
+    pub fn new(recent_changes: &RecentChanges, store: &Store) -> Hub {
         Hub {
             watchers: FxHashMap::default(),
             finder: Finder::default(),
@@ -96,10 +96,10 @@ impl Hub {
             timers: BTreeSet::new(),
             needs_barrier: Vec::new(),
             barrier: None,
-            next: history.next_number(),
+            next: recent_changes.next_number(),
             recipients: Vec::new(),
             revision: store.applied_index(),
-            last_gap: history.last_gap(),
+            last_gap: recent_changes.last_gap(),
             shared: SharedEvents::default(),
             outcomes: Vec::new(),
         }
@@ -134,25 +134,25 @@ impl Hub {
         now: Millis,
         id: Ticket,
         subscription: Subscription,
-        history: &History,
+        recent_changes: &RecentChanges,
         store: &Store,
     ) {
         assert!(self.has_capacity(), "the caller checked the capacity");
-        self.notice_gap(history, store);
+        self.notice_gap(recent_changes, store);
         assert!(subscription.since <= Some(store.applied_index()), "a watcher starts at an applied revision");
 
         // `None`: the history no longer has all the changes that the watcher needs.
         let number = match subscription.since {
-            Some(since) if history.has_gap(since, &subscription.range) => None,
-            Some(since) => history.number_after(since),
-            None => Some(history.next_number()),
+            Some(since) if recent_changes.has_gap(since, &subscription.range) => None,
+            Some(since) => recent_changes.number_after(since),
+            None => Some(recent_changes.next_number()),
         };
         let is_stream = matches!(subscription.kind, WatchKind::Stream(_));
         let wants_all_keys = subscription.since == Some(Index(0));
         let can_resume = number.is_some() && !wants_all_keys;
         let needs_dump = is_stream && !can_resume;
         // For a long poll, `catch_up` detects that change 0 is no longer in the history.
-        let behind = if needs_dump { history.next_number() } else { number.unwrap_or(0) };
+        let behind = if needs_dump { recent_changes.next_number() } else { number.unwrap_or(0) };
         let since = subscription.since.or(Some(store.applied_index()));
 
         let watcher = Watcher {
@@ -206,11 +206,17 @@ impl Hub {
     }
 
     /// Dispatches changes and handles due timers, within the budget of one turn.
-    pub fn pump(&mut self, now: Millis, history: &History, store: &Store, outlets: &mut dyn Outlets) {
-        self.notice_gap(history, store);
+    pub fn pump(
+        &mut self,
+        now: Millis,
+        recent_changes: &RecentChanges,
+        store: &Store,
+        outlets: &mut dyn Outlets,
+    ) {
+        self.notice_gap(recent_changes, store);
         let budget = outlets.spare_bytes().clamp(TURN_BYTES_MIN, WATCH_BYTES_PER_TURN_MAX);
         let stream_quota = (budget / 2 / self.watchers.len().max(1)).max(WATCH_WAKE_BYTES);
-        let mut turn = Turn { now, history, store, outlets, budget, stream_quota };
+        let mut turn = Turn { now, recent_changes, store, outlets, budget, stream_quota };
         self.dispatch_changes(&mut turn);
         // Watchers must not see the store while a removal is only partly applied, or its keys are discarded.
         if !store.is_settled() {
@@ -229,8 +235,8 @@ impl Hub {
     /// Whether [`Hub::take_barrier_request`], [`Hub::pump`] or [`Hub::take_wait_outcomes`] has work left, so
     /// the loop must not sleep.
     #[must_use]
-    pub fn has_work(&self, history: &History) -> bool {
-        let has_changes = self.next != history.next_number() && !self.watchers.is_empty();
+    pub fn has_work(&self, recent_changes: &RecentChanges) -> bool {
+        let has_changes = self.next != recent_changes.next_number() && !self.watchers.is_empty();
         let has_barrier_work = match &self.barrier {
             Some(barrier) => barrier.has_passed,
             None => !self.needs_barrier.is_empty(),
@@ -294,36 +300,35 @@ impl Hub {
     }
 
     /// Skips all changes that are in the history now.
-    pub(super) fn skip_to_end(&mut self, history: &History) {
-        self.next = history.next_number();
+    pub(super) fn skip_to_end(&mut self, recent_changes: &RecentChanges) {
+        self.next = recent_changes.next_number();
         self.recipients.clear();
     }
 
     /// Detects changes that are missing from the history and were never sent to watchers, and restarts the watchers
     /// that may be affected. All watchers are restarted if a snapshot was installed, or if more changes were applied
     /// at once than the history holds.
-    fn notice_gap(&mut self, history: &History, store: &Store) {
-        let misses_all = history.floor() > self.revision;
+    fn notice_gap(&mut self, recent_changes: &RecentChanges, store: &Store) {
+        let misses_all = recent_changes.floor() > self.revision;
         if misses_all {
-            self.skip_to_end(history);
+            self.skip_to_end(recent_changes);
             self.revision = store.applied_index();
         } else {
-            self.next = self.next.max(history.first_number());
+            self.next = self.next.max(recent_changes.first_number());
         }
-        if !misses_all && history.last_gap() <= self.last_gap {
+        if !misses_all && recent_changes.last_gap() <= self.last_gap {
             return;
         }
 
-        let affected = self
-            .watchers
-            .iter()
-            .filter(|(_, watcher)| misses_all || history.has_gap(self.last_gap, &watcher.subscription.range));
+        let affected = self.watchers.iter().filter(|(_, watcher)| {
+            misses_all || recent_changes.has_gap(self.last_gap, &watcher.subscription.range)
+        });
         let mut ids: Vec<Ticket> = affected.map(|(id, _)| *id).collect();
         ids.sort_unstable();
         for id in ids {
             self.restart(id);
         }
-        self.last_gap = history.last_gap();
+        self.last_gap = recent_changes.last_gap();
     }
 
     /// Restarts a watcher that may have missed changes: a stream is sent all current keys, and a long poll reads the

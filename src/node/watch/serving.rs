@@ -54,13 +54,13 @@ impl Turn<'_> {
 impl Hub {
     /// Dispatches each new change to the watchers of its key. With many watchers, this takes several turns.
     pub(super) fn dispatch_changes(&mut self, turn: &mut Turn<'_>) {
-        let history = turn.history;
+        let recent_changes = turn.recent_changes;
         if self.watchers.is_empty() {
-            self.skip_to_end(history);
+            self.skip_to_end(recent_changes);
         }
 
-        while turn.budget > 0 && self.next < history.next_number() {
-            let change = history.get(self.next).expect("notice_gap has handled any gap");
+        while turn.budget > 0 && self.next < recent_changes.next_number() {
+            let change = recent_changes.get(self.next).expect("notice_gap has handled any gap");
             if self.recipients.is_empty() {
                 turn.spend(0);
                 self.finder.find(&change.key, &mut self.recipients);
@@ -79,7 +79,7 @@ impl Hub {
             }
         }
 
-        self.revision = match history.get(self.next) {
+        self.revision = match recent_changes.get(self.next) {
             Some(change) => Index(change.revision.0 - 1),
             None => turn.store.applied_index(),
         };
@@ -91,7 +91,7 @@ impl Hub {
         if !watcher.wants(change) {
             return Slice::Done;
         }
-        if turn.history.is_withheld(change) || watcher.predates_right(change, turn.store) {
+        if turn.recent_changes.is_withheld(change) || watcher.predates_right(change, turn.store) {
             self.restart(id);
             return Slice::Stuck;
         }
@@ -116,7 +116,7 @@ impl Hub {
                     return Slice::Stuck;
                 }
 
-                let resume = watcher.resume(number, change, turn.history);
+                let resume = watcher.resume(number, change, turn.recent_changes);
                 let visibility = watcher.subscription.writer_visibility(&change.key);
                 let event = self.shared.get(number, change, format, visibility, resume);
                 if !turn.send_after(unsent, id, watcher, &event) {
@@ -158,7 +158,7 @@ impl Hub {
     /// Sends the next changes from the history to a lagging watcher.
     fn catch_up(&mut self, turn: &mut Turn<'_>, id: Ticket) -> Slice {
         let Some(first) = self.watchers[&id].behind else { return Slice::Done };
-        if first < turn.history.first_number() {
+        if first < turn.recent_changes.first_number() {
             self.give_up(turn, id);
             return Slice::Stuck;
         }
@@ -166,7 +166,7 @@ impl Hub {
         let slice_end = first.saturating_add(WATCH_CHANGES_PER_SLICE_MAX as u64);
         let end = slice_end.min(self.next);
         for number in first..end {
-            let change = turn.history.get(number).expect("the history does not shrink during a turn");
+            let change = turn.recent_changes.get(number).expect("the history does not shrink during a turn");
             turn.spend(0);
             let offered = self.offer(turn, id, number, change);
             if offered != Slice::Done {

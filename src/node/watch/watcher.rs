@@ -9,7 +9,7 @@ use crate::common::limits::{
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::raft::types::Index;
-use crate::node::replica::io::{Change, ChangeKind, Consistency, History, KeyRange, Store};
+use crate::node::replica::io::{Change, ChangeKind, Consistency, KeyRange, RecentChanges, Store};
 use crate::node::watch::event::{Format, Resume, WriterVisibility, prepend_id};
 
 /// What a long poll waits for.
@@ -216,7 +216,7 @@ impl Watcher {
 
     /// Whether this change is the watcher's last one of its revision, so that the client can resume from it.
     /// During a dump it never is: a client that resumed there would miss the remaining keys.
-    pub(super) fn resume(&self, number: u64, change: &Change, history: &History) -> Resume {
+    pub(super) fn resume(&self, number: u64, change: &Change, recent_changes: &RecentChanges) -> Resume {
         if self.dump.is_some() {
             return Resume::Later;
         }
@@ -225,7 +225,7 @@ impl Watcher {
             return Resume::Here;
         }
 
-        let Some(next) = history.get(number + 1) else { return Resume::Here };
+        let Some(next) = recent_changes.get(number + 1) else { return Resume::Here };
         if self.follows(next) { Resume::Later } else { Resume::Here }
     }
 }

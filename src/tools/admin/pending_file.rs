@@ -176,8 +176,8 @@ fn open_trusted(path: &Path, name: &Path, existing: Option<&Metadata>) -> Result
     };
 
     let (file, is_new) = open_or_create(path).map_err(cannot_write)?;
-    let is_outranked = claim(&file, path);
-    if !is_outranked {
+    let has_lock = claim(&file, path);
+    if !has_lock {
         return Err(Failure::failed(format!("another keva access add is using {shown}; wait for it to end")));
     }
 

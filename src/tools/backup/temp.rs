@@ -21,8 +21,8 @@ pub(crate) fn create_temp(temp: &Path) -> io::Result<File> {
 
     match created {
         Ok(file) => {
-            let is_outranked = claim(&file, temp);
-            if is_outranked { Ok(file) } else { Err(busy()) }
+            let has_lock = claim(&file, temp);
+            if has_lock { Ok(file) } else { Err(busy()) }
         }
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(busy()),
         Err(error) => Err(error),
@@ -50,8 +50,8 @@ fn remove_leftover(temp: &Path) -> io::Result<()> {
         leftover = open_leftover(temp, File::options().read(true));
     }
     if let Ok(file) = &leftover {
-        let is_outranked = claim(file, temp);
-        if !is_outranked {
+        let has_lock = claim(file, temp);
+        if !has_lock {
             return Err(busy());
         }
     }

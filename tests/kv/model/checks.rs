@@ -1,6 +1,6 @@
 //! What a state must agree with: the changes that led to it, and its snapshot.
 
-use keva::node::kv::history::{Change, ChangeKind};
+use keva::node::kv::recent_changes::{Change, ChangeKind};
 use keva::node::kv::restore::Restore;
 use keva::node::kv::store::Store;
 

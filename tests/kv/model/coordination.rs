@@ -102,8 +102,8 @@ impl Model {
     }
 
     fn line(&self, acquisition: &Acquisition) -> Vec<Waiter> {
-        let is_in_line = |waiter: &&Waiter| line_of(&waiter.attempt.acquisition) == line_of(acquisition);
-        self.waiters.iter().filter(is_in_line).cloned().collect()
+        let is_queued = |waiter: &&Waiter| line_of(&waiter.attempt.acquisition) == line_of(acquisition);
+        self.waiters.iter().filter(is_queued).cloned().collect()
     }
 
     fn may_take(&self, revision: u64, acquisition: &Acquisition) -> bool {
@@ -247,7 +247,7 @@ impl Model {
 
     pub(super) fn check_lines(&self, store: &Store) {
         assert_eq!(store.ended_waits(), self.ended_waits);
-        assert_eq!(store.lines().waiter_count(), self.waiters.len());
+        assert_eq!(store.queues().waiter_count(), self.waiters.len());
         for (position, Waiter { joined, attempt, .. }) in self.waiters.iter().enumerate() {
             let Acquisition { key, value, .. } = &attempt.acquisition;
             let is_ahead =

@@ -4,10 +4,10 @@ use keva::common::limits::IDEMPOTENCY_MS_MIN;
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::Attribution;
 use keva::node::kv::command::{Command, Write};
-use keva::node::kv::history::{Change, History};
 use keva::node::kv::outcome::Applied;
 use keva::node::kv::payload::Payload;
 use keva::node::kv::range::KeyRange;
+use keva::node::kv::recent_changes::{Change, RecentChanges};
 use keva::node::kv::store::Store;
 use keva::node::kv::version::VersionLimits;
 use keva::node::raft::types::Index;
@@ -82,7 +82,7 @@ pub(super) struct Run {
     attempts: Vec<Attempt>,
     /// The keys as a watcher knows them from the changes alone.
     watched: Keys,
-    history: History,
+    history: RecentChanges,
     /// The snapshot in progress: the state when it began, and the bytes so far.
     draft: Option<(Store, Vec<u8>)>,
     /// The latest whole one, and every change since.
@@ -102,7 +102,7 @@ impl Run {
             most_versions: 0,
             attempts: Vec::new(),
             watched: Keys::new(),
-            history: History::new(Index(0), usize::MAX),
+            history: RecentChanges::new(Index(0), usize::MAX),
             draft: None,
             newest: (Store::default(), Vec::new()),
         }
@@ -302,11 +302,11 @@ fn a_new_limit_drops_versions_before_the_same_entry_grants_a_slot() {
     run.apply(2, acquire(slot("slots/waiter", "v", 1)).into());
     // The waiter may overwrite its own key, from the next entry on.
     run.apply(3, put("slots/waiter", "v").into());
-    assert_eq!(run.store.lines().waiter_count(), 1);
+    assert_eq!(run.store.queues().waiter_count(), 1);
 
     let limits = VersionLimits { memory_bytes: Some(run.store.memory_bytes()), disk_bytes: None };
     run.apply(4, Command::LimitVersions(limits).into());
-    assert_eq!(run.store.lines().waiter_count(), 0);
+    assert_eq!(run.store.queues().waiter_count(), 0);
     let kept: Vec<Index> = run.store.versions().iter().map(|version| version.position.revision).collect();
     assert_eq!(kept, [Index(4)]);
 }

@@ -455,7 +455,7 @@ fn after_a_restore_the_holder_stops_and_all_others_follow() {
     site.directly("keva put app/a before");
     site.wait_text("pulled/a", "before");
     site.wait_text("watch.out", "before");
-    wait_until("the standby", || is_in_line(&site));
+    wait_until("the standby", || is_queued(&site));
 
     site.restore_in_place();
     assert_eq!(holder.end().0, Some(125));
@@ -472,7 +472,7 @@ fn after_a_restore_the_holder_stops_and_all_others_follow() {
     }
 }
 
-fn is_in_line(site: &Site) -> bool {
+fn is_queued(site: &Site) -> bool {
     let token = bearer(&site.cluster, "root.access");
     let headers = [("Authorization", token.as_str()), ("Accept", "application/json")];
     let line = site.cluster.client(0).ask("GET", "/v1/storage/key/job?waiters", &headers, b"");

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustix::process::Signal;
 
-use crate::failover::lines::revision;
+use crate::failover::queues::revision;
 use crate::keys::renewals::{key_revision, renewals};
 use crate::program::write;
 use crate::wrappers::signals::has_handlers;

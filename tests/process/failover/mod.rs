@@ -6,9 +6,9 @@ pub(crate) mod groups;
 #[cfg(all(feature = "tls", not(posix_back_end)))]
 pub(crate) mod install;
 pub(crate) mod jobs;
-pub(crate) mod lines;
 pub(crate) mod lock;
 pub(crate) mod once;
+pub(crate) mod queues;
 pub(crate) mod services;
 pub(crate) mod slow_disks;
 pub(crate) mod stop_command;

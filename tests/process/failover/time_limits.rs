@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::failover::lines::waiters;
+use crate::failover::queues::waiters;
 use support::caller::{Caller, Running, runs};
 use support::cluster::{Cluster, wait_until};
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use crate::failover::lines::revision;
+use crate::failover::queues::revision;
 use crate::program::write;
 use support::caller::{Caller, check_end, runs};
 use support::cluster::{Cluster, wait_until};

@@ -6,7 +6,7 @@ mod requests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use keva::common::limits::HISTORY_BYTES_DEFAULT;
+use keva::common::limits::RECENT_CHANGES_BYTES_DEFAULT;
 use keva::common::limits::levels::LEVEL;
 use keva::common::util::time::{LogicalTime, Millis};
 use keva::node::kv::command::Command;
@@ -76,7 +76,7 @@ pub(crate) struct Cluster {
     /// Bytes of log after which a snapshot is due. Takes effect when a node starts.
     pub(crate) snapshot_log_bytes: u64,
     /// Bytes of past changes that a node keeps. Takes effect when a node starts.
-    pub(crate) history_bytes: usize,
+    pub(crate) recent_changes_bytes: usize,
     /// Bytes of a snapshot that each node writes per millisecond. `None` turns maintenance off.
     pub(crate) maintenance_budget: Option<usize>,
     /// The format level at which the cluster begins. Takes effect when the nodes first start.
@@ -119,7 +119,7 @@ impl Cluster {
             now: Millis(1_000),
             seed,
             snapshot_log_bytes: u64::MAX,
-            history_bytes: HISTORY_BYTES_DEFAULT,
+            recent_changes_bytes: RECENT_CHANGES_BYTES_DEFAULT,
             first_level: LEVEL,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             ..Cluster::default()
@@ -224,13 +224,14 @@ impl Cluster {
     pub(crate) fn start(&mut self, id: NodeId) {
         let (seed, now) = (self.seed, self.now);
         let founders = self.founders();
-        let (history_bytes, snapshot_log_bytes) = (self.history_bytes, self.snapshot_log_bytes);
+        let (recent_changes_bytes, snapshot_log_bytes) = (self.recent_changes_bytes, self.snapshot_log_bytes);
         let node = self.nodes.get_mut(&id).expect("a known node");
         assert!(node.replica.is_none(), "{id} is up already");
         node.starts += 1;
         node.incarnation = Incarnation(node.incarnation.0 + 1).max(node.storage.incarnation());
         let seed = seed.wrapping_mul(1_000_003) + id.0 * 31 + node.incarnation.0;
-        let mut config = ReplicaConfig { snapshot_log_bytes, history_bytes, ..config_among(id, founders) };
+        let mut config =
+            ReplicaConfig { snapshot_log_bytes, recent_changes_bytes, ..config_among(id, founders) };
         (config.raft.seed, config.bootstrap.own.process_id) = (seed, node.process_id());
         config.raft.may_suspect = self.suspecting.contains(&id);
         config.bootstrap.own.leads = !self.tiebreakers.contains(&id);
@@ -466,7 +467,7 @@ pub(crate) fn config_among(id: NodeId, founders: Configuration) -> ReplicaConfig
         },
         digest: 0,
         snapshot_log_bytes: u64::MAX,
-        history_bytes: HISTORY_BYTES_DEFAULT,
+        recent_changes_bytes: RECENT_CHANGES_BYTES_DEFAULT,
         // Work on many keys then takes several turns.
         keys_per_turn: 1,
     }

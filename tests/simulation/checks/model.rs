@@ -14,7 +14,7 @@ use keva::node::kv::session::WriteId;
 use serde_json::{Value, json};
 
 use super::dropped_outcomes::DroppedOutcomes;
-use super::lines::{Lines, fingerprint};
+use super::queues::{Lines, fingerprint};
 use super::versions::Versions;
 use crate::runner::marks::Mark;
 

@@ -209,7 +209,7 @@ impl World {
             places.push((status.last_index, status.commit_index, status.applied_index));
             let waiting = process.node.replica.in_flight();
             if must_be_idle
-                && waiting.writes + waiting.reads + waiting.held_bytes + waiting.uncommitted_bytes > 0
+                && waiting.writes + waiting.reads + waiting.forwarded_bytes + waiting.uncommitted_bytes > 0
             {
                 return Some(format!("node{} has work left: {waiting:?}", node + 1));
             }

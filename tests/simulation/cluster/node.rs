@@ -317,7 +317,8 @@ impl Node {
             && !(was_plenty && memory == Memory::PLENTY)
         {
             let replica = &mut process.node.replica;
-            replica.set_memory_use(memory_use(replica.held_bytes() + memory.buffer_bytes, memory.limit));
+            replica
+                .set_memory_use(memory_use(replica.used_memory_bytes() + memory.buffer_bytes, memory.limit));
         }
     }
 
@@ -341,7 +342,7 @@ impl Node {
         let limits = LimitSettings {
             value_bytes_max: plan.value_bytes_max,
             request_timeout_ms: plan.timeout_ms,
-            history_bytes: plan.history_bytes,
+            recent_changes_bytes: plan.recent_changes_bytes,
             ..LimitSettings::default()
         };
         Config {

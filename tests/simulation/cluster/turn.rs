@@ -370,7 +370,7 @@ impl Node {
         if is_held_up {
             env.mark(Mark::RemovalInParts);
         }
-        let has_work = node.hub.has_work(node.replica.history());
+        let has_work = node.hub.has_work(node.replica.recent_changes());
         assert!(is_held_up || !is_late || has_work, "a request waits for too long");
         let (streams, backups) = (STREAMS_BROKEN_OFF.take(), BACKUPS_BROKEN_OFF.take());
         if backups > 0 {
@@ -480,7 +480,7 @@ fn note_reply(env: &mut Env, outcome: &Outcome, is_later_term: bool, is_leader: 
         Outcome::Applied(_) | Outcome::Page(_) | Outcome::Count(_) | Outcome::Reached => {}
         Outcome::Removed | Outcome::NotRemoved(_) | Outcome::NodesTooOld(_) => {}
         Outcome::Waiters(_) | Outcome::History(_) | Outcome::UpgradeNeeded => {}
-        Outcome::Selected(_) | Outcome::Lines(_) => {}
+        Outcome::Selected(_) | Outcome::Queues(_) => {}
         Outcome::Transferred(_) => env.mark(Mark::TransferDone),
         Outcome::NotTransferred(_, TransferError::NoSuccessor) => env.mark(Mark::TransferImpossible),
         Outcome::NotTransferred(_, TransferError::Busy) => env.mark(Mark::TransferBusy),

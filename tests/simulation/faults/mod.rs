@@ -254,8 +254,10 @@ impl Faults {
             }
             Class::LostTail if !has_visitor => orders.push(Order::LoseTails),
             Class::Memory => {
-                let held =
-                    nodes[node].process.as_ref().map_or(0, |process| process.node.replica.held_bytes());
+                let held = nodes[node]
+                    .process
+                    .as_ref()
+                    .map_or(0, |process| process.node.replica.used_memory_bytes());
                 let limit = if rng.bool() { held + rng.u64(..2_000) } else { Memory::PLENTY.limit };
                 nodes[node].set_memory(Memory { buffer_bytes: rng.u64(..1 << 20), limit });
             }

@@ -82,7 +82,7 @@ pub(crate) struct Plan {
     /// Bytes that their sockets hold, at most.
     pub(crate) watcher_capacity: usize,
     /// Bytes of past changes that a node keeps for them.
-    pub(crate) history_bytes: usize,
+    pub(crate) recent_changes_bytes: usize,
     /// Longest value.
     pub(crate) value_bytes_max: usize,
     /// Clients that take backups, transfer leadership and remove nodes.
@@ -240,7 +240,7 @@ impl Plan {
             rich_keys: 0,
             watchers: 0,
             watcher_capacity: 0,
-            history_bytes: 0,
+            recent_changes_bytes: 0,
             value_bytes_max: VALUE_BYTES_DEFAULT,
             operators: 0,
             operator_capacity: 0,
@@ -456,7 +456,7 @@ impl Plan {
             self.watchers = watchers;
         }
         self.watcher_capacity = [500, 4 << 10, 1 << 20][rng.usize(..3)];
-        self.history_bytes = [200, 1000, 4000, 1 << 20][rng.usize(..4)];
+        self.recent_changes_bytes = [200, 1000, 4000, 1 << 20][rng.usize(..4)];
         // A small limit lets appends reach it, unless the run needs large values.
         self.value_bytes_max =
             match self.classes.has(Class::LargeSnapshot) || self.classes.has(Class::LargeValues) {

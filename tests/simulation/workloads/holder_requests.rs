@@ -4,8 +4,8 @@ use fastrand::Rng;
 use keva::node::kv::command::{Acquisition, Command, Renewal, RenewalTarget, Requirement};
 use serde_json::{Value, json};
 
-use crate::checks::lines::{End, as_put};
 use crate::checks::order::Span;
+use crate::checks::queues::{End, as_put};
 use crate::checks::record::value_number;
 use crate::checks::renewals::{Acknowledged, Renewed, Sent};
 use crate::cluster::env::Env;

@@ -1,4 +1,4 @@
-//! Authentication: the tokens that a node accepts, and the [`Grant`] of each.
+//! Authentication: the tokens that a node accepts, and the [`ClientRights`] of each.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use crate::common::config::{ROOT, Rights, Trust};
 use crate::common::secrets::TokenHash;
+use crate::node::api::auth::client_rights::{ClientRights, KnownToken, NOT_ALLOWED, Source};
 use crate::node::api::auth::credentials::LastToken;
-use crate::node::api::auth::grant::{Grant, KnownToken, NOT_ALLOWED, Source};
 use crate::node::api::auth::member_list::MemberList;
 use crate::node::api::auth::own_cluster::OwnCluster;
 use crate::node::http::head::RequestHead;
@@ -25,13 +25,13 @@ pub(crate) const TOKEN_UNKNOWN: &str = "token-unknown";
 pub struct Access {
     /// The grants from keva.toml and the secret, in the order in which they were given. `None`:
     /// authentication is off.
-    local: Option<Vec<Rc<Grant>>>,
+    local: Option<Vec<Rc<ClientRights>>>,
     /// The grant of each token that is valid now: those of `local` and those that the cluster stores.
-    grants: RefCell<BTreeMap<TokenHash, Rc<Grant>>>,
+    grants: RefCell<BTreeMap<TokenHash, Rc<ClientRights>>>,
     /// The grant of requests without a token.
-    anonymous: Rc<Grant>,
+    anonymous: Rc<ClientRights>,
     /// The grant of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
-    plaintext: Option<Rc<Grant>>,
+    plaintext: Option<Rc<ClientRights>>,
     /// The stored tokens that `grants` was made from.
     stored: RefCell<Tokens>,
     /// How clients verify the nodes.
@@ -56,7 +56,7 @@ pub struct Denial {
 /// By default, authentication is off: every client has all rights.
 impl Default for Access {
     fn default() -> Access {
-        let anonymous = Rc::new(Grant { rights: Some(Rights::all()), ..Grant::default() });
+        let anonymous = Rc::new(ClientRights { rights: Some(Rights::all()), ..ClientRights::default() });
         Access {
             local: None,
             grants: RefCell::default(),
@@ -81,9 +81,10 @@ impl Access {
         anonymous: Option<Rights>,
         https_address: Option<String>,
     ) -> Access {
-        let anonymous = Grant { name: Some(String::new()), rights: anonymous, ..Grant::default() };
-        let plaintext =
-            https_address.map(|address| Rc::new(Grant { https_address: Some(address), ..anonymous.clone() }));
+        let anonymous =
+            ClientRights { name: Some(String::new()), rights: anonymous, ..ClientRights::default() };
+        let plaintext = https_address
+            .map(|address| Rc::new(ClientRights { https_address: Some(address), ..anonymous.clone() }));
         let mut access =
             Access { local: Some(Vec::new()), anonymous: Rc::new(anonymous), plaintext, ..Access::default() };
 
@@ -92,11 +93,11 @@ impl Access {
         for (hash, name, rights) in tokens {
             let source = if name == ROOT { Source::DerivedRoot } else { Source::File };
             let stands_for_root = !has_root && rights.may_write("");
-            let mut grant = access.grant(name, KnownToken { hash, source, rights });
+            let mut client_rights = access.client_rights(name, KnownToken { hash, source, rights });
             if stands_for_root {
-                grant.is_administrator = true;
+                client_rights.is_administrator = true;
             }
-            access.add_local(hash, grant);
+            access.add_local(hash, client_rights);
         }
         access
     }
@@ -106,8 +107,8 @@ impl Access {
     pub fn with_secrets(mut self, hashes: impl IntoIterator<Item = TokenHash>) -> Access {
         for hash in hashes {
             let token = KnownToken { hash, source: Source::Secret, rights: Rights::all() };
-            let grant = self.grant(ROOT.into(), token);
-            self.add_local(hash, grant);
+            let client_rights = self.client_rights(ROOT.into(), token);
+            self.add_local(hash, client_rights);
         }
         self
     }
@@ -118,13 +119,13 @@ impl Access {
         Access { trust, ..self }
     }
 
-    fn add_local(&mut self, hash: TokenHash, grant: Grant) {
-        let grant = Rc::new(grant);
-        self.grants.get_mut().insert(hash, Rc::clone(&grant));
-        self.local.as_mut().expect("authentication is on").push(grant);
+    fn add_local(&mut self, hash: TokenHash, client_rights: ClientRights) {
+        let client_rights = Rc::new(client_rights);
+        self.grants.get_mut().insert(hash, Rc::clone(&client_rights));
+        self.local.as_mut().expect("authentication is on").push(client_rights);
     }
 
-    fn grant(&self, name: String, token: KnownToken) -> Grant {
+    fn client_rights(&self, name: String, token: KnownToken) -> ClientRights {
         // A token also has all anonymous rights.
         let mut rights = token.rights.clone();
         let shared = self.anonymous.rights.clone().unwrap_or_default();
@@ -132,12 +133,12 @@ impl Access {
         rights.write.extend(shared.write);
 
         let is_administrator = name == ROOT;
-        Grant {
+        ClientRights {
             name: Some(name),
             rights: Some(rights),
             token: Some(token),
             is_administrator,
-            ..Grant::default()
+            ..ClientRights::default()
         }
     }
 
@@ -169,11 +170,11 @@ impl Access {
         true
     }
 
-    fn stored_grant(&self, (added, token): &AddedToken) -> Grant {
+    fn stored_grant(&self, (added, token): &AddedToken) -> ClientRights {
         let StoredToken { name, sha256, read, write } = token.clone();
         let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
         let known = KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights };
-        self.grant(name, known)
+        self.client_rights(name, known)
     }
 
     /// Ends the grant of this token, if it comes from `source`.
@@ -181,15 +182,17 @@ impl Access {
         if let Entry::Occupied(entry) = self.grants.borrow_mut().entry(hash)
             && entry.get().source() == Some(source)
         {
-            let grant = entry.remove();
-            grant.is_outdated.set(true);
+            let client_rights = entry.remove();
+            client_rights.is_outdated.set(true);
         }
     }
 
     /// The tokens from keva.toml and the secret, with their names. Empty if authentication is off.
     pub(super) fn local_tokens(&self) -> impl Iterator<Item = (&str, &KnownToken)> {
         let grants = self.local.as_deref().unwrap_or_default();
-        grants.iter().filter_map(|grant| grant.name.as_deref().zip(grant.token.as_ref()))
+        grants
+            .iter()
+            .filter_map(|client_rights| client_rights.name.as_deref().zip(client_rights.token.as_ref()))
     }
 
     /// Whether authentication is on.
@@ -208,9 +211,9 @@ impl Access {
     ///
     /// # Errors
     /// The response for the client's requests in progress.
-    pub(crate) fn check_undiminished(&self, grant: &Grant) -> Result<(), Problem> {
-        let Some(current) = self.current(grant)? else { return Ok(()) };
-        let Some(before) = &grant.rights else { return Ok(()) };
+    pub(crate) fn check_undiminished(&self, client_rights: &ClientRights) -> Result<(), Problem> {
+        let Some(current) = self.current(client_rights)? else { return Ok(()) };
+        let Some(before) = &client_rights.rights else { return Ok(()) };
 
         for prefix in &before.read {
             current.may_read(prefix)?;
@@ -223,28 +226,28 @@ impl Access {
 
     /// The revision up to which replaced and deleted values below `prefix` are hidden from a client: the one that has
     /// added its token. Nothing is hidden from root, or if the right comes from keva.toml.
-    pub(crate) fn hidden_until(&self, grant: &Grant, prefix: &str) -> Index {
-        let Some(Source::Cluster(added_at)) = grant.source() else { return Index(0) };
-        if grant.is_administrator || self.anonymous.may_see_history(prefix).is_ok() {
+    pub(crate) fn hidden_until(&self, client_rights: &ClientRights, prefix: &str) -> Index {
+        let Some(Source::Cluster(added_at)) = client_rights.source() else { return Index(0) };
+        if client_rights.is_administrator || self.anonymous.may_see_history(prefix).is_ok() {
             return Index(0);
         }
         added_at
     }
 
     /// The grant that has replaced `grant`. `None` if it is not outdated.
-    pub(super) fn current(&self, grant: &Grant) -> Result<Option<Rc<Grant>>, Problem> {
-        if !grant.is_outdated.get() {
+    pub(super) fn current(&self, client_rights: &ClientRights) -> Result<Option<Rc<ClientRights>>, Problem> {
+        if !client_rights.is_outdated.get() {
             return Ok(None);
         }
-        let Some(hash) = grant.token() else { return Ok(None) };
+        let Some(hash) = client_rights.token() else { return Ok(None) };
         self.grant_of(hash).map(Some)
     }
 
     /// The grant that the token of `grant` has now. The grant of a removed token allows nothing.
-    pub(crate) fn renewed(&self, grant: &Rc<Grant>) -> Rc<Grant> {
-        match self.current(grant) {
+    pub(crate) fn renewed(&self, client_rights: &Rc<ClientRights>) -> Rc<ClientRights> {
+        match self.current(client_rights) {
             Ok(Some(current)) => current,
-            Ok(None) => Rc::clone(grant),
+            Ok(None) => Rc::clone(client_rights),
             Err(_) => Rc::default(),
         }
     }
@@ -258,7 +261,7 @@ impl Access {
         head: &RequestHead<'_, '_>,
         is_private: bool,
         last_token: &mut LastToken,
-    ) -> Result<Rc<Grant>, Problem> {
+    ) -> Result<Rc<ClientRights>, Problem> {
         if !self.asks_for_tokens() {
             return Ok(Rc::clone(&self.anonymous));
         }
@@ -277,9 +280,9 @@ impl Access {
         self.grant_of(hash)
     }
 
-    fn grant_of(&self, hash: TokenHash) -> Result<Rc<Grant>, Problem> {
-        if let Some(grant) = self.grants.borrow().get(&hash) {
-            return Ok(Rc::clone(grant));
+    fn grant_of(&self, hash: TokenHash) -> Result<Rc<ClientRights>, Problem> {
+        if let Some(client_rights) = self.grants.borrow().get(&hash) {
+            return Ok(Rc::clone(client_rights));
         }
         // Of the local tokens, only the derived root can lose its grant.
         if self.is_local(hash) {

@@ -5,7 +5,7 @@
 
 use serde_json::json;
 
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::http::head::RequestHead;
 use crate::node::raft::types::{ClusterId, Index};
 
@@ -22,8 +22,8 @@ pub(crate) struct MemberList {
 impl MemberList {
     /// Whether the request asks for the list of members, and has a token. Any token is enough, as for the status, which
     /// shows the same addresses.
-    pub(crate) fn is_asked_for(head: &RequestHead<'_, '_>, grant: &Grant) -> bool {
-        grant.has_token() && head.values("keva-members").next().is_some()
+    pub(crate) fn is_asked_for(head: &RequestHead<'_, '_>, client_rights: &ClientRights) -> bool {
+        client_rights.has_token() && head.values("keva-members").next().is_some()
     }
 
     /// Replaces the list. `revision` lets a client ignore a node that is behind. Returns whether the nodes have

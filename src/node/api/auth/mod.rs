@@ -2,8 +2,8 @@
 
 pub mod access;
 mod access_file;
+pub mod client_rights;
 pub(crate) mod credentials;
-pub mod grant;
 pub(crate) mod member_list;
 pub(crate) mod own_cluster;
 mod rights;

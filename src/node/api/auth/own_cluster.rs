@@ -1,7 +1,7 @@
 //! Refuses a request that is meant for another cluster. Checking the token is not enough for that, because a restored
 //! copy of a cluster has the same secret and the same tokens.
 
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
@@ -71,10 +71,14 @@ impl OwnCluster {
     /// Refuses a request whose header `Keva-Members` names another cluster. Clients of older releases name their
     /// cluster only there. A request passes anyway if this cluster stores its token: otherwise those clients could not
     /// continue with a cluster that was restored from a backup.
-    pub(crate) fn check_learned(self, head: &RequestHead<'_, '_>, grant: &Grant) -> Result<(), Problem> {
+    pub(crate) fn check_learned(
+        self,
+        head: &RequestHead<'_, '_>,
+        client_rights: &ClientRights,
+    ) -> Result<(), Problem> {
         let value = head.values("keva-members").next().unwrap_or_default();
         let Ok(expected) = String::from_utf8_lossy(value).parse().map(ClusterId) else { return Ok(()) };
-        if self.other_than(expected).is_none() || grant.stored_name().is_some() {
+        if self.other_than(expected).is_none() || client_rights.stored_name().is_some() {
             return Ok(());
         }
         let detail = "the client has learned this address from another cluster; update the nodes in the access \

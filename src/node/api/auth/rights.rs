@@ -11,7 +11,7 @@ use crate::common::config::ROOT;
 use crate::common::secrets::TokenHash;
 use crate::node::api::action::{Action, Delivery, StreamSource, Subject, Submission};
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::grant::{Grant, Source};
+use crate::node::api::auth::client_rights::{ClientRights, Source};
 use crate::node::http::problem::Problem;
 use crate::node::kv::command::{Acquisition, Command, Operation, Transaction, slot_prefix};
 use crate::node::replica::io::{HistoryScope, Request};
@@ -24,16 +24,20 @@ impl Access {
     ///
     /// # Errors
     /// The token was removed or replaced, or lacks a right that the action needs.
-    pub fn check(&self, grant: &Grant, action: &Action) -> Result<(), Problem> {
-        match self.current(grant)? {
+    pub fn check(&self, client_rights: &ClientRights, action: &Action) -> Result<(), Problem> {
+        match self.current(client_rights)? {
             Some(current) => current.check(action),
-            None => grant.check(action),
+            None => client_rights.check(action),
         }
     }
 
     /// Checks a write that waits in a queue against the rights that the token of `grant` has now.
-    pub(crate) fn check_acquisition(&self, grant: &Grant, acquisition: &Acquisition) -> Result<(), Problem> {
-        match self.current(grant)? {
+    pub(crate) fn check_acquisition(
+        &self,
+        client_rights: &ClientRights,
+        acquisition: &Acquisition,
+    ) -> Result<(), Problem> {
+        match self.current(client_rights)? {
             Some(current) => current.check_acquisition(acquisition),
             None => Ok(()),
         }
@@ -52,7 +56,7 @@ impl Access {
     }
 }
 
-impl Grant {
+impl ClientRights {
     /// Checks that the client may perform the action.
     ///
     /// # Errors

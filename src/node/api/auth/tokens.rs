@@ -9,7 +9,7 @@ use crate::common::secrets::TokenHash;
 use crate::node::api::action::{Action, Routed, Subject, Submission};
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::access_file::FileResponder;
-use crate::node::api::auth::grant::{KnownToken, Source};
+use crate::node::api::auth::client_rights::{KnownToken, Source};
 use crate::node::api::keys::write::WriteResponder;
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::refuse_conditions;
@@ -72,7 +72,7 @@ impl Responder for ListResponder {
 
 /// Parses a request that changes the token `name`.
 pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, grant, .. } = *request;
+    let HttpRequest { head, length, client_rights, .. } = *request;
     check_method(head, "PUT, DELETE")?;
     let is_put = head.method == "PUT";
     let known: &[&str] = if is_put { &["replace", "rights", "timeout"] } else { &["timeout"] };
@@ -91,7 +91,7 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     }
     let idempotency_key = idempotency_key(head)?;
     let timeout_ms = query.timeout_ms()?;
-    grant.check_administrator()?;
+    client_rights.check_administrator()?;
 
     let name = name.to_owned();
     Ok(Routed::needs_body(TOKEN_BODY_BYTES_MAX, move |body| {

@@ -28,26 +28,26 @@ struct Caller {
 
 /// Parses the request. With `?login`, a client without a token is asked for one.
 pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
-    let HttpRequest { head, grant, access, .. } = *request;
+    let HttpRequest { head, client_rights, access, .. } = *request;
     check_method(head, ALLOW_READ)?;
     let query = Query::parse(query, &["login", "timeout"])?;
     query.timeout_ms()?;
-    if query.flag("login")? && grant.is_anonymous() {
-        return Err(grant.token_needed());
+    if query.flag("login")? && client_rights.is_anonymous() {
+        return Err(client_rights.token_needed());
     }
 
-    let Rights { read, write } = grant.rights().cloned().unwrap_or_default();
+    let Rights { read, write } = client_rights.rights().cloned().unwrap_or_default();
     let caller = Caller {
-        name: grant.token_name().map(String::from),
+        name: client_rights.token_name().map(String::from),
         read: read.into_iter().collect(),
         write: write.into_iter().collect(),
-        root: grant.is_administrator,
+        root: client_rights.is_administrator,
         checks_tokens: access.asks_for_tokens(),
     };
 
     // Rights are guarded like the status: against a removed token, and against a foreign host name. That a
     // client has none is no secret.
-    if grant.rights().is_some() {
+    if client_rights.rights().is_some() {
         Ok(Action::Describe(Box::new(caller)))
     } else {
         Ok(Action::Answer(Ok(caller.response())))

@@ -209,7 +209,7 @@ fn delete(
     requirements.push(Requirement::Exists);
     let command = transaction(requirements, Operation::Delete { key });
     let action = Action::once(Request::Write(command.into()), timeout_ms, change);
-    request.grant.check(&action)?;
+    request.client_rights.check(&action)?;
 
     // A body means nothing here, but it may be as long as that of a `PUT`.
     let bytes_max = body_bytes_max(request.value_bytes_max);
@@ -217,10 +217,10 @@ fn delete(
 }
 
 fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let HttpRequest { head, length, client_rights, value_bytes_max, .. } = *request;
     check_body(head, length, "send the value as a form")?;
     let timeout_ms = query.timeout_ms()?;
-    grant.may_write(&key)?;
+    client_rights.may_write(&key)?;
 
     Ok(Routed::needs_body(body_bytes_max(value_bytes_max), move |body| {
         let (command, change) = parse_form(key, &body, value_bytes_max)?;
@@ -417,7 +417,7 @@ struct Machines {
 
 impl Machines {
     fn new(request: &HttpRequest<'_>) -> Machines {
-        let is_token_exposed = request.grant.has_token() && !request.is_tls;
+        let is_token_exposed = request.client_rights.has_token() && !request.is_tls;
         Machines {
             used_address: String::from_utf8_lossy(authority(request.head)).into_owned(),
             scheme: if request.is_tls { "https" } else { "http" },

@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::common::content_type::JSON;
 use crate::common::secrets::TokenHash;
 use crate::node::api::action::{Action, DONE, Routed};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::keys::transaction_json::check_transaction;
 use crate::node::api::keys::value::ValueResponder;
 use crate::node::api::keys::write::WriteResponder;
@@ -107,7 +107,7 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
         other => unreachable!("the method {other} is refused above"),
     };
     let id = query.get("ID").unwrap_or_default().to_owned();
-    let parent = parent(&prefix, request.grant);
+    let parent = parent(&prefix, request.client_rights);
     route_change(request, &query, StateChange { verb, prefix, id, parent })
 }
 
@@ -116,7 +116,7 @@ fn route_change(
     query: &Query<'_>,
     mut change: StateChange,
 ) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let HttpRequest { head, length, client_rights, value_bytes_max, .. } = *request;
     let timeout_ms = query.timeout_ms()?;
     refuse_conditions(head, "a state is protected by its lock")?;
     let is_save = change.verb == Verb::Store;
@@ -129,7 +129,7 @@ fn route_change(
     let save_key = save_key(&change, checksum);
     let verb_if_empty = if query.get("ID").is_none() { forced_unlock(head) } else { None };
     let without_body = transaction(&change, Vec::new());
-    grant.check_transaction(&without_body)?;
+    client_rights.check_transaction(&without_body)?;
 
     Ok(Routed::needs_body(bytes_max, move |body| {
         change.interpret(&body, verb_if_empty)?;
@@ -170,10 +170,10 @@ fn forced_unlock(head: &RequestHead<'_, '_>) -> Option<Verb> {
 }
 
 /// The prefix of NAME, if `prefix` is that of `NAME/lock` or `NAME/unlock` and the client may lock NAME.
-fn parent(prefix: &str, grant: &Grant) -> Option<String> {
+fn parent(prefix: &str, client_rights: &ClientRights) -> Option<String> {
     let parent = prefix.strip_suffix("/lock/").or_else(|| prefix.strip_suffix("/unlock/"))?;
     let has_name = parent != "terraform";
-    let may_lock = grant.may_write(&format!("{parent}/lock")).is_ok();
+    let may_lock = client_rights.may_write(&format!("{parent}/lock")).is_ok();
     if !has_name || !may_lock {
         return None;
     }

@@ -6,7 +6,7 @@ use crate::common::content_type::{JSON, TEXT};
 use crate::common::limits::SLOTS_MAX;
 use crate::common::util::percent::{percent_encode, percent_encode_value};
 use crate::node::api::action::{Action, Routed};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::wait_outcome_unknown;
 use crate::node::api::keys::listing_format::json_page;
 use crate::node::api::keys::write::{Precondition, WriteResponder};
@@ -73,7 +73,7 @@ fn renew(
 
 /// Routes a put with `slots` or `wait`, which acquires a lock.
 pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let HttpRequest { head, length, client_rights, value_bytes_max, .. } = *request;
     let slots = slots(query, &key)?;
     let name = if slots.is_some() { "slots" } else { "wait" };
     query.refuse_with(name, &["add", "append", "delete", "if_rev"])?;
@@ -94,7 +94,7 @@ pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>)
     let idempotency_key = idempotency_key(head)?;
     check_body(head, length, "to store an empty value send Content-Length: 0 (with curl: -d '')")?;
     let content_type = stored_content_type(head)?;
-    grant.may_write(&key)?;
+    client_rights.may_write(&key)?;
 
     let precondition = Some(Box::new(Precondition::Condition(key.clone(), condition)));
     let write = WriteResponder { is_put: true, precondition };
@@ -204,13 +204,18 @@ fn waiters_text(waiters: &[ListedWaiter]) -> Vec<u8> {
 
 fn waiters_json(waiters: &[ListedWaiter], reply: &Reply, node: &dyn NodeState) -> Vec<u8> {
     let mut body = format!("{{\"revision\":{}", reply.revision).into_bytes();
-    write_waiters(waiters, node, &node.grant(reply.ticket), &mut body);
+    write_waiters(waiters, node, &node.client_rights(reply.ticket), &mut body);
     body.extend_from_slice(b"}\n");
     body
 }
 
 /// Writes a comma and the field `waiters`.
-fn write_waiters(waiters: &[ListedWaiter], node: &dyn NodeState, grant: &Grant, out: &mut Vec<u8>) {
+fn write_waiters(
+    waiters: &[ListedWaiter],
+    node: &dyn NodeState,
+    client_rights: &ClientRights,
+    out: &mut Vec<u8>,
+) {
     write_list("waiters", waiters, out, |waiter, out| {
         write!(out, "{{\"place\":{},\"key\":", waiter.place).expect(WRITE_TO_MEMORY);
         write_string(&waiter.key, out);
@@ -219,7 +224,7 @@ fn write_waiters(waiters: &[ListedWaiter], node: &dyn NodeState, grant: &Grant, 
         write_optional(origin.map(|member| member.name.as_str()), out);
 
         if let Some(attribution) = &waiter.attribution
-            && let Some(writer) = grant.visible_writer(&waiter.key, attribution)
+            && let Some(writer) = client_rights.visible_writer(&waiter.key, attribution)
         {
             out.extend_from_slice(b",\"writer\":");
             write_string(writer, out);
@@ -237,7 +242,7 @@ pub(super) fn list_queues(
 ) -> Result<Action, Problem> {
     query.refuse_with("waiters", &["count", "since", "values", "wait", "watch"])?;
     refuse_conditions(head, "leave them out to list the waiters")?;
-    let listing = Listing::Lines { limit: query.limit()? };
+    let listing = Listing::Queues { limit: query.limit()? };
     let request = Request::List { range, listing, consistency: query.consistency()? };
     Ok(Action::once(request, query.timeout_ms()?, QueuesResponder))
 }
@@ -248,15 +253,15 @@ struct QueuesResponder;
 
 impl Responder for QueuesResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        let Outcome::Lines(page) = &reply.outcome else { unreachable!("{reply:?} is not of lines") };
-        let grant = node.grant(reply.ticket);
-        let next = if page.has_more { page.lines.last().map(|(name, _)| name.as_str()) } else { None };
+        let Outcome::Queues(page) = &reply.outcome else { unreachable!("{reply:?} is not of lines") };
+        let client_rights = node.client_rights(reply.ticket);
+        let next = if page.has_more { page.queues.last().map(|(name, _)| name.as_str()) } else { None };
 
         let response = json_page(reply.revision, next, |body| {
-            write_list("lines", &page.lines, body, |(name, waiters), body| {
+            write_list("lines", &page.queues, body, |(name, waiters), body| {
                 body.extend_from_slice(b"{\"line\":");
                 write_string(name, body);
-                write_waiters(waiters, node, &grant, body);
+                write_waiters(waiters, node, &client_rights, body);
                 body.push(b'}');
             });
         });

@@ -47,7 +47,7 @@ pub(super) fn prefix_history(
     prefix: Option<String>,
     query: &Query<'_>,
 ) -> Result<Action, Problem> {
-    let allowed = request.grant.write_prefixes();
+    let allowed = request.client_rights.write_prefixes();
     let prefixes = match prefix {
         None if !allowed.is_empty() => allowed.to_vec(),
         _ => vec![prefix.unwrap_or_default()],
@@ -84,7 +84,7 @@ fn list(request: &HttpRequest<'_>, scope: HistoryScope, query: &Query<'_>) -> Re
 
 /// The revision up to which old values are hidden from the client. With several prefixes, the strictest one counts.
 fn hidden_until(request: &HttpRequest<'_>, scope: &HistoryScope) -> Index {
-    let of_prefix = |prefix: &String| request.access.hidden_until(request.grant, prefix);
+    let of_prefix = |prefix: &String| request.access.hidden_until(request.client_rights, prefix);
     match scope {
         HistoryScope::Key(key) => of_prefix(key),
         HistoryScope::Prefixes(prefixes) => prefixes.iter().map(of_prefix).max().unwrap_or_default(),
@@ -250,7 +250,7 @@ pub(super) fn read_at(request: &HttpRequest<'_>, key: String, query: &Query<'_>)
     let revision = revision(query)?.expect("the parameter selects this route");
 
     let responder = PastValueResponder { value: ValueResponder::new(&key), revision };
-    let hidden_until = request.access.hidden_until(request.grant, &key);
+    let hidden_until = request.access.hidden_until(request.client_rights, &key);
     let request = Request::ReadAt { key, revision, hidden_until, consistency: query.consistency()? };
     Ok(Action::once(request, query.timeout_ms()?, responder))
 }

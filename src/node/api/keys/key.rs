@@ -177,7 +177,7 @@ fn parse_increment(text: &str) -> Result<i64, Problem> {
 }
 
 fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, grant, value_bytes_max, .. } = *request;
+    let HttpRequest { head, length, client_rights, value_bytes_max, .. } = *request;
     let kind = key_operation(head, query)?;
     let key = parse_key(key)?;
     let timeout_ms = query.timeout_ms()?;
@@ -214,7 +214,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
     }
 
     let content_type = stored_content_type(head)?;
-    grant.may_write(&key)?;
+    client_rights.may_write(&key)?;
     Ok(Routed::needs_body(value_bytes_max, move |value| {
         refuse_form(content_type.as_deref(), &value)?;
         if kind == KeyOperation::Append {

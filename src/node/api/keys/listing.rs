@@ -4,7 +4,7 @@ use crate::common::content_type::{JSON, JSON_LINES, TEXT};
 use crate::common::limits::KEY_BYTES_MAX;
 use crate::common::util::time::LogicalTime;
 use crate::node::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::keys::coordination::{list_queues, renew_prefix};
 use crate::node::api::keys::follow::watch;
 use crate::node::api::keys::history::prefix_history;
@@ -261,13 +261,13 @@ impl Responder for ListingResponder {
                 text_page(page.iter().map(|listed| listed.key), next(page))
             }
             (Outcome::Page(page), ListingForm::Json) => {
-                json(page, revision, node.time(), &node.grant(reply.ticket))
+                json(page, revision, node.time(), &node.client_rights(reply.ticket))
             }
             (Outcome::Selected(page), ListingForm::Text) => selection::text(page),
             (Outcome::Selected(page), ListingForm::Json)
                 if let Listing::Selected(selection) = &self.listing =>
             {
-                selection::json(page, selection, revision, node.time(), &node.grant(reply.ticket))
+                selection::json(page, selection, revision, node.time(), &node.client_rights(reply.ticket))
             }
             (Outcome::Count(keys), form) => count(*keys, form, revision),
             _ => unreachable!("{reply:?} is not of a listing"),
@@ -294,9 +294,9 @@ fn next(page: &Page) -> Option<&str> {
 }
 
 /// Builds a page of a listing as JSON. `time` is the logical time, from which the remaining TTLs are computed.
-fn json(page: &Page, revision: Index, time: LogicalTime, grant: &Grant) -> Response {
+fn json(page: &Page, revision: Index, time: LogicalTime, client_rights: &ClientRights) -> Response {
     json_page(revision, next(page), |body| {
-        write_list("keys", page.iter(), body, |listed, body| write_key(&listed, time, grant, body));
+        write_list("keys", page.iter(), body, |listed, body| write_key(&listed, time, client_rights, body));
     })
 }
 

@@ -16,7 +16,7 @@ use crate::common::content_type::{JSON, TEXT};
 use crate::common::limits::PAGE_KEYS_DEFAULT;
 use crate::common::util::percent::{percent_encode, percent_encoded};
 use crate::common::util::time::LogicalTime;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::keys::value::ttl_s;
 use crate::node::api::request::condition::check_read_conditions;
 use crate::node::api::request::query::bad_parameter;
@@ -111,7 +111,7 @@ pub(crate) struct ListingWriter {
     revision: Index,
     /// The cluster time at the start of the stream.
     time: LogicalTime,
-    grant: Rc<Grant>,
+    client_rights: Rc<ClientRights>,
     count: u64,
 }
 
@@ -122,14 +122,14 @@ impl ListingWriter {
         listing: &StreamedListing,
         revision: Index,
         time: LogicalTime,
-        grant: Rc<Grant>,
+        client_rights: Rc<ClientRights>,
     ) -> ListingWriter {
         ListingWriter {
             form: listing.form,
             with_values: listing.with_values,
             revision,
             time,
-            grant,
+            client_rights,
             count: 0,
         }
     }
@@ -140,7 +140,7 @@ impl ListingWriter {
         match self.form {
             ListingForm::Text => percent_encode(key, out),
             ListingForm::Json => {
-                write_key(&Listed::of(key, item, self.with_values), self.time, &self.grant, out);
+                write_key(&Listed::of(key, item, self.with_values), self.time, &self.client_rights, out);
             }
         }
         out.push(b'\n');
@@ -159,8 +159,13 @@ impl ListingWriter {
 /// Writes a key as a JSON object. `time` is the logical time, from which the remaining TTL is computed.
 ///
 /// The commands print these objects unchanged, so the order of the fields is part of their output.
-pub(super) fn write_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Vec<u8>) {
-    begin_key(listed, time, grant, out);
+pub(super) fn write_key(
+    listed: &Listed<'_>,
+    time: LogicalTime,
+    client_rights: &ClientRights,
+    out: &mut Vec<u8>,
+) {
+    begin_key(listed, time, client_rights, out);
     if let Some(value) = listed.value {
         write_value(value, out);
     }
@@ -171,10 +176,10 @@ pub(super) fn write_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, o
 pub(super) fn write_key_with_preview(
     listed: &Listed<'_>,
     time: LogicalTime,
-    grant: &Grant,
+    client_rights: &ClientRights,
     out: &mut Vec<u8>,
 ) {
-    begin_key(listed, time, grant, out);
+    begin_key(listed, time, client_rights, out);
     if listed.lease.is_some() {
         out.extend_from_slice(b",\"renewed\":true");
     }
@@ -201,7 +206,7 @@ fn preview(beginning: &[u8], size: u64) -> Option<&str> {
 }
 
 /// Writes the object of a key up to its value.
-fn begin_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Vec<u8>) {
+fn begin_key(listed: &Listed<'_>, time: LogicalTime, client_rights: &ClientRights, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"key\":");
     write_string(listed.key, out);
     write_number(b",\"revision\":", listed.revision.0, out);
@@ -210,7 +215,7 @@ fn begin_key(listed: &Listed<'_>, time: LogicalTime, grant: &Grant, out: &mut Ve
         write_number(b",\"ttl\":", seconds, out);
     }
     if let Some(attribution) = listed.attribution {
-        write_attribution(grant.visible_writer(listed.key, attribution), attribution.time_s, out);
+        write_attribution(client_rights.visible_writer(listed.key, attribution), attribution.time_s, out);
     }
 }
 

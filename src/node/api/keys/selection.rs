@@ -3,7 +3,7 @@
 use std::io::Write as _;
 
 use crate::common::util::time::LogicalTime;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::keys::listing_format::{json_page, text_page, write_key, write_key_with_preview};
 use crate::node::api::request::query::Query;
 use crate::node::http::json::{WRITE_TO_MEMORY, write_list, write_string};
@@ -53,11 +53,11 @@ pub(super) fn json(
     selection: &Selection,
     revision: Index,
     time: LogicalTime,
-    grant: &Grant,
+    client_rights: &ClientRights,
 ) -> Response {
     let write = if selection.values == Values::Preview { write_key_with_preview } else { write_key };
     json_page(revision, page.next.as_deref(), |body| {
-        write_list("keys", page.keys.iter(), body, |listed, body| write(&listed, time, grant, body));
+        write_list("keys", page.keys.iter(), body, |listed, body| write(&listed, time, client_rights, body));
         if selection.filter == Filter::Folders {
             write_list("folders", &page.folders, body, write_folder);
         }

@@ -49,8 +49,8 @@ impl Responder for ValueResponder {
         };
 
         if let Some(attribution) = attribution {
-            let grant = node.grant(reply.ticket);
-            response.writer = grant.visible_writer(&self.key, &attribution).map(String::from);
+            let client_rights = node.client_rights(reply.ticket);
+            response.writer = client_rights.visible_writer(&self.key, &attribution).map(String::from);
             response.written_s = Some(attribution.time_s);
         }
         Ok(Response { etag: current, ttl_s, ..response.at(reply.revision) })

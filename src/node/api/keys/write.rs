@@ -65,7 +65,7 @@ impl Responder for WriteResponder {
             }
             Applied::Refused(refusal) => Err(refused(&refusal)),
             Applied::KeyReused => Err(key_reused()),
-            Applied::Repeated { .. } | Applied::Skipped | Applied::Waiting => {
+            Applied::Retry { .. } | Applied::Skipped | Applied::Waiting => {
                 unreachable!("the replica replies with the first outcome, and only when there is one")
             }
         };

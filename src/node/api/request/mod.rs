@@ -7,7 +7,7 @@ pub(crate) mod query;
 pub(crate) mod target;
 
 use crate::node::api::auth::access::Access;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::http::framing::BodyLength;
 use crate::node::http::head::RequestHead;
 
@@ -19,7 +19,7 @@ pub(crate) struct HttpRequest<'a> {
     /// Whether a body follows.
     pub length: BodyLength,
     /// The client's rights.
-    pub grant: &'a Grant,
+    pub client_rights: &'a ClientRights,
     /// The tokens that the node accepts.
     pub access: &'a Access,
     /// The client uses `https://`.

@@ -117,7 +117,7 @@ fn describe_coordination(page: &mut Page, status: &CoordinationStatus) {
     page.gauge(
         "keva_lines",
         "Locks and groups of slots that have waiters, in the whole cluster.",
-        status.lines,
+        status.queues,
     );
     page.gauge("keva_waiters", "Writes that wait in line, in the whole cluster.", status.waiters);
 
@@ -204,7 +204,7 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_waiting_write_bytes", "Size of the client writes in progress.", waiting.write_bytes);
     page.gauge("keva_waiting_reads", "Client reads that wait for the leader's confirmation.", waiting.reads);
     let help = "On the leader: size of the forwarded writes that are not in the log yet.";
-    page.gauge("keva_held_bytes", help, waiting.held_bytes);
+    page.gauge("keva_held_bytes", help, waiting.forwarded_bytes);
     let help = "On the leader: size of the uncommitted log entries.";
     page.gauge("keva_uncommitted_bytes", help, waiting.uncommitted_bytes);
 }

@@ -8,7 +8,7 @@ use crate::common::services::{
     Cluster, FOLDER, LockPosition, LockUse, NAME_RULE, Overview, ServiceKey, folder_of, is_name, judge,
 };
 use crate::node::api::action::{Action, Subject, Submission};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::not_applied;
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::headers::{ALLOW_READ, check_method, preferred};
@@ -52,7 +52,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Pr
         Some(_) => return Err(bad_parameter("format must be text, json or prometheus")),
     };
     let services = Services { names: parse_names(&query)?, format, is_strict: query.flag("strict")? };
-    services.check_rights(request.grant)?;
+    services.check_rights(request.client_rights)?;
 
     // The listing is only the read barrier, and without names it carries the right.
     let prefix = services.names.first().map_or(FOLDER.to_owned(), |name| folder_of(name));
@@ -77,8 +77,8 @@ fn parse_names(query: &Query<'_>) -> Result<BTreeSet<String>, Problem> {
 }
 
 impl Services {
-    fn check_rights(&self, grant: &Grant) -> Result<(), Problem> {
-        self.names.iter().try_for_each(|name| grant.may_read(&folder_of(name)))
+    fn check_rights(&self, client_rights: &ClientRights) -> Result<(), Problem> {
+        self.names.iter().try_for_each(|name| client_rights.may_read(&folder_of(name)))
     }
 
     fn render(&self, overview: &Overview) -> Response {
@@ -101,7 +101,7 @@ impl Services {
 
 impl Responder for Services {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        self.check_rights(&node.grant(reply.ticket))?;
+        self.check_rights(&node.client_rights(reply.ticket))?;
         let store = node.settled_store().ok_or_else(|| not_applied(NotApplied::Overloaded))?;
         let view = node.view();
         let cluster = NodeCluster {
@@ -162,7 +162,7 @@ impl Cluster for NodeCluster<'_> {
         }
 
         let mut queues = self.queues.borrow_mut();
-        let read = || self.store.lines().values(name, *has_slots);
+        let read = || self.store.queues().values(name, *has_slots);
         let queue = queues.entry((name.clone(), *has_slots)).or_insert_with(read);
         if queue.contains(value.as_bytes()) { LockPosition::Waits } else { LockPosition::Absent }
     }

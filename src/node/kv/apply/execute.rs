@@ -8,11 +8,11 @@ use crate::node::kv::apply::key_changes::OldValue;
 use crate::node::kv::apply::transaction::{Overlay, Writes};
 use crate::node::kv::attribution::client_of;
 use crate::node::kv::command::{Command, Condition, Write, ensure};
-use crate::node::kv::history::ChangeKind;
 use crate::node::kv::idempotency::{Record, RetryId, StoredOutcome, fingerprint};
 use crate::node::kv::item::Item;
-use crate::node::kv::lines::Waiter;
 use crate::node::kv::outcome::{Applied, Refusal};
+use crate::node::kv::queues::Waiter;
+use crate::node::kv::recent_changes::ChangeKind;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
 use crate::node::raft::types::Index;
@@ -79,7 +79,7 @@ impl Store {
         let revision = known.revision;
         let first = known.outcome.decoded();
         self.confirm_grant(&retry_id.key);
-        Some(Applied::Repeated { revision, first: Box::new(first) })
+        Some(Applied::Retry { revision, first: Box::new(first) })
     }
 
     /// Stores the outcome of a write for its retries, if it has an idempotency key.

@@ -13,7 +13,7 @@ impl Store {
     /// Together with [`Store::name_changes`], this tells which keys a series of unapplied commands can affect. A key
     /// that neither function reports is the same after those commands as it is now.
     pub(crate) fn name_grants(&self, mut name: impl FnMut(Keys<'_>)) {
-        for acquisition in self.lines.acquisitions() {
+        for acquisition in self.queues.acquisitions() {
             self.name_grant(acquisition, &mut name);
         }
     }
@@ -56,7 +56,7 @@ impl Store {
             Command::Renew(renewal) => name(renewal.keys()),
             Command::Acquire(acquisition) => self.name_grant(acquisition, name),
             Command::Leave { seq, .. } => {
-                if let Some(grant) = self.lines.grant_to(WriteId { seq: *seq, ..id }) {
+                if let Some(grant) = self.queues.grant_to(WriteId { seq: *seq, ..id }) {
                     name(Keys::One(&grant.key));
                 }
             }

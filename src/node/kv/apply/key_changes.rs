@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use crate::common::limits::levels::REPEATS_LEVEL;
-use crate::node::kv::history::{Change, ChangeKind};
 use crate::node::kv::item::Item;
 use crate::node::kv::outcome::Applied;
 use crate::node::kv::range::KeyRange;
+use crate::node::kv::recent_changes::{Change, ChangeKind};
 use crate::node::kv::store::Store;
 use crate::node::kv::version::{After, Before, Version};
 use crate::node::raft::types::Index;
@@ -143,7 +143,7 @@ impl Store {
     fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {
         let exists = matches!(change.kind, ChangeKind::Put(_));
         self.views.on_change(&change.key, old.as_ref(), exists);
-        self.lines.find_affected(&change.key, &mut self.due_queues);
+        self.queues.find_affected(&change.key, &mut self.due_queues);
         if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref()) {
             self.replaced_leases.push(*lease);
             self.lease_changes.push(Arc::clone(&change.key));
@@ -164,7 +164,7 @@ impl Store {
         let new = match &change.kind {
             ChangeKind::Put(item) => Some(item),
             ChangeKind::Delete | ChangeKind::Expire => None,
-            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("only the history frees changes"),
+            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("only the recent changes free one"),
         };
 
         // A grant may follow the deletion that has freed its key. For clients, the two are one change.

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use crate::node::kv::apply::item_builder::ItemBuilder;
 use crate::node::kv::attribution::client_of;
 use crate::node::kv::command::Acquisition;
-use crate::node::kv::history::ChangeKind;
 use crate::node::kv::idempotency::RetryId;
-use crate::node::kv::lines::{Grant, Lines, LinesPage, ListedWaiter, QueueName, Waiter};
 use crate::node::kv::outcome::{Applied, Refusal, WaitEnd};
+use crate::node::kv::queues::{Grant, ListedWaiter, QueueName, Queues, QueuesPage, Waiter};
 use crate::node::kv::range::KeyRange;
+use crate::node::kv::recent_changes::ChangeKind;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::{PAGE_BYTES_MAX, Store};
 use crate::node::raft::types::{Incarnation, Index, NodeId};
@@ -23,20 +23,20 @@ use crate::node::raft::types::{Incarnation, Index, NodeId};
 impl Store {
     /// All queues for locks and slots.
     #[must_use]
-    pub fn lines(&self) -> &Lines {
-        &self.lines
+    pub fn queues(&self) -> &Queues {
+        &self.queues
     }
 
     /// The waiters for a key, in order. For a key that ends with a slash: the waiters for the slots below it.
     #[must_use]
     pub fn waiters(&self, key: &str) -> Vec<ListedWaiter> {
-        self.lines.list(key)
+        self.queues.list(key)
     }
 
     /// One page of the lock and slot queues whose names are in a range. No queue is split between pages.
     #[must_use]
-    pub(crate) fn lines_page(&self, range: &KeyRange, limit: usize) -> LinesPage {
-        self.lines.page(range, limit, PAGE_BYTES_MAX)
+    pub(crate) fn queues_page(&self, range: &KeyRange, limit: usize) -> QueuesPage {
+        self.queues.page(range, limit, PAGE_BYTES_MAX)
     }
 
     /// The waits for locks and slots that the last entry has ended, each with the ID of the write that waited.
@@ -47,14 +47,14 @@ impl Store {
 
     /// Whether some queue may have a waiter that can get its key, so that the next command of any kind may grant it.
     #[must_use]
-    pub fn has_due_lines(&self) -> bool {
+    pub fn has_due_queues(&self) -> bool {
         !self.due_queues.is_empty()
     }
 
     /// Executes an acquisition that is not a retry. `waiter.joined` is the index of its entry.
     pub(in crate::node::kv) fn acquire(&mut self, waiter: Waiter) -> Result<Applied, Refusal> {
         let acquisition = &waiter.acquisition;
-        self.lines.check_slots(acquisition)?;
+        self.queues.check_slots(acquisition)?;
 
         if self.passes(acquisition) {
             self.write_for(waiter.joined, waiter);
@@ -64,8 +64,8 @@ impl Store {
             return Ok(self.why_not_granted(acquisition));
         }
 
-        self.lines.check_room(acquisition)?;
-        self.lines.insert(waiter);
+        self.queues.check_room(acquisition)?;
+        self.queues.insert(waiter);
         Ok(Applied::Waiting)
     }
 
@@ -86,30 +86,30 @@ impl Store {
         retry_id: &RetryId,
         waits: bool,
     ) -> Option<Applied> {
-        let waiter = self.lines.with_idempotency_key(&retry_id.key)?;
+        let waiter = self.queues.with_idempotency_key(&retry_id.key)?;
         if waiter.retry_id.as_ref() != Some(retry_id) {
             return Some(Applied::KeyReused);
         }
 
-        let waiter = self.lines.remove(waiter.joined);
+        let waiter = self.queues.remove(waiter.joined);
         self.ended_waits.push((waiter.owner, WaitEnd::Applied(Applied::Refused(Refusal::TakenOver))));
         if !waits {
             return None;
         }
-        self.lines.insert(Waiter { owner, ..waiter });
+        self.queues.insert(Waiter { owner, ..waiter });
         Some(Applied::Waiting)
     }
 
     /// Makes the grant of a lock or slot with this idempotency key final. A grant is normally undone if its client has
     /// disconnected, but this client has retried and is now told that it holds the lock.
     pub(in crate::node::kv) fn confirm_grant(&mut self, idempotency_key: &str) {
-        self.lines.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
+        self.queues.take_grant(|grant| grant.idempotency_key.as_deref() == Some(idempotency_key));
     }
 
     /// Removes a waiter whose time is up.
     pub(in crate::node::kv) fn time_out(&mut self, index: Index, owner: WriteId) {
-        let Some(joined) = self.lines.joined_at(owner) else { return };
-        let waiter = self.lines.remove(joined);
+        let Some(joined) = self.queues.joined_at(owner) else { return };
+        let waiter = self.queues.remove(joined);
         let outcome = self.why_not_granted(&waiter.acquisition);
         // A delayed attempt must not get the key after its client was told that the time is up.
         self.remember(index, waiter.retry_id, client_of(waiter.attribution.as_ref()), &outcome);
@@ -118,12 +118,12 @@ impl Store {
 
     /// Removes a waiter whose client is gone, or undoes its grant.
     pub(in crate::node::kv) fn abandon(&mut self, index: Index, owner: WriteId) {
-        if let Some(joined) = self.lines.joined_at(owner) {
-            self.lines.remove(joined);
+        if let Some(joined) = self.queues.joined_at(owner) {
+            self.queues.remove(joined);
             return;
         }
 
-        let Some(grant) = self.lines.take_grant(|grant| grant.owner == owner) else { return };
+        let Some(grant) = self.queues.take_grant(|grant| grant.owner == owner) else { return };
         let Some(item) = self.items.get(&grant.key) else { return };
         // A renewal shows that a client relies on the key.
         if item.revision != grant.revision || item.lease.is_some() {
@@ -137,10 +137,10 @@ impl Store {
 
     /// Removes from the lock and slot queues all writes that came through one incarnation (run) of a node.
     pub(in crate::node::kv) fn drop_waiters(&mut self, origin: NodeId, incarnation: Incarnation) {
-        let owners: Vec<WriteId> = self.lines.owners_in(origin, incarnation).collect();
+        let owners: Vec<WriteId> = self.queues.owners_in(origin, incarnation).collect();
         for owner in owners {
-            let joined = self.lines.joined_at(owner).expect("just listed");
-            self.lines.remove(joined);
+            let joined = self.queues.joined_at(owner).expect("just listed");
+            self.queues.remove(joined);
             self.ended_waits.push((owner, WaitEnd::Dropped));
         }
     }
@@ -153,10 +153,10 @@ impl Store {
 
         let mut postponed = BTreeSet::new();
         // A grant is a change, too, and makes its queues due again.
-        while self.has_due_lines() {
+        while self.has_due_queues() {
             let mut names = Vec::from_iter(std::mem::take(&mut self.due_queues));
             // Several queues may wait for the same key.
-            names.sort_by_cached_key(|name| self.lines.first_in(name).map(|waiter| waiter.joined));
+            names.sort_by_cached_key(|name| self.queues.first_in(name).map(|waiter| waiter.joined));
             for name in names {
                 let is_done = self.advance_queue(index, &name);
                 if !is_done {
@@ -170,12 +170,12 @@ impl Store {
     /// Gives the free lock or slots of one queue to its waiters, in order. Returns `false` if this entry has already
     /// written a waiter's key. An entry writes a key only once, so that waiter must wait for the next entry.
     fn advance_queue(&mut self, index: Index, name: &QueueName) -> bool {
-        let Some(first) = self.lines.first_in(name) else { return true };
+        let Some(first) = self.queues.first_in(name) else { return true };
         let mut vacancies = self.vacancies(&first.acquisition);
         let mut is_done = true;
 
         let mut joined = Index(0);
-        while let Some(waiter) = self.lines.next_in(name, joined) {
+        while let Some(waiter) = self.queues.next_in(name, joined) {
             joined = waiter.joined;
             self.scanned += 1;
             match self.items.get(&waiter.acquisition.key) {
@@ -211,7 +211,7 @@ impl Store {
     }
 
     fn grant(&mut self, index: Index, joined: Index) {
-        let waiter = self.lines.remove(joined);
+        let waiter = self.queues.remove(joined);
         self.remember(
             index,
             waiter.retry_id.clone(),
@@ -229,7 +229,7 @@ impl Store {
         // A slot that is taken again was in use before, and must stay if this client is gone.
         if wait_ms.is_some() && !self.items.contains(&key) {
             let idempotency_key = retry_id.map(|retry_id| retry_id.key);
-            self.lines.push_grant(Grant { owner, key: key.clone(), revision: index, idempotency_key });
+            self.queues.push_grant(Grant { owner, key: key.clone(), revision: index, idempotency_key });
         }
 
         let now = self.logical_time;

@@ -151,7 +151,7 @@ impl Restore {
         ensure(self.is_complete, self.missing())?;
         let (header, _) = self.header.take().expect("a complete snapshot has a header");
         let Header { applied_index, logical_time, .. } = header;
-        let due_queues = self.store.lines.names().cloned().collect();
+        let due_queues = self.store.queues.names().cloned().collect();
         Ok(Store { applied_index, logical_time, due_queues, ..self.store })
     }
 
@@ -192,10 +192,10 @@ impl Restore {
         self.store.sessions = self.read_sessions(&header)?;
         if header.version == VERSION {
             let encoded = self.take_sections(&header, RestoreError::Sections)?;
-            let (tokens, lines, versions) =
+            let (tokens, queues, versions) =
                 decode_sections(encoded, header.applied_index).ok_or(RestoreError::Sections)?;
             self.store.tokens = tokens;
-            self.store.lines = lines;
+            self.store.queues = queues;
             self.store.versions = versions;
             header.versions = u64_at(self.take(VERSION_COUNT_BYTES)?, 0);
         } else if header.version == VERSION_WITH_TOKENS {
@@ -219,7 +219,7 @@ impl Restore {
         let (record, has_values) = self.read_record(header, broken)?;
         hash_record(hash, &record);
 
-        let is_waiting = self.store.lines.with_idempotency_key(&record.key).is_some();
+        let is_waiting = self.store.queues.with_idempotency_key(&record.key).is_some();
         let is_new = self.store.idempotency.push(record, has_values);
         ensure(is_new && !is_waiting, broken("has a duplicate key"))?;
         ensure(!self.store.idempotency.is_over_limit(), broken("exceeds the limit on stored outcomes"))

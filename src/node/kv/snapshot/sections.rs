@@ -7,7 +7,7 @@
 //! A new kind of state gets a variant of `Section`. The compiler points out the rest.
 
 use crate::common::util::bytes::u64_at;
-use crate::node::kv::lines::Lines;
+use crate::node::kv::queues::Queues;
 use crate::node::kv::tokens::Tokens;
 use crate::node::kv::versions::Versions;
 use crate::node::raft::types::Index;
@@ -31,7 +31,7 @@ const SECTIONS: [Section; 4] = [Section::Tokens, Section::Waiters, Section::Gran
 #[derive(Clone, Copy, Debug)]
 pub(in crate::node::kv) struct Sections<'a> {
     pub(in crate::node::kv) tokens: &'a Tokens,
-    pub(in crate::node::kv) lines: &'a Lines,
+    pub(in crate::node::kv) queues: &'a Queues,
     pub(in crate::node::kv) versions: &'a Versions,
 }
 
@@ -39,8 +39,8 @@ impl Sections<'_> {
     fn content_len(self, section: Section) -> usize {
         match section {
             Section::Tokens => self.tokens.encoded_len(),
-            Section::Waiters => self.lines.waiters_len(),
-            Section::Grants => self.lines.grants_len(),
+            Section::Waiters => self.queues.waiters_len(),
+            Section::Grants => self.queues.grants_len(),
             Section::History => self.versions.section_len(),
         }
     }
@@ -48,8 +48,8 @@ impl Sections<'_> {
     fn content(self, section: Section) -> Vec<u8> {
         match section {
             Section::Tokens => self.tokens.encode(),
-            Section::Waiters => self.lines.encode_waiters(),
-            Section::Grants => self.lines.encode_grants(),
+            Section::Waiters => self.queues.encode_waiters(),
+            Section::Grants => self.queues.encode_grants(),
             Section::History => self.versions.encode_section(),
         }
     }
@@ -80,9 +80,9 @@ impl Sections<'_> {
 pub(in crate::node::kv) fn decode_sections(
     mut bytes: &[u8],
     applied: Index,
-) -> Option<(Tokens, Lines, Versions)> {
+) -> Option<(Tokens, Queues, Versions)> {
     let mut tokens = Tokens::default();
-    let mut lines = Lines::default();
+    let mut queues = Queues::default();
     let mut versions = Versions::default();
     for section in SECTIONS {
         let Some((content, rest)) = split_section(bytes, section) else { continue };
@@ -93,15 +93,15 @@ pub(in crate::node::kv) fn decode_sections(
                 tokens = Tokens::decode(content, applied)?;
                 true
             }
-            Section::Waiters => lines.load_waiters(content, applied),
-            Section::Grants => lines.load_grants(content, applied),
+            Section::Waiters => queues.load_waiters(content, applied),
+            Section::Grants => queues.load_grants(content, applied),
             Section::History => versions.load_section(content),
         };
         if !is_valid || content.is_empty() {
             return None;
         }
     }
-    if bytes.is_empty() { Some((tokens, lines, versions)) } else { None }
+    if bytes.is_empty() { Some((tokens, queues, versions)) } else { None }
 }
 
 /// The content of the section and the bytes after it, if `bytes` begin with that section.

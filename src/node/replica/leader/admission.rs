@@ -20,7 +20,7 @@
 //! A [`Rejection`] reaches the client's node through the log. That node refuses some writes before it sends
 //! them (`submission.rs`). Conditions are checked only by the state machine.
 
-use crate::common::limits::{LINES_BYTES_MAX, STANDSTILL_MS};
+use crate::common::limits::{QUEUES_BYTES_MAX, STANDSTILL_MS};
 use crate::node::kv::attribution::client_of;
 use crate::node::kv::command::{Command, Write};
 use crate::node::kv::payload::{deadline_of, level_of};
@@ -34,7 +34,7 @@ use crate::node::replica::rejection::Rejection;
 
 /// The last part of the lock queues' memory, in bytes, which one client cannot use up. Once less than this is free, a
 /// client may add a waiter only if at least as much stays free as all its waiters use.
-const QUEUES_RESERVE_BYTES: u64 = LINES_BYTES_MAX / 8;
+const QUEUES_RESERVE_BYTES: u64 = QUEUES_BYTES_MAX / 8;
 
 /// What the leader does with a write.
 #[derive(PartialEq, Eq, Debug)]
@@ -255,10 +255,10 @@ impl<S: NodeStorage> Leader<'_, S> {
         };
         let write = encoded.decode();
 
-        let lines = self.store.lines();
-        let own_bytes = lines.memory_bytes_of(client_of(write.attribution.as_ref()));
+        let queues = self.store.queues();
+        let own_bytes = queues.memory_bytes_of(client_of(write.attribution.as_ref()));
         let leaves_room = |added: u64| {
-            let left = LINES_BYTES_MAX.saturating_sub(lines.memory_bytes() + added);
+            let left = QUEUES_BYTES_MAX.saturating_sub(queues.memory_bytes() + added);
             left >= QUEUES_RESERVE_BYTES.min(own_bytes + added)
         };
         let joining_bytes = self.leadership.joining.bytes() as u64;
@@ -269,7 +269,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         let is_free =
             matches!(&write.command, Command::Acquire(acquisition) if self.store.passes(acquisition));
         if !leaves_room(bytes) && !is_free {
-            return AdmissionDecision::Reject(Rejection::LineFull);
+            return AdmissionDecision::Reject(Rejection::QueueFull);
         }
         self.append_if_all_applied()
     }

@@ -190,7 +190,7 @@ impl Leadership {
     /// waits for a lock may need an entry to be granted it, and after all nodes were stopped, only the time in the log
     /// tells the age of the keys.
     fn tick_deadline(&self, store: &Store, clock: &Clock) -> Millis {
-        if store.has_due_lines() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
+        if store.has_due_queues() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
             return Millis(0);
         }
 

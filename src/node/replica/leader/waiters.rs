@@ -30,7 +30,7 @@ impl<S: NodeStorage> Leader<'_, S> {
             return Ok(());
         }
 
-        let processes = self.store.lines().processes();
+        let processes = self.store.queues().processes();
         let gone: Vec<WriteId> = processes.filter(|owner| self.is_process_gone(*owner)).collect();
         for WriteId { origin, incarnation, .. } in gone {
             let command = Command::DropWaiters { origin, incarnation };
@@ -49,14 +49,14 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// would last longer than an election timeout.
     pub(super) fn drop_waiters_before(&mut self, write: &EncodedWrite) -> Result<(), StorageError> {
         let Some(former) = self.leadership.silent_predecessor else { return Ok(()) };
-        let lines = self.store.lines();
-        if self.is_pending(OwnEntry::DropWaiters) || !lines.processes().any(|owner| owner.origin == former) {
+        let queues = self.store.queues();
+        if self.is_pending(OwnEntry::DropWaiters) || !queues.processes().any(|owner| owner.origin == former) {
             return Ok(());
         }
 
         let is_long =
             |ttl_ms: Option<u64>| ttl_ms.is_none_or(|ttl_ms| ttl_ms > self.raft.election_timeout_ms());
-        let mut next = lines.next_after(&write.decode().command).into_iter();
+        let mut next = queues.next_after(&write.decode().command).into_iter();
         if let Some((owner, _)) = next.find(|(owner, ttl_ms)| owner.origin == former && is_long(*ttl_ms)) {
             let command = Command::DropWaiters { origin: former, incarnation: owner.incarnation };
             self.append_own(OwnEntry::DropWaiters, command)?;

@@ -193,7 +193,9 @@ impl Clients {
             if !may_pipeline && !client.tickets.is_empty() {
                 continue;
             }
-            let Some((read_at, Call { id: call, action, grant })) = client.take_call() else { continue };
+            let Some((read_at, Call { id: call, action, client_rights })) = client.take_call() else {
+                continue;
+            };
 
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
@@ -217,7 +219,7 @@ impl Clients {
                 waited_ms: self.standstill.standstill_ms(read_at),
                 effect: action.effect(),
                 delivery: None,
-                grant,
+                client_rights,
             };
             self.waiting.insert(ticket, pending);
             return Some((ticket, action));

@@ -7,7 +7,7 @@ use crate::common::limits::{LINGER_MS, SHUTDOWN_GRACE_MS, SMALL_WRITE_BYTES_MAX,
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::api::action::Action;
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::not_applied;
 use crate::node::api::responder::Answer;
 use crate::node::http::body::BodyDecoder;
@@ -32,7 +32,7 @@ pub struct Call {
     /// What to do.
     pub action: Action,
     /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
-    pub grant: Option<Rc<Grant>>,
+    pub client_rights: Option<Rc<ClientRights>>,
 }
 
 /// One client's connection without its socket: it takes bytes and returns bytes.
@@ -170,7 +170,7 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action, grant, mut form } = request;
+        let Incoming { action, client_rights, mut form } = request;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
@@ -189,7 +189,7 @@ impl ClientConnection {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
         }
-        Some(Call { id, action, grant })
+        Some(Call { id, action, client_rights })
     }
 
     /// Takes the response to a request. Requests may be answered in any order; responses leave in the order of

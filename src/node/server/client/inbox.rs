@@ -8,8 +8,8 @@ use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::api::action::{Action, Routed};
 use crate::node::api::auth::access::token_of;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::auth::credentials::LastToken;
-use crate::node::api::auth::grant::Grant;
 use crate::node::api::auth::member_list::MemberList;
 use crate::node::api::auth::own_cluster::ExpectedCluster;
 use crate::node::api::request::HttpRequest;
@@ -37,7 +37,7 @@ pub(crate) const DRAIN_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct Incoming {
     pub(crate) action: Action,
     /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
-    pub(crate) grant: Option<Rc<Grant>>,
+    pub(crate) client_rights: Option<Rc<ClientRights>>,
     pub(crate) form: ResponseForm,
 }
 
@@ -117,7 +117,7 @@ struct PartialRequest {
 struct Accepted {
     routed: Routed,
     /// The client's rights. They are checked again, because the body can require more rights than the head.
-    grant: Rc<Grant>,
+    client_rights: Rc<ClientRights>,
 }
 
 impl PartialRequest {
@@ -220,7 +220,7 @@ impl Inbox {
     fn end_with(&mut self, refusal: Action, form: ResponseForm) -> Incoming {
         self.end();
         let form = ResponseForm { persistence: Persistence::Close, ..form };
-        Incoming { action: refusal, grant: None, form }
+        Incoming { action: refusal, client_rights: None, form }
     }
 
     /// Stops reading requests, and discards an incomplete one.
@@ -310,15 +310,15 @@ impl Inbox {
         form.persistence = framing.persistence;
 
         let routed = match context.access.admit(&head, !self.is_plaintext, &mut self.last_token) {
-            Ok(grant) => {
-                if let Some(name) = grant.token_name() {
+            Ok(client_rights) => {
+                if let Some(name) = client_rights.token_name() {
                     self.token_owner = Some(ClientId::of(name));
                 }
                 self.waiter = WaiterHeader::of(&head)?;
                 self.is_expendable = has_heartbeat(&head);
-                form.has_members = MemberList::is_asked_for(&head, &grant);
+                form.has_members = MemberList::is_asked_for(&head, &client_rights);
                 form.cluster = ExpectedCluster::of(&head)?;
-                self.route(&head, framing, form, context, grant)
+                self.route(&head, framing, form, context, client_rights)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
             Err(problem) => Err(refuse_token(now, self.address.as_deref(), &head, context, problem)),
@@ -344,14 +344,14 @@ impl Inbox {
         framing: Framing,
         form: ResponseForm,
         context: &ClientContext,
-        grant: Rc<Grant>,
+        client_rights: Rc<ClientRights>,
     ) -> Result<(Accepted, BodyDecoder), Problem> {
         let own_cluster = context.access.cluster.get();
         if let Some(ExpectedCluster::Only(expected)) = form.cluster {
             own_cluster.check(expected)?;
         }
         if form.has_members {
-            own_cluster.check_learned(head, &grant)?;
+            own_cluster.check_learned(head, &client_rights)?;
         }
         if !head.members("expect").all(is_continue) {
             let detail = "this server supports only Expect: 100-continue";
@@ -364,7 +364,7 @@ impl Inbox {
         let request = HttpRequest {
             head,
             length,
-            grant: &grant,
+            client_rights: &client_rights,
             access: &context.access,
             is_tls: self.is_tls,
             value_bytes_max,
@@ -378,7 +378,7 @@ impl Inbox {
             Routed::Ready(_) => BodyDecoder::new(length, value_bytes_max, false)?,
             Routed::NeedsBody(reader) => BodyDecoder::new(length, reader.bytes_max, true)?,
         };
-        Ok((Accepted { routed, grant }, decoder))
+        Ok((Accepted { routed, client_rights }, decoder))
     }
 
     /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection
@@ -394,7 +394,7 @@ impl Inbox {
             let pace = Pace::new(now);
             self.partial =
                 Some(PartialRequest { accepted: None, form, decoder, pace, expects_continue: false });
-            return Incoming { action: refusal, grant: None, form };
+            return Incoming { action: refusal, client_rights: None, form };
         }
         self.end_with(refusal, form)
     }
@@ -409,16 +409,16 @@ impl Inbox {
         }
 
         let PartialRequest { accepted, form, decoder, .. } = self.partial.take().expect("a body was read");
-        let Some(Accepted { routed, grant }) = accepted else { return Ok(None) };
+        let Some(Accepted { routed, client_rights }) = accepted else { return Ok(None) };
         if form.persistence == Persistence::Close {
             self.end();
         }
 
-        let action = match complete(routed, decoder.into_bytes(), &context.access, &grant) {
+        let action = match complete(routed, decoder.into_bytes(), &context.access, &client_rights) {
             Ok(action) => action,
-            Err(problem) => context.access.refusal(grant.token(), problem),
+            Err(problem) => context.access.refusal(client_rights.token(), problem),
         };
-        Ok(Some(Incoming { action, grant: Some(grant), form }))
+        Ok(Some(Incoming { action, client_rights: Some(client_rights), form }))
     }
 }
 

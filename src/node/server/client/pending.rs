@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::common::util::fair_queue::ClientId;
 use crate::node::api::action::{Action, Delivery, Effect};
-use crate::node::api::auth::grant::Grant;
+use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::net::slab::Key;
 use crate::node::server::client::outbox::CallId;
 
@@ -27,19 +27,19 @@ pub struct PendingRequest {
     /// See [`Submission::if_long`](crate::node::api::action::Submission::if_long).
     pub(crate) if_long: Option<Box<Action>>,
     /// The client's rights: see [`Call::grant`](crate::node::server::client::Call::grant).
-    pub(crate) grant: Option<Rc<Grant>>,
+    pub(crate) client_rights: Option<Rc<ClientRights>>,
 }
 
 impl PendingRequest {
     /// The writer of the request's changes: the name of its token, or else the client's address.
     #[must_use]
     pub fn writer(&self) -> &str {
-        let token_name = self.grant.as_deref().and_then(Grant::token_name);
+        let token_name = self.client_rights.as_deref().and_then(ClientRights::token_name);
         token_name.unwrap_or(&self.address)
     }
 
     /// The client's rights, if they can be revoked by a change to the tokens that the cluster stores.
-    pub(crate) fn revocable(&self) -> Option<&Grant> {
-        self.grant.as_deref().filter(|grant| grant.is_revocable())
+    pub(crate) fn revocable(&self) -> Option<&ClientRights> {
+        self.client_rights.as_deref().filter(|client_rights| client_rights.is_revocable())
     }
 }

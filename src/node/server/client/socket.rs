@@ -337,7 +337,7 @@ mod tests {
     use crate::node::http::response::Response;
     use crate::node::net::socket::Tcp;
     use crate::node::raft::types::Index;
-    use crate::node::replica::io::{Change, ChangeKind, Consistency, History, Item, KeyRange, Store};
+    use crate::node::replica::io::{Change, ChangeKind, Consistency, Item, KeyRange, RecentChanges, Store};
     use crate::node::watch::{Format, Hub, Outlets, Subscriber, Subscription, WatchKind};
 
     const NOW: Millis = Millis(1_000);
@@ -410,7 +410,7 @@ mod tests {
     /// A node's state and its subscriptions.
     struct World {
         store: Store,
-        history: History,
+        recent_changes: RecentChanges,
         hub: Hub,
     }
 
@@ -427,7 +427,7 @@ mod tests {
                 attribution: None,
             });
             self.store.apply_empty(revision);
-            self.history.push(vec![Change {
+            self.recent_changes.push(vec![Change {
                 revision,
                 key: "k".into(),
                 kind,
@@ -438,7 +438,7 @@ mod tests {
 
         /// One turn, in which the socket accepts either all output or none.
         fn turn(&mut self, socket: &mut ClientSocket, takes_all: bool) -> usize {
-            self.hub.pump(NOW, &self.history, &self.store, socket);
+            self.hub.pump(NOW, &self.recent_changes, &self.store, socket);
             let mut total = 0;
             if takes_all {
                 while !socket.connection.output().is_empty() {
@@ -459,14 +459,21 @@ mod tests {
     #[test]
     fn a_long_event_follows_at_once() {
         let store = Store::default();
-        let history = History::new(Index(0), 1 << 20);
-        let hub = Hub::new(&history, &store);
-        let mut world = World { store, history, hub };
+        let recent_changes = RecentChanges::new(Index(0), 1 << 20);
+        let hub = Hub::new(&recent_changes, &store);
+        let mut world = World { store, recent_changes, hub };
         let mut socket = watching();
         let range = KeyRange::prefix("");
         let kind = WatchKind::Stream(Format::ServerSentEvents);
         let subscription = Subscription::new(range, kind, None, Consistency::Linearizable);
-        world.hub.follow(Subscriber::default(), NOW, TICKET, subscription, &world.history, &world.store);
+        world.hub.follow(
+            Subscriber::default(),
+            NOW,
+            TICKET,
+            subscription,
+            &world.recent_changes,
+            &world.store,
+        );
         world.turn(&mut socket, true);
 
         for _ in 0..2 {
@@ -479,6 +486,6 @@ mod tests {
         world.turn(&mut socket, false);
         assert!(world.turn(&mut socket, true) < 30_000, "both do not fit");
         assert!(world.turn(&mut socket, true) > 60_000, "there is space");
-        assert!(!world.hub.has_work(&world.history));
+        assert!(!world.hub.has_work(&world.recent_changes));
     }
 }

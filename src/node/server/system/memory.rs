@@ -2,7 +2,7 @@
 
 use crate::common::config::LimitSettings;
 use crate::common::limits::memory::{data_bytes_max, high_water_bytes};
-use crate::common::limits::{HISTORY_BYTES_DEFAULT, MAINTENANCE_PAUSE_MS};
+use crate::common::limits::{MAINTENANCE_PAUSE_MS, RECENT_CHANGES_BYTES_DEFAULT};
 use crate::common::os::memory::{may_hide_limit, process_bytes, trim, tune_allocator};
 use crate::common::util::time::Millis;
 use crate::node::replica::io::MemoryUse;
@@ -32,11 +32,11 @@ const SYSTEM_PAUSE_MS: u64 = 5_000;
 
 /// The bytes of recent changes that are kept for watches: `history_size`, capped at a fraction of the memory limit. The
 /// cap is needed because deleting keys does not free this memory.
-pub(crate) fn history_bytes(limits: &LimitSettings) -> usize {
-    let Some(limit) = limits.memory_bytes_max else { return limits.history_bytes };
-    let share = (limit / 8).min(HISTORY_BYTES_DEFAULT as u64 + limit / 16);
+pub(crate) fn recent_changes_bytes(limits: &LimitSettings) -> usize {
+    let Some(limit) = limits.memory_bytes_max else { return limits.recent_changes_bytes };
+    let share = (limit / 8).min(RECENT_CHANGES_BYTES_DEFAULT as u64 + limit / 16);
     let share_bytes = usize::try_from(share).unwrap_or(usize::MAX);
-    limits.history_bytes.min(share_bytes)
+    limits.recent_changes_bytes.min(share_bytes)
 }
 
 /// Decides when to measure the process's memory, and when to trim it: to return free memory to the system.
@@ -227,10 +227,10 @@ mod tests {
         for (limit, history) in [(32, 4), (256, 24)] {
             let limits = LimitSettings {
                 memory_bytes_max: Some(limit * MIB),
-                history_bytes: 1 << 30,
+                recent_changes_bytes: 1 << 30,
                 ..LimitSettings::default()
             };
-            assert_eq!(history_bytes(&limits), history << 20);
+            assert_eq!(recent_changes_bytes(&limits), history << 20);
         }
     }
 }

@@ -249,7 +249,7 @@ pub(super) fn effect_of(host: &SimHost, error: &Error) -> WriteResult {
         ErrorKind::Refused(Refusal::ConditionFailed) => WriteResult::ConditionFailed,
         ErrorKind::NotApplied
         | ErrorKind::Refused(
-            Refusal::Full | Refusal::LineFull | Refusal::ValueTooLarge | Refusal::OtherCluster,
+            Refusal::Full | Refusal::QueueFull | Refusal::ValueTooLarge | Refusal::OtherCluster,
         ) => WriteResult::NotApplied,
         ErrorKind::NeedsUpgrade => {
             host.mark(Mark::ClientNeedsUpgrade);

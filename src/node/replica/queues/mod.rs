@@ -23,7 +23,7 @@ const WAIT_WITHOUT_LEADER_ELECTIONS: u64 = 3;
 impl<S: NodeStorage> Replica<S> {
     /// Whether this client's write has joined a queue, and waits there.
     #[must_use]
-    pub(crate) fn is_in_line(&self, ticket: Ticket) -> bool {
+    pub(crate) fn is_queued(&self, ticket: Ticket) -> bool {
         self.waits.has_ticket(ticket)
     }
 
@@ -80,14 +80,14 @@ impl<S: NodeStorage> Replica<S> {
     /// Reconciles this node's waits with the queues after a snapshot has replaced the state. The node has not
     /// seen the entries that began or ended waits.
     pub(super) fn find_waits_again(&mut self, now: Millis) {
-        let lines = self.store.lines();
+        let queues = self.store.queues();
         let applied = self.store.applied_index();
         for seq in self.waits.seqs() {
             let owner = self.writes.id_of(seq);
-            if lines.joined_at(owner).is_some() {
+            if queues.joined_at(owner).is_some() {
                 continue;
             }
-            match lines.granted_at(owner) {
+            match queues.granted_at(owner) {
                 Some(revision) => {
                     self.waits.end(seq, Outcome::Applied(Applied::Written), revision, &mut self.replies);
                 }
@@ -96,14 +96,14 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let WriteId { origin, incarnation, .. } = self.writes.id_of(0);
-        for owner in lines.owners_in(origin, incarnation) {
+        for owner in queues.owners_in(origin, incarnation) {
             if !self.waits.contains(owner.seq) {
                 self.waits.add_without_client(now, owner.seq);
             }
         }
         // These writes end with an unknown outcome.
         for seq in self.writes.seqs() {
-            if lines.granted_at(self.writes.id_of(seq)).is_some() {
+            if queues.granted_at(self.writes.id_of(seq)).is_some() {
                 self.waits.add_without_client(now, seq);
             }
         }

@@ -351,7 +351,7 @@ fn the_last_room_in_the_lines_is_for_small_waiters_and_retries() {
     for name in ["a", "b", "c", "d", "d"] {
         join_with(&mut cluster, leader, named(name));
     }
-    let line_full = Outcome::Applied(Applied::Refused(Refusal::LineFull));
+    let line_full = Outcome::Applied(Applied::Refused(Refusal::QueueFull));
     assert_eq!(cluster.ask(leader, write_of(wait(100))), line_full);
     assert_eq!(cluster.ask(leader, Request::Write(attributed(wait(300)))), line_full);
     join_with(&mut cluster, leader, attributed(wait(200)));

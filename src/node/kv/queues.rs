@@ -8,7 +8,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::common::limits::{
-    IDEMPOTENCY_KEY_BYTES_MAX, LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX,
+    IDEMPOTENCY_KEY_BYTES_MAX, QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX, RECENT_GRANTS_MAX,
 };
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::pack::{element_len, pack_elements, unpack_elements};
@@ -100,9 +100,9 @@ pub struct ListedWaiter {
 
 /// One page of the lock and slot queues below a prefix.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct LinesPage {
+pub struct QueuesPage {
     /// The key of each lock or the prefix of its slots, in order, with the waiters.
-    pub lines: Vec<(String, Vec<ListedWaiter>)>,
+    pub queues: Vec<(String, Vec<ListedWaiter>)>,
     /// The approximate size in bytes.
     pub bytes: usize,
     /// Whether more queues follow.
@@ -111,7 +111,7 @@ pub struct LinesPage {
 
 /// All queues for locks and slots, and the latest grants.
 #[derive(Clone, PartialEq, Default, Debug)]
-pub struct Lines {
+pub struct Queues {
     /// All waiters, by the entry with which they joined. The other maps refer to this one.
     waiters: BTreeMap<Index, Waiter>,
     /// The waiters of each queue. No queue is empty.
@@ -121,15 +121,15 @@ pub struct Lines {
     memory_bytes: u64,
     /// The memory of each client that has waiters.
     by_client: BTreeMap<ClientId, u64>,
-    /// The length of [`Lines::encode_waiters`].
+    /// The length of [`Queues::encode_waiters`].
     waiters_len: usize,
     /// The latest grants of locks and slots to queued writes, oldest first. At most [`RECENT_GRANTS_MAX`].
     grants: VecDeque<Grant>,
-    /// The length of [`Lines::encode_grants`].
+    /// The length of [`Queues::encode_grants`].
     grants_len: usize,
 }
 
-impl Lines {
+impl Queues {
     /// The number of queues.
     #[must_use]
     pub fn count(&self) -> usize {
@@ -188,7 +188,7 @@ impl Lines {
         self.waiters.values().map(|waiter| &waiter.acquisition)
     }
 
-    /// The part of [`Lines::memory_bytes`] that the waiters of one client have.
+    /// The part of [`Queues::memory_bytes`] that the waiters of one client have.
     pub(crate) fn memory_bytes_of(&self, client: ClientId) -> u64 {
         self.by_client.get(&client).copied().unwrap_or(0)
     }
@@ -307,8 +307,8 @@ impl Lines {
     }
 
     /// The first queues of a range: at most `limit`, and none after the one that reaches `bytes_max`. A lock
-    /// and slots with the same name count as one queue, as in [`Lines::list`].
-    pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> LinesPage {
+    /// and slots with the same name count as one queue, as in [`Queues::list`].
+    pub(super) fn page(&self, range: &KeyRange, limit: usize, bytes_max: usize) -> QueuesPage {
         let mut names = BTreeSet::new();
         for kind in [QueueName::Lock, QueueName::Slots] {
             let later = self.by_queue.range(kind(range.prefix.clone())..).map(|(name, _)| name.as_str());
@@ -316,9 +316,9 @@ impl Lines {
             names.extend(below.filter(|name| range.contains(name)));
         }
 
-        let mut page = LinesPage::default();
+        let mut page = QueuesPage::default();
         for name in names {
-            if page.lines.len() >= limit || page.bytes >= bytes_max {
+            if page.queues.len() >= limit || page.bytes >= bytes_max {
                 page.has_more = true;
                 break;
             }
@@ -328,7 +328,7 @@ impl Lines {
             for waiter in &waiters {
                 page.bytes += LISTED_OVERHEAD_BYTES + waiter.key.len() + waiter.value.len();
             }
-            page.lines.push((name.to_owned(), waiters));
+            page.queues.push((name.to_owned(), waiters));
         }
         page
     }
@@ -346,8 +346,8 @@ impl Lines {
     pub(super) fn check_room(&self, acquisition: &Acquisition) -> Result<(), Refusal> {
         let length = self.by_queue.get(&QueueName::of(acquisition)).map_or(0, BTreeSet::len);
         let bytes = self.memory_bytes + waiter_memory_bytes(acquisition);
-        if length >= LINE_WAITERS_MAX || bytes > LINES_BYTES_MAX {
-            return Err(Refusal::LineFull);
+        if length >= QUEUE_WAITERS_MAX || bytes > QUEUES_BYTES_MAX {
+            return Err(Refusal::QueueFull);
         }
         Ok(())
     }

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use keva::node::kv::history::{Change, ChangeKind, History};
+use keva::node::kv::recent_changes::{Change, ChangeKind, RecentChanges};
 use keva::node::raft::types::Index;
 use proptest::prelude::*;
 
 use crate::writes::Machine;
 use support::commands::typed;
 
-fn revisions(history: &History) -> Vec<u64> {
-    let numbers = history.first_number()..history.next_number();
-    numbers.map(|number| history.get(number).expect("it is kept").revision.0).collect()
+fn revisions(recent_changes: &RecentChanges) -> Vec<u64> {
+    let numbers = recent_changes.first_number()..recent_changes.next_number();
+    numbers.map(|number| recent_changes.get(number).expect("it is kept").revision.0).collect()
 }
 
 /// Deletes of one-byte keys, so all have the same size.
@@ -34,16 +34,22 @@ fn bytes() -> usize {
 /// A node clears the history when it installs a snapshot. The numbers of the changes continue.
 #[test]
 fn a_cleared_history_reports_a_gap() {
-    let mut history = History::new(Index(10), 5 * bytes());
-    let found = |history: &History, revision| history.number_after(Index(revision));
-    assert_eq!([9, 10, 99].map(|revision| found(&history, revision)), [None, Some(1), Some(1)]);
-    history.push(changes(12, 2));
-    assert_eq!((history.get(0), history.get(3)), (None, None));
-    history.clear(Index(40));
-    assert_eq!((history.floor(), history.first_number(), history.next_number()), (Index(40), 3, 3));
-    assert_eq!((history.get(2), found(&history, 12), found(&history, 40)), (None, None, Some(3)));
-    history.push(changes(41, 5));
-    assert_eq!(revisions(&history), [41; 5], "cleared changes no longer count towards the bound");
+    let mut recent_changes = RecentChanges::new(Index(10), 5 * bytes());
+    let found = |recent_changes: &RecentChanges, revision| recent_changes.number_after(Index(revision));
+    assert_eq!([9, 10, 99].map(|revision| found(&recent_changes, revision)), [None, Some(1), Some(1)]);
+    recent_changes.push(changes(12, 2));
+    assert_eq!((recent_changes.get(0), recent_changes.get(3)), (None, None));
+    recent_changes.clear(Index(40));
+    assert_eq!(
+        (recent_changes.floor(), recent_changes.first_number(), recent_changes.next_number()),
+        (Index(40), 3, 3)
+    );
+    assert_eq!(
+        (recent_changes.get(2), found(&recent_changes, 12), found(&recent_changes, 40)),
+        (None, None, Some(3))
+    );
+    recent_changes.push(changes(41, 5));
+    assert_eq!(revisions(&recent_changes), [41; 5], "cleared changes no longer count towards the bound");
 }
 
 /// Values and content types count towards the bound.
@@ -57,17 +63,17 @@ fn history_has_a_bound_in_bytes() {
     for (value, content_type, is_kept) in
         [(10, None, true), (11, None, false), (8, Some("xy"), true), (9, Some("xy"), false)]
     {
-        let mut history = History::new(Index(0), bytes() + 10);
-        history.push(change(value, content_type));
-        assert_eq!(revisions(&history).len(), usize::from(is_kept), "{value}");
+        let mut recent_changes = RecentChanges::new(Index(0), bytes() + 10);
+        recent_changes.push(change(value, content_type));
+        assert_eq!(revisions(&recent_changes).len(), usize::from(is_kept), "{value}");
     }
 }
 
 #[test]
 #[should_panic(expected = "changes must come in log order")]
 fn old_changes_are_a_mistake() {
-    let mut history = History::new(Index(5), 1000);
-    history.push(changes(5, 1));
+    let mut recent_changes = RecentChanges::new(Index(5), 1000);
+    recent_changes.push(changes(5, 1));
 }
 
 proptest! {
@@ -79,15 +85,15 @@ proptest! {
         entries in prop::collection::vec((1..4u64, 0..9usize), 1..60),
         bound in 1..30usize,
     ) {
-        let mut history = History::new(Index(0), bound * bytes());
+        let mut recent_changes = RecentChanges::new(Index(0), bound * bytes());
         let mut all: Vec<(u64, u64)> = Vec::new(); // revision and number
         let mut revision = 0;
         for (step, count) in entries {
             revision += step;
-            history.push(changes(revision, count));
+            recent_changes.push(changes(revision, count));
             let next = all.len() as u64 + 1;
             all.extend((0..count as u64).map(|at| (revision, next + at)));
-            prop_assert_eq!(history.next_number(), all.len() as u64 + 1);
+            prop_assert_eq!(recent_changes.next_number(), all.len() as u64 + 1);
             // The newest entries are kept, as many whole ones as fit.
             let mut kept = BTreeMap::<u64, usize>::new();
             for (revision, _) in &all {
@@ -97,13 +103,13 @@ proptest! {
                 kept.pop_first();
             }
             let kept: Vec<u64> = kept.into_iter().flat_map(|(revision, count)| vec![revision; count]).collect();
-            prop_assert_eq!(revisions(&history), kept);
+            prop_assert_eq!(revisions(&recent_changes), kept);
             for asked in 0..=revision + 1 {
                 let first = all.iter().find(|(revision, _)| *revision > asked).map(|(_, number)| *number);
-                let number = first.unwrap_or(history.next_number());
-                let is_kept = asked >= history.floor().0;
-                prop_assert!(!is_kept || number >= history.first_number());
-                prop_assert_eq!(history.number_after(Index(asked)), is_kept.then_some(number));
+                let number = first.unwrap_or(recent_changes.next_number());
+                let is_kept = asked >= recent_changes.floor().0;
+                prop_assert!(!is_kept || number >= recent_changes.first_number());
+                prop_assert_eq!(recent_changes.number_after(Index(asked)), is_kept.then_some(number));
             }
         }
     }

@@ -14,7 +14,7 @@ pub(super) const NOT_ALLOWED: &str = "not-allowed";
 
 /// The rights of one client. The default grants nothing.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Grant {
+pub struct ClientRights {
     /// The name of the token, empty for a request without one. `None`: authentication is off.
     pub(super) name: Option<String>,
     /// What the client may do with keys. `None`: no rights, not even to read the cluster's status.
@@ -52,7 +52,7 @@ pub(crate) enum Source {
     Cluster(Index),
 }
 
-impl Grant {
+impl ClientRights {
     /// Whether the request carried a valid token.
     #[must_use]
     pub(crate) fn has_token(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Waiting in line: one exact case for each rule, and the bounds. In a `Machine`, the sequence number of a write is
 //! the index of its entry.
 
-use keva::common::limits::{LINE_WAITERS_MAX, LINES_BYTES_MAX, RECENT_GRANTS_MAX};
+use keva::common::limits::{QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX, RECENT_GRANTS_MAX};
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::command::{Acquisition, Command, Write};
 use keva::node::kv::outcome::{Applied, Refusal, WaitEnd};
@@ -33,7 +33,7 @@ fn client_is_gone(seq: u64) -> Command {
 }
 
 fn repeated(revision: u64, first: Applied) -> Applied {
-    Applied::Repeated { revision: Index(revision), first: Box::new(first) }
+    Applied::Retry { revision: Index(revision), first: Box::new(first) }
 }
 
 /// The entries with which the waiters for this key have joined.
@@ -122,11 +122,11 @@ fn the_line_with_the_earliest_waiter_gets_a_key_that_two_lines_want() {
 #[test]
 fn a_slot_that_this_entry_has_written_is_granted_by_the_next() {
     let mut state = Machine::after(vec![put("s/a", ""), wait_for_slot("s/b", 1), put("s/b", "")]);
-    assert_eq!((places(&state, "s/"), state.store.has_due_lines()), (vec![2], true));
+    assert_eq!((places(&state, "s/"), state.store.has_due_queues()), (vec![2], true));
     let mut restored = Machine { store: Store::restore(&snapshot(&mut state.store)).expect("just written") };
     for state in [&mut state, &mut restored] {
         let _ = state.run(Command::Tick);
-        assert_eq!((granted(state), state.store.has_due_lines()), (vec![2], false));
+        assert_eq!((granted(state), state.store.has_due_queues()), (vec![2], false));
     }
     assert_eq!(state.store, restored.store);
 }
@@ -221,10 +221,10 @@ fn only_the_own_process_leaves_and_only_the_named_one_is_dropped() {
 #[test]
 fn a_full_line_takes_only_takeovers() {
     let mut state = with_named_waiter();
-    for _ in 1..LINE_WAITERS_MAX {
+    for _ in 1..QUEUE_WAITERS_MAX {
         assert_eq!(state.run(wait_for_lock("")), Applied::Waiting);
     }
-    assert_eq!(state.run(wait_for_lock("")), Applied::Refused(Refusal::LineFull));
+    assert_eq!(state.run(wait_for_lock("")), Applied::Refused(Refusal::QueueFull));
     assert_eq!(state.run_once(0, "once", wait_for_lock("a")), Applied::Waiting);
     let _ = state.run(put("other", ""));
     assert_eq!(state.run(acquire(lock("other", ""))), Applied::Waiting);
@@ -261,12 +261,12 @@ fn a_waiter_counts_as_more_memory_than_its_key() {
 #[test]
 fn all_lines_together_have_a_bounded_size() {
     // Each waiter also needs some bytes besides its value.
-    let value = "v".repeat(LINES_BYTES_MAX as usize / 8);
+    let value = "v".repeat(QUEUES_BYTES_MAX as usize / 8);
     let mut state = Machine::after(vec![put("a", "holder"), put("b", "holder")]);
     for key in ["a", "b"].into_iter().cycle().take(7) {
         assert_eq!(state.run(acquire(lock(key, &value))), Applied::Waiting);
     }
-    assert_eq!(state.run(acquire(lock("b", &value))), Applied::Refused(Refusal::LineFull));
+    assert_eq!(state.run(acquire(lock("b", &value))), Applied::Refused(Refusal::QueueFull));
 
     let _ = state.run(delete("a"));
     assert_eq!(state.run(acquire(lock("b", &value))), Applied::Waiting);

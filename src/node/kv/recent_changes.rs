@@ -1,4 +1,4 @@
-//! The recent changes to keys, in log order, for watches.
+//! A buffer of the recent changes to keys, in log order, for watches. `history_size` in keva.toml sets its size.
 //!
 //! Each change has a sequence number, counted from 1 in each process. Sequence numbers are local to a node,
 //! while revisions are the same across the cluster. All changes of one entry have the same revision. The last
@@ -16,11 +16,11 @@ use crate::node::kv::key_marks::{KeyMarks, Keys};
 use crate::node::kv::range::KeyRange;
 use crate::node::raft::types::Index;
 
-/// The maximum number of gaps that the watch history remembers. A gap is a log entry whose changes were too many to
-/// keep. When there is one gap more, the history is cut so that it begins after the oldest gap.
+/// The maximum number of gaps that the buffer remembers. A gap is a log entry whose changes were too many to
+/// keep. When there is one gap more, the buffer is cut so that it begins after the oldest gap.
 const GAPS_MAX: usize = 16;
-/// The maximum number of bytes in the list of forgotten keys and prefixes whose values are still in the history. Above
-/// this, one pass over the history erases all those values.
+/// The maximum number of bytes in the list of forgotten keys and prefixes whose values are still in the buffer. Above
+/// this, one pass over the buffer erases all those values.
 const FORGOTTEN_BYTES_MAX: usize = 128 << 10;
 
 /// A change to one key.
@@ -50,7 +50,7 @@ pub enum ChangeKind {
     /// The key was set to a value that was forgotten since. No client gets this change: the key's watchers must
     /// restart.
     Forgotten,
-    /// The history has freed the key and the value, and keeps only the sequence number. A later entry had too many
+    /// The buffer has freed the key and the value, and keeps only the sequence number. A later entry had too many
     /// changes to keep, in a range that includes the key, so its watchers must restart anyway.
     Erased,
 }
@@ -166,7 +166,7 @@ impl Changes {
 
 /// The changes of recent entries, limited by their total size in bytes.
 #[derive(Debug)]
-pub struct History {
+pub struct RecentChanges {
     changes: VecDeque<Change>,
     /// The sequence number of the first element of `changes`.
     first: u64,
@@ -176,15 +176,15 @@ pub struct History {
     floor: Index,
     /// The entries that had too many changes to keep, oldest first, each with the range of its keys.
     gaps: VecDeque<(Index, KeyRange)>,
-    /// The keys that were forgotten since the last [`History::erase_forgotten`], and when.
+    /// The keys that were forgotten since the last [`RecentChanges::erase_forgotten`], and when.
     forgotten: KeyMarks,
 }
 
-impl History {
+impl RecentChanges {
     /// An empty history that starts after revision `floor`.
     #[must_use]
-    pub fn new(floor: Index, bytes_max: usize) -> History {
-        History {
+    pub fn new(floor: Index, bytes_max: usize) -> RecentChanges {
+        RecentChanges {
             changes: VecDeque::new(),
             first: 1,
             bytes: 0,
@@ -228,7 +228,7 @@ impl History {
     }
 
     /// Hides from watchers the values that these keys had before `revision`. The values stay in memory until
-    /// `erase_forgotten` runs, so that one pass over the history serves many calls.
+    /// `erase_forgotten` runs, so that one pass over the buffer serves many calls.
     pub(crate) fn withhold(&mut self, keys: Keys<'_>, revision: Index) {
         self.forgotten.mark(keys, revision);
         if self.forgotten.bytes() > FORGOTTEN_BYTES_MAX {
@@ -346,13 +346,13 @@ impl History {
         self.first + self.changes.len() as u64
     }
 
-    /// The sequence number of the oldest change, or [`History::next_number`] if the history is empty.
+    /// The sequence number of the oldest change, or [`RecentChanges::next_number`] if the buffer is empty.
     #[must_use]
     pub fn first_number(&self) -> u64 {
         self.first
     }
 
-    /// The revision after which the history is complete.
+    /// The revision after which the buffer is complete.
     #[must_use]
     pub fn floor(&self) -> Index {
         self.floor
@@ -388,10 +388,10 @@ mod tests {
 
     #[test]
     fn a_gap_frees_the_older_changes_in_its_range() {
-        let mut history = History::new(Index(0), usize::MAX);
+        let mut recent_changes = RecentChanges::new(Index(0), usize::MAX);
         for (key, revision) in [("a/1", 1), ("b/1", 2)] {
             let kind = ChangeKind::Expire;
-            history.push([Change {
+            recent_changes.push([Change {
                 revision: Index(revision),
                 key: key.into(),
                 kind,
@@ -399,17 +399,17 @@ mod tests {
                 is_last: true,
             }]);
         }
-        let bytes = history.bytes();
-        history.push_gap(Index(3), KeyRange::prefix("a/"));
+        let bytes = recent_changes.bytes();
+        recent_changes.push_gap(Index(3), KeyRange::prefix("a/"));
 
-        let key_of = |number| &*history.get(number).expect("it keeps its number").key;
+        let key_of = |number| &*recent_changes.get(number).expect("it keeps its number").key;
         assert_eq!([1, 2].map(key_of), ["", "b/1"]);
-        assert_eq!((history.bytes(), history.floor()), (bytes - "a/1".len(), Index(0)));
+        assert_eq!((recent_changes.bytes(), recent_changes.floor()), (bytes - "a/1".len(), Index(0)));
     }
 
     #[test]
     fn only_the_earlier_values_of_forgotten_keys_are_withheld_and_freed() {
-        let mut history = History::new(Index(0), usize::MAX);
+        let mut recent_changes = RecentChanges::new(Index(0), usize::MAX);
         for (key, revision) in [("a/1", Index(1)), ("b/1", Index(2)), ("a/1", Index(4))] {
             let value = Arc::from(&b"secret"[..]);
             let item = Item {
@@ -421,17 +421,25 @@ mod tests {
                 attribution: None,
             };
             let kind = ChangeKind::Put(item);
-            history.push([Change { revision, key: key.into(), kind, attribution: None, is_last: true }]);
+            recent_changes.push([Change {
+                revision,
+                key: key.into(),
+                kind,
+                attribution: None,
+                is_last: true,
+            }]);
         }
-        let withheld = |history: &History| {
-            [1, 2, 3].map(|number| history.is_withheld(history.get(number).expect("it keeps its number")))
+        let withheld = |recent_changes: &RecentChanges| {
+            [1, 2, 3].map(|number| {
+                recent_changes.is_withheld(recent_changes.get(number).expect("it keeps its number"))
+            })
         };
-        let bytes = history.bytes();
+        let bytes = recent_changes.bytes();
 
-        history.withhold(Keys::Prefix("a/"), Index(3));
-        assert_eq!(withheld(&history), [true, false, false]);
-        history.erase_forgotten();
-        assert_eq!(withheld(&history), [true, false, false]);
-        assert_eq!(history.bytes(), bytes - "secret".len());
+        recent_changes.withhold(Keys::Prefix("a/"), Index(3));
+        assert_eq!(withheld(&recent_changes), [true, false, false]);
+        recent_changes.erase_forgotten();
+        assert_eq!(withheld(&recent_changes), [true, false, false]);
+        assert_eq!(recent_changes.bytes(), bytes - "secret".len());
     }
 }
