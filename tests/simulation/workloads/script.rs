@@ -56,8 +56,6 @@ pub(crate) struct Script {
     /// Set while a majority is healthy: each request goes to this node first, and the script makes no pauses.
     first_node: Option<usize>,
     node: usize,
-    /// A member has never been seen, so the cluster stores no token in this round.
-    has_no_token: bool,
     socket: Option<Socket>,
     output: Vec<u8>,
     input: Vec<u8>,
@@ -83,7 +81,6 @@ impl Script {
             goal: if plan.classes.has(Class::Scripts) { usize::MAX } else { 0 },
             first_node: None,
             node: 0,
-            has_no_token: false,
             socket: None,
             output: Vec::new(),
             input: Vec::new(),
@@ -146,11 +143,7 @@ impl Script {
     fn begin_attempt(&mut self, env: &mut Env) {
         let (caller, _, body, _) = STEPS[self.done % STEPS.len()];
         let stored = format!("token{}", self.round());
-        let token = if caller == Caller::Administrator || self.has_no_token && caller == Caller::Stored {
-            ADMINISTRATOR
-        } else {
-            &stored
-        };
+        let token = if caller == Caller::Administrator { ADMINISTRATOR } else { &stored };
         let headers = format!("Authorization: Bearer {token}\r\nIdempotency-Key: script{}\r\n", self.done);
         let body = body.replace("HASH", &TokenHash::of(stored.as_bytes()).to_string());
         let line = self.line();
@@ -193,16 +186,15 @@ impl Script {
     ///
     /// # Panics
     /// When the answer is final, and wrong.
-    fn is_success(&mut self, env: &mut Env, answer: &Answer) -> bool {
+    fn is_success(&self, env: &mut Env, answer: &Answer) -> bool {
         let (caller, line, _, wanted) = STEPS[self.done % STEPS.len()];
         let status = answer.head.status;
+        // A node of an old cluster says this until it has the leader's raise of the level.
+        if answer.code() == "upgrade-needed" && env.plan.classes.has(Class::Upgrade) {
+            return false;
+        }
         if line.contains("/v1/access/") && matches!(status, 200 | 404 | 409) {
-            let is_first = self.done.is_multiple_of(STEPS.len());
-            let is_too_early = answer.code() == "nodes-too-old";
-            if is_first {
-                self.has_no_token = is_too_early;
-            }
-            assert!(status == 200 || self.has_no_token, "{} is refused: {answer:?}", self.line());
+            assert!(status == 200, "{} is refused: {answer:?}", self.line());
             return true;
         }
         if answer.code() == "tokens-unconfirmed" && caller == Caller::Stored {
