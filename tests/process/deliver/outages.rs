@@ -102,6 +102,30 @@ fn both_start_without_a_node_and_follow_a_cluster_that_was_created_again() {
     check_env(&caller, HASTY, "2", "using the cached values");
 }
 
+/// A start during an outage suspends `--delete` for files of an unknown revision, and only until the outage ends.
+#[test]
+fn a_pull_deletes_again_after_it_has_started_in_an_outage() {
+    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).relayed());
+    let caller = Caller::new(&cluster, "caller");
+    set(&caller, "app/n", "1");
+    let lone = format!("--endpoint {}", cluster.client_address(2));
+    caller.check(&words(&format!("env app/ {lone} -- printenv N")), 0, "1\n", "");
+    cluster.relays().isolate(2);
+    cluster.wait_leader(&[0, 1]);
+
+    fs::create_dir(caller.directory.join("out")).expect("a folder");
+    write(caller.directory.join("out/surplus"), "old");
+    let mut pull = caller.start(&words(&format!("pull app/ out --watch --delete --stale {lone} {HASTY}")));
+    expect_warning(&mut pull, "using the keys of one node");
+    wait_text(&caller, "out/n", "1");
+    assert!(caller.file("out/surplus").is_some());
+
+    cluster.relays().heal();
+    set(&caller, "app/n", "2");
+    wait_text(&caller, "out/n", "2");
+    wait_until("the deletion", || caller.file("out/surplus").is_none());
+}
+
 #[test]
 fn only_a_sound_cache_of_the_same_prefix_is_used() {
     let (mut cluster, caller) = start();

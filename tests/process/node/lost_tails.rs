@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::node::lost_disks::await_status;
-use crate::program::{keva, outcome};
+use crate::program::{keva, outcome, read, write};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{check, empty_directory, file_names, get, put, wait_said, write_some};
 use support::workload::{Acknowledged, assert_all_there};
@@ -16,8 +16,16 @@ const HINTED_INDEX: std::ops::Range<usize> = 48..56;
 
 /// A cluster that has lost its power, and its acknowledged writes. They fill several pages, and all nodes have hinted them.
 fn after_a_power_cut(size: usize) -> (Cluster, Vec<Acknowledged>) {
+    after_a_power_cut_with(size, "")
+}
+
+/// The same with further settings for the last node.
+fn after_a_power_cut_with(size: usize, settings: &str) -> (Cluster, Vec<Acknowledged>) {
     // A second election would mark the whole log as durable in the hard state.
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(size).wait_time("10"));
+    let mut cluster = Cluster::create(&ClusterOptions::new(size).wait_time("10"));
+    let config = cluster.directory().join("keva.toml");
+    write(&config, read(&config) + settings);
+    cluster.start_all();
     let mut written = Vec::new();
     write_some(&mut cluster.client(0), "key", 20, &mut written);
     let last = written.last().expect("there are writes").revision.to_le_bytes();
@@ -152,4 +160,24 @@ fn an_only_node_refuses_to_start_until_it_is_recovered() {
     assert_eq!(run_on(&directory, &["recover", "--yes"]).0, 0);
     cluster.start_node(0);
     assert_works_without_the_page(&cluster, 0, &written);
+}
+
+#[test]
+fn a_node_without_a_vote_may_have_the_only_copy() {
+    let (mut cluster, written) = after_a_power_cut_with(2, "votes = false\n");
+    lose_last_page(&mut cluster, 0);
+    cluster.node(0).start();
+    await_status(&cluster, 0, "Start host2, which may have them");
+
+    cluster.node(1).start();
+    await_status(&cluster, 0, "run keva recover on each");
+    cluster.node(0).kill();
+    let (code, text) = run_on(cluster.node(0).working_directory(), &["recover", "--yes"]);
+    assert!(code == 2 && text.contains("host2 answers and may have those writes"), "{text}");
+
+    cluster.node(1).kill();
+    let (code, text) = run_on(cluster.node(1).working_directory(), &["backup", "--stale", "saved"]);
+    assert_eq!(code, 0, "{text}");
+    let saved = read(cluster.node(1).working_directory().with_file_name("saved"));
+    assert_eq!(saved.matches("\"key\":\"key/").count(), written.len(), "{saved}");
 }
