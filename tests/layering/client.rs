@@ -6,8 +6,8 @@ use crate::paths::{Mention, mentions};
 use crate::tokens::{tokens_with_literals, without_tests};
 
 /// The commands that need connections without retries.
-const WITH_BARE_CONNECTIONS: [&str; 2] =
-    ["src/tools/admin/bench.rs", "src/tools/backup/restore_revisions.rs"];
+const WITH_BARE_CONNECTIONS: [&str; 3] =
+    ["src/tools/admin/bench.rs", "src/tools/backup/restore_revisions.rs", "src/tools/stopped/recover.rs"];
 /// What the other commands may import from the transport: addresses.
 const OPEN_TRANSPORT: [&str; 1] = ["client::transport::endpoint::Endpoint"];
 const HTTP_WORDS: &[&str] =

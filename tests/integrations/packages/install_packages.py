@@ -106,7 +106,9 @@ def install_for_node() -> Path:
     """Returns a project that has the built package."""
     run([str(HERE / "declarations.sh"), str(JAVASCRIPT_TOOLS), str(SCRATCH)], SCRATCH)
     is_current = (SCRATCH / "keva.d.mts").read_text() == NODE_SOURCE.with_suffix(".d.mts").read_text()
-    assert is_current, f"keva.d.mts is stale; run tests/integrations/packages/declarations.sh {JAVASCRIPT_TOOLS}"
+    assert is_current, (
+        f"keva.d.mts is stale; run tests/integrations/packages/declarations.sh {JAVASCRIPT_TOOLS}"
+    )
 
     package = CLONE / "src/packages/node"
     npm = ["npm", "--offline", "--no-audit", "--no-fund"]

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::node::lost_disks::await_status;
-use crate::program::{keva, outcome, read, write};
+use crate::program::{append_config, keva, outcome, read};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{check, empty_directory, file_names, get, put, wait_said, write_some};
 use support::workload::{Acknowledged, assert_all_there};
@@ -23,8 +23,7 @@ fn after_a_power_cut(size: usize) -> (Cluster, Vec<Acknowledged>) {
 fn after_a_power_cut_with(size: usize, settings: &str) -> (Cluster, Vec<Acknowledged>) {
     // A second election would mark the whole log as durable in the hard state.
     let mut cluster = Cluster::create(&ClusterOptions::new(size).wait_time("10"));
-    let config = cluster.directory().join("keva.toml");
-    write(&config, read(&config) + settings);
+    append_config(&cluster, settings);
     cluster.start_all();
     let mut written = Vec::new();
     write_some(&mut cluster.client(0), "key", 20, &mut written);

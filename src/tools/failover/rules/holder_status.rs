@@ -3,7 +3,7 @@
 use crate::client::host::BootTime;
 use crate::client::lock::Admission;
 use crate::common::services::{Reason, ReportedState};
-use crate::tools::failover::rules::{Tenure, TenureEnd, TenureFacts};
+use crate::tools::failover::rules::tenure::{Tenure, TenureEnd, TenureFacts};
 use crate::tools::reporting::rules::OwnStatus;
 
 impl OwnStatus {

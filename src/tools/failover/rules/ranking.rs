@@ -3,7 +3,8 @@
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::common::services::{Candidacy, Rank, failures_count_from};
-use crate::tools::failover::rules::{Preference, Tenure};
+use crate::tools::failover::rules::preference::Preference;
+use crate::tools::failover::rules::tenure::Tenure;
 use crate::tools::reporting::rules::{Roster, reported_name};
 
 /// Why a holder must give way.
