@@ -18,6 +18,8 @@
 //!    acknowledges the last entry that it has compared.
 //! 5. When a majority has an entry *of the leader's current term*, that entry and all before it are committed
 //!    (paper, section 5.4.2). The leader sends out the new commit index, and each node applies the entries.
+//!    This is the *commit rule*: see `maybe_commit` in `append.rs`, and the stories `commit_needs_own_term` and
+//!    `figure_8` in `tests/raft/stories`.
 //!
 //! # Elections
 //!

@@ -3,6 +3,8 @@
 //! [`Step`](node::Step) describes one turn of the loop. This file connects the [`Node`] to the operating system: the
 //! poll, the clock, the signals and the listening sockets. `requests.rs` follows a client's request from its
 //! arrival to its response.
+//!
+//! `tests/peers/cluster.rs` runs this loop, and `tests/replica/whole_nodes.rs` runs its turns without sockets.
 
 pub mod client;
 pub mod node;

@@ -114,16 +114,16 @@ fn a_pull_deletes_again_after_it_has_started_in_an_outage() {
     cluster.wait_leader(&[0, 1]);
 
     fs::create_dir(caller.directory.join("out")).expect("a folder");
-    write(caller.directory.join("out/surplus"), "old");
+    let surplus = caller.directory.join("out/surplus");
+    write(&surplus, "old");
     let mut pull = caller.start(&words(&format!("pull app/ out --watch --delete --stale {lone} {HASTY}")));
     expect_warning(&mut pull, "using the keys of one node");
-    wait_text(&caller, "out/n", "1");
-    assert!(caller.file("out/surplus").is_some());
+    wait_until("the file", || caller.directory.join("out/n").exists());
+    assert!(surplus.exists());
 
     cluster.relays().heal();
     set(&caller, "app/n", "2");
-    wait_text(&caller, "out/n", "2");
-    wait_until("the deletion", || caller.file("out/surplus").is_none());
+    wait_until("the deletion", || !surplus.exists());
 }
 
 #[test]

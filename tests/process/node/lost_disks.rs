@@ -128,6 +128,7 @@ fn a_damaged_log_without_other_nodes_is_refused() {
 }
 
 pub(crate) fn await_status(cluster: &Cluster, node: usize, part: &str) {
+    wait_until("the node to listen", || std::net::TcpStream::connect(cluster.client_address(node)).is_ok());
     wait_until(part, || get(&mut cluster.client(node), "/v1/cluster").text().contains(part));
 }
 

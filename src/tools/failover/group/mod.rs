@@ -7,6 +7,7 @@
 //! | a guard | It is a drop-in of a unit, and lets systemd start the unit only while the file `held` exists |
 //! | the runner | It is the lock's command. It creates `held`, and starts, watches and stops the units |
 //! | `standby` | It watches that a host without the lock runs nothing, and lets go of its mounts |
+//! | `stop`, `unmount` | They stop the units in reverse order, and free the mounts, for the runner and the stop command |
 //! | the stop command | It repeats the stop after the runner has exited, and so proves that the lock may be released |
 //!
 //! Before that, `inspection` reads the units. `rules`, `hazards` and `containers` decide whether they can form a group.
