@@ -30,7 +30,7 @@ fi
 program=$1
 need nm addr2line
 
-in_file=$(nm --demangle -- "$program" | sed -n 's/ [tT] keva::common::logging::write_panic$//p')
+in_file=$(nm --demangle -- "$program" | sed -n 's/ [tT] keva::\(common::\)\{0,1\}logging::write_panic$//p')
 if [[ -z $in_file ]]; then
     printf 'backtrace.sh: %s has no names; see scripts/backtrace.sh --help\n' "$program" >&2
     exit 2

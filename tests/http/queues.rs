@@ -172,7 +172,7 @@ fn slots_bound_the_keys_below_a_prefix() {
 }
 
 #[test]
-fn a_line_for_slots_has_one_number_and_one_order() {
+fn a_queue_for_slots_has_one_number_and_one_order() {
     let mut client = Client::new();
     for key in ["reboot/a", "reboot/b"] {
         client.ask(put(key, ""));
@@ -218,7 +218,7 @@ fn waiters_are_listed_as_text_and_as_json() {
 }
 
 #[test]
-fn all_lines_below_a_prefix_are_listed_in_pages() {
+fn all_queues_below_a_prefix_are_listed_in_pages() {
     let mut client = with_holder();
     client.ask(put("builds/a", ""));
     let _waiters = [(LOCK, "1"), ("builds/z?slots=1&wait=1m", "2"), ("builds/y?slots=1&wait=1m", "3")]
@@ -242,7 +242,7 @@ fn all_lines_below_a_prefix_are_listed_in_pages() {
 }
 
 #[test]
-fn a_line_with_long_values_ends_its_page_but_is_whole() {
+fn a_queue_with_long_values_ends_its_page_but_is_whole() {
     let mut client = with_holder();
     client.ask(put("other", ""));
     let long = "x".repeat(VALUE_BYTES_MAX);
@@ -273,7 +273,7 @@ fn only_a_client_that_may_write_the_key_sees_who_waits() {
 }
 
 #[test]
-fn wrong_parameters_of_lines() {
+fn wrong_parameters_of_queues() {
     for (method, query, code) in [
         ("PUT", "a/k?wait=1s", "bad-parameter"),
         ("PUT", "a/k?if_absent&wait", "bad-parameter"),
@@ -304,7 +304,7 @@ fn wrong_parameters_of_lines() {
 }
 
 #[test]
-fn one_client_gets_seven_eighths_of_the_4_mib_for_all_lines() {
+fn one_client_gets_seven_eighths_of_the_4_mib_for_all_queues() {
     let mut client = with_holder();
     let value = "v".repeat(VALUE_BYTES_MAX);
     let line: Vec<Pipe> =
@@ -347,7 +347,7 @@ fn requests_after_a_waiting_write_wait_for_it() {
 }
 
 #[test]
-fn lines_and_their_results_are_counted() {
+fn queues_and_their_results_are_counted() {
     let mut client = with_holder();
     client.ask(put("other", ""));
     let _granted = join(&mut client, "other?if_absent&wait=1m", "", "");

@@ -107,7 +107,7 @@ fn a_waiter_that_its_own_key_blocks_lets_later_ones_pass() {
 }
 
 #[test]
-fn the_line_with_the_earliest_waiter_gets_a_key_that_two_lines_want() {
+fn the_queue_with_the_earliest_waiter_gets_a_key_that_two_queues_want() {
     let for_slot = acquire(Acquisition { if_absent: true, ..slot("s/a", "", 1) });
     let for_lock = acquire(lock("s/a", ""));
     for [first, second] in [[&for_slot, &for_lock], [&for_lock, &for_slot]] {
@@ -132,7 +132,7 @@ fn a_slot_that_this_entry_has_written_is_granted_by_the_next() {
 }
 
 #[test]
-fn a_line_has_one_number_of_slots_while_it_has_waiters() {
+fn a_queue_has_one_number_of_slots_while_it_has_waiters() {
     let mut state = Machine::after(vec![put("s/a", ""), wait_for_slot("s/b", 1)]);
     assert_eq!(state.run(wait_for_slot("s/c", 2)), Applied::Refused(Refusal::OtherSlots { slots: 1 }));
     let _ = state.run(time_is_up(2));
@@ -219,7 +219,7 @@ fn only_the_own_process_leaves_and_only_the_named_one_is_dropped() {
 }
 
 #[test]
-fn a_full_line_takes_only_takeovers() {
+fn a_full_queue_takes_only_takeovers() {
     let mut state = with_named_waiter();
     for _ in 1..QUEUE_WAITERS_MAX {
         assert_eq!(state.run(wait_for_lock("")), Applied::Waiting);
@@ -259,7 +259,7 @@ fn a_waiter_counts_as_more_memory_than_its_key() {
 
 /// A node refuses a single client earlier. This bound holds for all clients together.
 #[test]
-fn all_lines_together_have_a_bounded_size() {
+fn all_queues_together_have_a_bounded_size() {
     // Each waiter also needs some bytes besides its value.
     let value = "v".repeat(QUEUES_BYTES_MAX as usize / 8);
     let mut state = Machine::after(vec![put("a", "holder"), put("b", "holder")]);

@@ -425,7 +425,7 @@ fn deep_outcomes_are_refused() {
     let _ = state.run_once(1, "ab", delete("k"));
     let bytes = snapshot(&mut state.store);
     let first = HEADER_BYTES + SESSION_BYTES;
-    let outcome = b"\x81\xa8Repeated\x92\x01".repeat(80_000);
+    let outcome = b"\x81\xa5Retry\x92\x01".repeat(80_000);
     let mut deep = patched(&bytes, first + 25, &(outcome.len() as u32).to_le_bytes());
     deep.splice(first + RECORD_HEADER_BYTES + 2.., outcome);
     let error = refused(&with_length(deep));

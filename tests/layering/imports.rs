@@ -14,17 +14,20 @@ const LAYERS: [(&str, &str); 5] = [
     ("tools::failover", "rules systemd group lock install operate"),
 ];
 
-/// Imports that are forbidden although they lead downwards.
-const WALLS: [(&str, &str); 3] = [
-    ("node", "client"),
-    ("tools", "node"),
-    // The node knows its disk only through the traits in `raft`.
-    ("node", "node::storage"),
-];
+/// An importing module, and an imported one.
+type Import = (&'static str, &'static str);
 
-/// Imports that pass a wall.
-const DOORS: [(&str, &str); 3] =
-    [("tools::stopped", "node"), ("tools", "node::storage::names"), ("node::storage", "node::storage")];
+/// Imports that are forbidden although they lead downwards, each with its exceptions.
+const WALLS: [(Import, &[Import]); 6] = [
+    (("node", "client"), &[]),
+    (("tools", "node"), &[("tools::stopped", "node"), ("tools", "node::storage::names")]),
+    // The node knows its disk only through the traits in `raft`.
+    (("node", "node::storage"), &[("node::storage", "node")]),
+    // Only the replica drives Raft and the state machine.
+    (("node", "node::raft::raft"), &[("node::raft", "node"), ("node::replica", "node")]),
+    (("node", "node::kv::store"), &[("node::kv", "node"), ("node::replica", "node")]),
+    (("node::kv", "node::raft"), &[("node::kv", "node::raft::types")]),
+];
 
 pub(crate) fn is_below(path: &str, module: &str) -> bool {
     path == module || path.starts_with(&format!("{module}::"))
@@ -66,10 +69,12 @@ pub(crate) fn check(module: &str, path: &str) -> Option<String> {
         }
     }
 
-    let is_crossed = |(from, to): &(&str, &str)| is_below(module, from) && is_below(path, to);
-    if DOORS.iter().any(is_crossed) {
-        return None;
+    let is_crossed = |(from, to): &Import| is_below(module, from) && is_below(path, to);
+    for (wall, exceptions) in WALLS {
+        if is_crossed(&wall) && !exceptions.iter().any(is_crossed) {
+            let (from, to) = wall;
+            return Some(format!("{from} must not import {to}"));
+        }
     }
-    let (from, to) = WALLS.into_iter().find(is_crossed)?;
-    Some(format!("{from} must not import {to}"))
+    None
 }

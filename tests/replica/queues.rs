@@ -58,7 +58,7 @@ fn has_leave(cluster: &Cluster, id: NodeId) -> bool {
 }
 
 #[test]
-fn the_line_survives_its_leader() {
+fn the_queue_survives_its_leader() {
     let (mut cluster, [leader, one, other]) = with_holder(1);
     let waiters = [(one, "a"), (other, "b"), (one, "c")].map(|(id, value)| join(&mut cluster, id, value));
     cluster.crash(leader);
@@ -344,7 +344,7 @@ fn a_grant_that_its_node_never_saw_is_undone() {
 
 /// The lines have 4 MiB. Of the last 512 KiB, a client must leave as much as its own waiters take.
 #[test]
-fn the_last_room_in_the_lines_is_for_small_waiters_and_retries() {
+fn the_last_room_in_the_queues_is_for_small_waiters_and_retries() {
     let (mut cluster, [leader, ..]) = with_holder(1);
     let wait = |kib: usize| acquire(lock("lock", &"v".repeat(kib << 10)));
     let named = |name: &str| Write::new(wait(890), Some(name.into()));

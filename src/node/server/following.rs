@@ -48,7 +48,7 @@ impl<S: NodeStorage> Node<S> {
             StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
             StreamSource::Listing(listing) => {
                 self.make_room_for_listing(ticket);
-                let writer = ListingWriter::new(&listing, revision, time, self.pin_grant(ticket));
+                let writer = ListingWriter::new(&listing, revision, time, self.pin_rights(ticket));
                 self.scans.begin_listing(ticket, &mut self.replica, listing.range, writer)
             }
         };
@@ -86,7 +86,7 @@ impl<S: NodeStorage> Node<S> {
         {
             subscription.since = Some(Index(0));
         }
-        let client_rights = self.pin_grant(ticket);
+        let client_rights = self.pin_rights(ticket);
         subscription.writer_prefixes = client_rights.write_prefixes().to_vec();
         let mut subscriber = Subscriber {
             wants_heartbeats: head.has_heartbeats,
@@ -121,7 +121,7 @@ impl<S: NodeStorage> Node<S> {
 
     /// Records and returns the client's rights at the start of a stream. The token may have gained rights since the
     /// request arrived, and the stream must also end if the token loses those.
-    fn pin_grant(&mut self, ticket: Ticket) -> Rc<ClientRights> {
+    fn pin_rights(&mut self, ticket: Ticket) -> Rc<ClientRights> {
         let client_rights = self.client_rights(ticket);
         self.clients.waiting.get_mut(&ticket).expect("the request is pending").client_rights =
             Some(Rc::clone(&client_rights));

@@ -229,7 +229,7 @@ fn put_joins_again_if_its_grant_has_expired() {
 
 /// Joining a line counts as growth, so it is refused.
 #[test]
-fn a_lock_waits_without_a_line_at_the_memory_limit() {
+fn a_lock_waits_without_a_queue_at_the_memory_limit() {
     let (mut cluster, caller) = start(1);
     cluster.node(0).kill();
     change_config(&mut cluster, 0, "[limits]\n", "[limits]\nmemory_max = '32MiB'\n");

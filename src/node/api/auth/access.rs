@@ -23,16 +23,16 @@ pub(crate) const TOKEN_UNKNOWN: &str = "token-unknown";
 /// The tokens that a node accepts, and the rights of clients without one.
 #[derive(Clone, Debug)]
 pub struct Access {
-    /// The grants from keva.toml and the secret, in the order in which they were given. `None`:
+    /// The rights from keva.toml and the secret, in the order in which they were given. `None`:
     /// authentication is off.
     local: Option<Vec<Rc<ClientRights>>>,
-    /// The grant of each token that is valid now: those of `local` and those that the cluster stores.
-    grants: RefCell<BTreeMap<TokenHash, Rc<ClientRights>>>,
-    /// The grant of requests without a token.
+    /// The rights of each token that is valid now: those of `local` and those that the cluster stores.
+    by_token: RefCell<BTreeMap<TokenHash, Rc<ClientRights>>>,
+    /// The rights of requests without a token.
     anonymous: Rc<ClientRights>,
-    /// The grant of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
+    /// The rights of plaintext requests from other hosts. `None`: tokens are accepted in plaintext too.
     plaintext: Option<Rc<ClientRights>>,
-    /// The stored tokens that `grants` was made from.
+    /// The stored tokens that `by_token` was made from.
     stored: RefCell<Tokens>,
     /// How clients verify the nodes.
     pub(super) trust: Trust,
@@ -59,7 +59,7 @@ impl Default for Access {
         let anonymous = Rc::new(ClientRights { rights: Some(Rights::all()), ..ClientRights::default() });
         Access {
             local: None,
-            grants: RefCell::default(),
+            by_token: RefCell::default(),
             anonymous,
             plaintext: None,
             stored: RefCell::default(),
@@ -121,7 +121,7 @@ impl Access {
 
     fn add_local(&mut self, hash: TokenHash, client_rights: ClientRights) {
         let client_rights = Rc::new(client_rights);
-        self.grants.get_mut().insert(hash, Rc::clone(&client_rights));
+        self.by_token.get_mut().insert(hash, Rc::clone(&client_rights));
         self.local.as_mut().expect("authentication is on").push(client_rights);
     }
 
@@ -142,8 +142,8 @@ impl Access {
         }
     }
 
-    /// Sets the tokens that the cluster stores. Returns whether they have changed. Only changed tokens get a
-    /// new grant.
+    /// Sets the tokens that the cluster stores. Returns whether they have changed. Only changed tokens get
+    /// new rights.
     pub(crate) fn set_stored(&self, stored: &Tokens) -> bool {
         if !self.asks_for_tokens() || self.stored.borrow().is_clone_of(stored) {
             return false;
@@ -163,23 +163,23 @@ impl Access {
             let (_, token) = added;
             let hash = TokenHash(token.sha256);
             // No stored token can limit one of keva.toml or the secret.
-            if let Entry::Vacant(entry) = self.grants.borrow_mut().entry(hash) {
-                entry.insert(Rc::new(self.stored_grant(added)));
+            if let Entry::Vacant(entry) = self.by_token.borrow_mut().entry(hash) {
+                entry.insert(Rc::new(self.stored_token_rights(added)));
             }
         }
         true
     }
 
-    fn stored_grant(&self, (added, token): &AddedToken) -> ClientRights {
+    fn stored_token_rights(&self, (added, token): &AddedToken) -> ClientRights {
         let StoredToken { name, sha256, read, write } = token.clone();
         let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
         let known = KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights };
         self.client_rights(name, known)
     }
 
-    /// Ends the grant of this token, if it comes from `source`.
+    /// Ends the rights of this token, if they come from `source`.
     fn revoke(&self, hash: TokenHash, source: Source) {
-        if let Entry::Occupied(entry) = self.grants.borrow_mut().entry(hash)
+        if let Entry::Occupied(entry) = self.by_token.borrow_mut().entry(hash)
             && entry.get().source() == Some(source)
         {
             let client_rights = entry.remove();
@@ -189,8 +189,8 @@ impl Access {
 
     /// The tokens from keva.toml and the secret, with their names. Empty if authentication is off.
     pub(super) fn local_tokens(&self) -> impl Iterator<Item = (&str, &KnownToken)> {
-        let grants = self.local.as_deref().unwrap_or_default();
-        grants
+        let local = self.local.as_deref().unwrap_or_default();
+        local
             .iter()
             .filter_map(|client_rights| client_rights.name.as_deref().zip(client_rights.token.as_ref()))
     }
@@ -207,7 +207,7 @@ impl Access {
         self.plaintext.is_some()
     }
 
-    /// Checks that the token of `grant` is still valid and has lost none of its rights.
+    /// Checks that the token of `client_rights` is still valid and has lost none of its rights.
     ///
     /// # Errors
     /// The response for the client's requests in progress.
@@ -234,16 +234,16 @@ impl Access {
         added_at
     }
 
-    /// The grant that has replaced `grant`. `None` if it is not outdated.
+    /// The rights that have replaced `client_rights`. `None` if those are not outdated.
     pub(super) fn current(&self, client_rights: &ClientRights) -> Result<Option<Rc<ClientRights>>, Problem> {
         if !client_rights.is_outdated.get() {
             return Ok(None);
         }
         let Some(hash) = client_rights.token() else { return Ok(None) };
-        self.grant_of(hash).map(Some)
+        self.rights_by_hash(hash).map(Some)
     }
 
-    /// The grant that the token of `grant` has now. The grant of a removed token allows nothing.
+    /// The rights that the token of `client_rights` has now. Those of a removed token allow nothing.
     pub(crate) fn renewed(&self, client_rights: &Rc<ClientRights>) -> Rc<ClientRights> {
         match self.current(client_rights) {
             Ok(Some(current)) => current,
@@ -277,14 +277,14 @@ impl Access {
         }
 
         let hash = last_token.hash_of(credentials).ok_or_else(token_unknown)?;
-        self.grant_of(hash)
+        self.rights_by_hash(hash)
     }
 
-    fn grant_of(&self, hash: TokenHash) -> Result<Rc<ClientRights>, Problem> {
-        if let Some(client_rights) = self.grants.borrow().get(&hash) {
+    fn rights_by_hash(&self, hash: TokenHash) -> Result<Rc<ClientRights>, Problem> {
+        if let Some(client_rights) = self.by_token.borrow().get(&hash) {
             return Ok(Rc::clone(client_rights));
         }
-        // Of the local tokens, only the derived root can lose its grant.
+        // Of the local tokens, only the derived root can lose its rights.
         if self.is_local(hash) {
             let detail = "this root token comes from the secret, and has been replaced; use the newer access \
                           file, or replace the token again: keva access add root --replace --secret-file \
@@ -314,7 +314,7 @@ impl Access {
     }
 
     fn rights_of(&self, hash: TokenHash) -> Option<Rights> {
-        self.grants.borrow().get(&hash)?.rights.clone()
+        self.by_token.borrow().get(&hash)?.rights.clone()
     }
 }
 

@@ -91,7 +91,7 @@ impl ClientRights {
         self.token.as_ref().map(|token| token.source)
     }
 
-    /// Whether a change to the stored tokens can end this grant.
+    /// Whether a change to the stored tokens can end these rights.
     #[must_use]
     pub(crate) fn is_revocable(&self) -> bool {
         matches!(self.source(), Some(Source::DerivedRoot | Source::Cluster(_)))

@@ -20,7 +20,7 @@ use crate::node::replica::io::{HistoryScope, Request};
 const ALL_KEYS: &str = "";
 
 impl Access {
-    /// Checks an action against the rights that the token of `grant` has now.
+    /// Checks an action against the rights that the token of `client_rights` has now.
     ///
     /// # Errors
     /// The token was removed or replaced, or lacks a right that the action needs.
@@ -31,7 +31,7 @@ impl Access {
         }
     }
 
-    /// Checks a write that waits in a queue against the rights that the token of `grant` has now.
+    /// Checks a write that waits in a queue against the rights that the token of `client_rights` has now.
     pub(crate) fn check_acquisition(
         &self,
         client_rights: &ClientRights,

@@ -164,7 +164,9 @@ impl Store {
         let new = match &change.kind {
             ChangeKind::Put(item) => Some(item),
             ChangeKind::Delete | ChangeKind::Expire => None,
-            ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("only the recent changes free one"),
+            ChangeKind::Forgotten | ChangeKind::Erased => {
+                unreachable!("only the buffer of recent changes frees a change")
+            }
         };
 
         // A grant may follow the deletion that has freed its key. For clients, the two are one change.

@@ -26,7 +26,7 @@ pub struct PendingRequest {
     pub delivery: Option<Delivery>,
     /// See [`Submission::if_long`](crate::node::api::action::Submission::if_long).
     pub(crate) if_long: Option<Box<Action>>,
-    /// The client's rights: see [`Call::grant`](crate::node::server::client::Call::grant).
+    /// The client's rights: see [`Call::client_rights`](crate::node::server::client::Call::client_rights).
     pub(crate) client_rights: Option<Rc<ClientRights>>,
 }
 

@@ -18,7 +18,7 @@ pub(crate) const MEMORY_TRIM_STEP_BYTES: u64 = 4 << 20;
 /// took the last time.
 pub(crate) const MEMORY_TRIM_STEP_PAUSE_FACTOR: u64 = 4;
 
-/// Memory counts as tight when the data that the replica holds (`Replica::held_bytes`) is within this many bytes of the
+/// Memory counts as tight when the data that the replica holds (`Replica::used_memory_bytes`) is within this many bytes of the
 /// memory limit.
 const TIGHT_BYTES: u64 = 128 << 20;
 /// Milliseconds between two measurements of the process's memory, while so little is free that clients' requests could
