@@ -21,7 +21,7 @@ case_a_test_that_skips_itself_fails_on_the_build_machine() {
 
 case_the_build_machine_may_lack_what_is_listed() {
     commit_tier_is doors
-    mkdir tests/integrations/doors
+    mkdir -p tests/integrations/doors
     for program in prometheus caddy upstreams traefik dnsmasq certbot ansible backups proxies monitor; do ln -s /bin/true "tests/integrations/doors/$program.sh"; done
     echo 'has() { [[ " $MISSING " != *" $1 "* ]]; }' >>scripts/tools.bash
     MISSING='terraform tofu micromamba' ends_with 0 .ci/run
@@ -36,7 +36,7 @@ case_the_build_machine_may_lack_what_is_listed() {
 case_a_job_fails_if_its_only_stage_is_skipped() {
     commit_tier_is manifests
     echo 'has() { [[ " ${MISSING:-} " != *" $1 "* ]]; }' >>scripts/tools.bash
-    mkdir tests/system/manifests
+    mkdir -p tests/system/manifests
     stub ../tests/system/manifests/can_run.sh 'echo no bridges; exit 1'
     ends_with 1 .ci/run manifests
     said 'a check could not run: the files for Kubernetes and Compose were NOT tried: no bridges'
@@ -270,40 +270,40 @@ edits_repeat() {
 
 case_an_edit_repeats_the_stages_that_read_the_file() {
     edits_repeat components doors examples scripts seeds <<'TEXT'
-.github/CONTRIBUTING.md       scripts
-.github/workflows/checks.yml  scripts
-src/help/locks.md             components doors examples scripts
-src/tools/keys/get.rs           doors examples
-src/node/raft/raft.rs              components doors examples seeds
-tests/simulation/corpus       scripts seeds
-tests/process/failover/lock.rs         examples scripts
-tests/process/releases/stored/sample   components doors examples scripts
-unknown                       components doors examples scripts
+.github/CONTRIBUTING.md               scripts
+.github/workflows/checks.yml          scripts
+src/help/locks.md                     components doors examples scripts
+src/tools/keys/get.rs                 doors examples
+src/node/raft/raft.rs                 components doors examples seeds
+tests/simulation/corpus               scripts seeds
+tests/process/failover/lock.rs        examples scripts
+tests/process/releases/stored/sample  components doors examples scripts
+unknown                               components doors examples scripts
 TEXT
 }
 
 case_an_edit_repeats_only_the_searches_that_read_the_file() {
-    edits_repeat fuzz mutants oracle simulator states <<'TEXT'
+    edits_repeat fuzz model mutants oracle simulation <<'TEXT'
 .github/CONTRIBUTING.md
 src/help/locks.md
 tests/system/drill/drill.py
-src/node/raft/raft.rs              fuzz mutants oracle simulator states
-Cargo.lock                    fuzz mutants oracle simulator states
-src/tools/failover/rules/tenure.rs     fuzz mutants simulator
-tests/mutants/rules.toml      mutants states
+src/node/raft/raft.rs               fuzz model mutants oracle simulation
+Cargo.lock                          fuzz model mutants oracle simulation
+src/tools/failover/rules/tenure.rs  fuzz mutants simulation
+tests/mutants/rules.toml            model mutants
 TEXT
     commit_all
     touch bin/*
     stub curl '# upgraded'
-    repeats '' fuzz mutants oracle simulator states
+    repeats '' fuzz model mutants oracle simulation
 }
 
 case_units_pages_and_commands_are_inputs_of_the_stages_that_run_them() {
     edits_repeat drill hosts package powercut <<'TEXT'
 src/README.md
-src/help/services.md          drill hosts package
-scripts/package/keva.service  drill hosts package
-src/tools/deliver/pull/mod.rs   drill hosts package powercut
+src/help/services.md           drill hosts package
+scripts/package/keva.service   drill hosts package
+src/tools/deliver/pull/mod.rs  drill hosts package powercut
 TEXT
 }
 

@@ -125,7 +125,7 @@ mod tests {
             (r"a\ b\:c:\u00f6\ud83d\ude00\t ", "a b:c", "\u{f6}\u{1f600}\t ", None),
             ("a=b,\\\r\n   #c=d\\", "a", "b,#c=d", None),
             ("a=b #c", "a", "b #c", Some(Doubt::CommentInValue)),
-            (r"a=C:\data", "a", "C:data", Some(Doubt::DroppedBackslash)),
+            (r"a=my\data", "a", "mydata", Some(Doubt::DroppedBackslash)),
             ("a: 'b'", "a", "'b'", Some(Doubt::KeptQuotes)),
             ("a b=c", "a", "b=c", Some(Doubt::NoSeparator)),
         ];
@@ -133,8 +133,9 @@ mod tests {
             let entry = Entry { key: key.into(), value: value.into(), doubt, ..Entry::default() };
             assert_eq!(read(&format!("! one\n # two\\\n{line}"), false), Ok(vec![entry]), "{line}");
         }
-        for line in [r"a=C:\users", r"a=\u12", r"a=\ud83d"] {
+        for line in [r"a=my\users", r"a=\u12", r"a=\ud83d"] {
             assert_eq!(read(line, false), Err(format!("line 1: {BAD_ESCAPE}")));
         }
+        assert_eq!(read(r"a=C:\temp", false), Err(format!("line 1: {WINDOWS_PATH}")));
     }
 }
