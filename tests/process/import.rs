@@ -290,7 +290,7 @@ fn another_encoding_is_not_read_as_latin_1() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "caller");
     for (content, cause) in [("MENU=caf\u{e9}".as_bytes(), "valid UTF-8"), (b"PRICE=5 \x80", "CP1252")] {
-        let (code, _, errors) = import(&caller, content, "--encoding latin1");
+        let (code, _, errors) = import(&caller, content, "--format properties --encoding latin1");
         assert!(code == 2 && errors.contains(cause), "{errors}");
     }
     assert_eq!(keys(&caller, ""), []);

@@ -239,6 +239,7 @@ mod tests {
         Keyring::write_new(&path, true).expect("there is space");
         let both = Keyring::read(&path).expect("it was just written");
         assert_eq!(both.0.len(), 2);
+        #[cfg(feature = "tls")]
         assert_eq!(both.for_clients(), first.0.first(), "clients know the old one");
         assert_eq!(both.find(first.0[0].id()), first.0.first());
         assert_eq!(first.find(both.0[0].id()), None);

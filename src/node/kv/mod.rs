@@ -10,11 +10,11 @@
 //! | [`outcome`] | the results of commands |
 //! | [`session`] | why a write that is sent twice is applied only once |
 //! | [`leases`] | renewals |
-//! | [`lines`] | the writes that wait for a lock or a slot; `apply::waiting` has the rules |
+//! | [`queues`] | the writes that wait for a lock or a slot; `apply::waiting` has the rules |
 //! | [`tokens`] | the tokens that the cluster stores |
 //! | [`attribution`] | who has made a change, and when |
 //! | [`versions`] | replaced values, for `keva history` and `keva undo`; [`history_page`] reads them |
-//! | [`history`] | recent changes, for watches |
+//! | [`recent_changes`] | the buffer from which watches read |
 //! | [`restore`] | loading the state from a snapshot; `snapshot` writes one |
 //! | `views` | readers that go through the keys while entries are applied |
 
