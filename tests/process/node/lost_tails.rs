@@ -178,5 +178,5 @@ fn a_node_without_a_vote_may_have_the_only_copy() {
     let (code, text) = run_on(cluster.node(1).working_directory(), &["backup", "--stale", "saved"]);
     assert_eq!(code, 0, "{text}");
     let saved = read(cluster.node(1).working_directory().with_file_name("saved"));
-    assert_eq!(saved.matches("\"key\":\"key/").count(), written.len(), "{saved}");
+    assert_eq!(saved.matches("\"put\":\"key/").count(), written.len(), "{saved}");
 }
