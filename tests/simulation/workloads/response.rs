@@ -86,7 +86,9 @@ impl Answer {
     /// The error code of a response that is not a success.
     pub(crate) fn code(&self) -> String {
         let problem: serde_json::Value = serde_json::from_slice(&self.body).unwrap_or_default();
-        problem["code"].as_str().unwrap_or_default().to_owned()
+        // The protocol of Patroni has the code in its own field.
+        let field = if problem["errorCode"].is_null() { "code" } else { "cause" };
+        problem[field].as_str().unwrap_or_default().to_owned()
     }
 }
 
