@@ -5,7 +5,7 @@ use keva::common::util::rng::Rng;
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::node::kv::command::{
-    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Write,
+    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Ttl, Write,
 };
 use keva::node::kv::payload::{Payload, is_same_write, stamp, stamp_wall_clock};
 use keva::node::kv::session::WriteId;
@@ -46,8 +46,13 @@ fn ttl(rng: &mut Rng) -> Option<u64> {
 fn operation(rng: &mut Rng) -> Operation {
     let key = key(rng);
     match rng.range(0, 4) {
-        0 => Operation::Put { key, value: noise(rng, 50), content_type: content_type(rng), ttl_ms: ttl(rng) },
-        1 => Operation::Add { key, by: number(rng) as i64, ttl_ms: ttl(rng) },
+        0 => Operation::Put {
+            key,
+            value: noise(rng, 50),
+            content_type: content_type(rng),
+            ttl: ttl(rng).into(),
+        },
+        1 => Operation::Add { key, by: number(rng) as i64, ttl: ttl(rng).into() },
         2 => Operation::Delete { key },
         _ => Operation::Get { key },
     }
@@ -121,20 +126,42 @@ fn command_of_level_3(rng: &mut Rng) -> Command {
     }
 }
 
+fn command_of_level_5(rng: &mut Rng) -> Command {
+    let (key, condition, ttl) = (key(rng), condition(rng), Ttl::Keep);
+    match rng.range(0, 5) {
+        0 => Command::Put { key, value: noise(rng, 50).into(), content_type: None, condition, ttl },
+        1 => Command::Add { key, by: number(rng) as i64, condition, ttl },
+        2 => Command::Expire {
+            keys: vec![(key, Index(rng.range(0, 20)))],
+            due_by: Some(LogicalTime(rng.range(0, 900))),
+        },
+        _ => {
+            let mut transaction = transaction(rng);
+            let unchanged =
+                Requirement::PrefixUnchanged { revision: Index(number(rng)), count: rng.range(0, 4) };
+            transaction.conditions.push((key.clone(), unchanged));
+            transaction.then.push(Operation::DeletePrefix { prefix: key.clone() });
+            transaction.then.push(Operation::Put { key, value: noise(rng, 50), content_type: None, ttl });
+            Command::Transaction(transaction)
+        }
+    }
+}
+
 /// The expiry of keys or of stored outcomes. The log tells them apart by an offset in the revisions.
 fn expiry(rng: &mut Rng, key: String) -> Command {
     let logged = number(rng);
     let count = 1 + below(rng, 4);
     match logged.checked_sub(1 << 62) {
         Some(revision) => Command::ExpireOutcomes { outcomes: vec![(key, Index(revision)); count] },
-        None => Command::Expire { keys: vec![(key, Index(logged)); count] },
+        None => Command::Expire { keys: vec![(key, Index(logged)); count], due_by: None },
     }
 }
 
 /// A command of any kind.
 pub(crate) fn command(rng: &mut Rng) -> Command {
     let (key, condition, ttl_ms) = (key(rng), condition(rng), ttl(rng));
-    match rng.range(0, 20) {
+    match rng.range(0, 24) {
+        21.. => command_of_level_5(rng),
         12.. => command_of_level_3(rng),
         10 if one_in(rng, 2) => remove_token(&key),
         10 | 11 => put_token(&key, &below(rng, 9).to_string(), &[&key], one_in(rng, 2)),
@@ -144,10 +171,10 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
             value: noise(rng, 100),
             content_type: content_type(rng),
             condition,
-            ttl_ms,
+            ttl: ttl_ms.into(),
             bytes_max: rng.range(0, 1000),
         },
-        3 => Command::Add { key, by: number(rng) as i64, condition, ttl_ms },
+        3 => Command::Add { key, by: number(rng) as i64, condition, ttl: ttl_ms.into() },
         4 => Command::DeletePrefix { prefix: key },
         5 | 6 => Command::Transaction(transaction(rng)),
         7 if one_in(rng, 2) => Command::Tick,
@@ -157,7 +184,7 @@ pub(crate) fn command(rng: &mut Rng) -> Command {
             value: noise(rng, 300).into(),
             content_type: content_type(rng),
             condition,
-            ttl_ms,
+            ttl: ttl_ms.into(),
         },
     }
 }

@@ -1,5 +1,6 @@
 //! The state machine's snapshot, from the disk or from another node.
 
+use keva::common::limits::levels::LEVEL;
 use keva::common::util::rng::Rng;
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::Attribution;
@@ -14,7 +15,8 @@ use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};
 use crate::payload::{attribution, command};
 use support::commands::{
-    acquire, delete, lock, op_put, put, put_token, renew, slot, takes_idempotency_key, typed, when,
+    acquire, delete, lock, op_put, put, put_keeping_ttl, put_token, renew, slot, takes_idempotency_key,
+    typed, when,
 };
 
 /// What an outcome may reserve for a length whose bytes are missing, once per input.
@@ -60,8 +62,10 @@ pub(crate) fn with_every_section() -> Vec<u8> {
         (delete("replaced"), None),
         (Command::ForgetPrefix { prefix: "left".into() }, None),
         (put_token("web", "token", &["app/"], false), None),
+        (put_token("web", "token", &["app/", "later/"], false), None),
         (acquire(Acquisition { ttl_ms: Some(500), ..lock("lock", "holder") }), Some("granted")),
         (renew("lock", 900), None),
+        (put_keeping_ttl("lock", "holder, with a lease that is older than its revision"), None),
         (
             acquire(Acquisition { content_type: Some("text/plain".into()), ..lock("lock", "next") }),
             Some("waits"),
@@ -70,6 +74,7 @@ pub(crate) fn with_every_section() -> Vec<u8> {
         (acquire(slot("reboot/b", "", 1)), None),
     ];
     let mut store = Store::default();
+    store.set_level(LEVEL);
     for ((command, name), index) in commands.into_iter().zip(1..) {
         let mut id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: 0 };
         let mut write = Write::new(command, name.map(String::from));

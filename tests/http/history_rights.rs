@@ -4,8 +4,8 @@ use keva::common::config::Rights;
 use serde_json::json;
 
 use crate::callers::{
-    ADMIN, ANONYMOUS, AUDITOR, Caller, DBA, EIGHT, NINE, NINE_S, OPS, READER, WEB, columns, event_columns,
-    guarded,
+    ADMIN, ANONYMOUS, AUDITOR, Caller, DBA, EIGHT, NINE, NINE_S, OPS, READER, WEB, columns, context_with,
+    event_columns, guarded,
 };
 use crate::rights::rights;
 use support::http::Client;
@@ -322,4 +322,19 @@ fn a_prefix_that_needs_no_token_reveals_no_other_one() {
     let mut client = with_later_token(Some(rights(&[], &["public/"])));
     let history = LATER.json(&mut client, "keys?history&values").to_string();
     assert!(history.contains("app/password") && !history.contains("secret"), "{history}");
+}
+
+#[test]
+fn a_new_right_shows_no_older_value_even_after_a_snapshot() {
+    let mut client = guarded(None);
+    let token = |write: &[&str]| json!({"sha256": LATER.hash().to_string(), "write": write}).to_string();
+    ADMIN.write(&mut client, "PUT /v1/access/later", &token(&["app/"]));
+    let written = ["app/k", "db/k"].map(|key| ADMIN.write(&mut client, &format!("PUT key/{key}"), "old"));
+    ADMIN.write(&mut client, "DELETE keys?all", "");
+    ADMIN.write(&mut client, "PUT /v1/access/later", &token(&["app/", "db/"]));
+
+    let context = context_with([(ADMIN, Rights::all())], None);
+    client.restart(&context, true);
+    assert_eq!(LATER.get(&mut client, &format!("key/app/k?rev={}", written[0])).text(), "old");
+    assert_eq!(LATER.get(&mut client, &format!("key/db/k?rev={}", written[1])).status, 404);
 }

@@ -408,7 +408,7 @@ fn a_client_without_rights_proposes_nothing_for_the_leader() {
     for command in [
         Command::Tick,
         Command::LimitVersions(VersionLimits::default()),
-        Command::Expire { keys: Vec::new() },
+        Command::Expire { keys: Vec::new(), due_by: None },
         Command::ExpireLeases { keys: Vec::new() },
         Command::Leave { seq: 1, is_client_gone: true },
         Command::DropWaiters { origin: NodeId(1), incarnation: Incarnation(1) },

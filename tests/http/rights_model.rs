@@ -1,6 +1,6 @@
 //! A model of what a token may see, from the manual. Rights come and go at random, while keys change and the node restarts.
 //!
-//! - A token that may write a key sees the values that it has had since the token was added.
+//! - A token that may write a key sees the values that it has had since the token got that right.
 //! - A token that may only read it sees the current value, and can watch the changes since it got that right.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +46,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let token = || 0..FILE_TOKEN;
-    let write = prop_oneof![3 => Just(Vec::new()), 1 => subsequence(&PREFIXES[..], 1)];
+    let write = prop_oneof![Just(Vec::new()), subsequence(&PREFIXES[..], 1)];
     prop_oneof![
         8 => (token(), subsequence(&PREFIXES[..], 0..=2), write)
             .prop_map(|(token, read, write)| Step::ClientRights { token, read, write }),
@@ -78,7 +78,8 @@ impl Version {
 struct Token {
     read: Vec<&'static str>,
     write: Vec<&'static str>,
-    added_at: u64,
+    /// For each prefix of `write`: the revision since which it, or a wider one, was a right without a gap.
+    writes_since: Vec<u64>,
     changed_at: u64,
     /// For each key that it may read: the revision since which it has had that right without a gap.
     reads_since: BTreeMap<&'static str, u64>,
@@ -99,7 +100,14 @@ impl Token {
     }
 
     fn may_see_in_history(&self, version: &Version) -> bool {
-        self.may_write(version.key) && version.ended_at.is_none_or(|end| end > self.added_at)
+        self.may_write(version.key)
+            && version.ended_at.is_none_or(|end| end > self.writable_since(version.key))
+    }
+
+    fn writable_since(&self, name: &str) -> u64 {
+        let rights =
+            self.write.iter().zip(&self.writes_since).filter(|(prefix, _)| name.starts_with(*prefix));
+        rights.map(|(_, since)| *since).fold(u64::MAX, u64::min)
     }
 }
 
@@ -156,9 +164,9 @@ impl Model {
         write: Vec<&'static str>,
         changed_at: u64,
     ) {
-        let before = self.tokens[number].take().unwrap_or(Token { added_at: changed_at, ..Token::default() });
-        let mut token =
-            Token { read, write, added_at: before.added_at, changed_at, reads_since: BTreeMap::new() };
+        let before = self.tokens[number].take().unwrap_or_default();
+        let writes_since = write.iter().map(|prefix| before.writable_since(prefix).min(changed_at)).collect();
+        let mut token = Token { read, write, writes_since, changed_at, reads_since: BTreeMap::new() };
         let readable = KEYS.into_iter().filter(|key| token.may_read(key));
         token.reads_since =
             readable.map(|key| (key, *before.reads_since.get(key).unwrap_or(&changed_at))).collect();
@@ -196,8 +204,7 @@ impl Model {
             client.hang_up(&watch);
             for event in events(&watch).iter().filter(|event| event["event"] == "delete") {
                 let key = event["key"].as_str().unwrap();
-                let hidden_until = if token.may_write(key) { token.added_at } else { token.reads_since[key] };
-                assert!(event["revision"].as_u64().unwrap() > hidden_until, "{event}");
+                assert!(event["revision"].as_u64().unwrap() > token.reads_since[key], "{event}");
             }
         }
     }

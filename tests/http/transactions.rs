@@ -6,7 +6,7 @@ use keva::common::limits::{
 use keva::node::api::action::{Action, Submission};
 use keva::node::api::keys::transaction_json::parse_transaction;
 use keva::node::http::status::Status;
-use keva::node::kv::command::{Command, Operation, Requirement, Transaction};
+use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Ttl};
 use keva::node::raft::types::Index;
 use keva::node::replica::io::Request;
 
@@ -53,12 +53,12 @@ fn every_condition_and_operation_is_parsed() {
             key: "a".into(),
             value: b"x".to_vec(),
             content_type: Some("a/b".into()),
-            ttl_ms: Some(30_000),
+            ttl: Ttl::Ms(30_000),
         },
-        Operation::Add { key: "n".into(), by: -1, ttl_ms: Some(TTL_MS_MAX) },
+        Operation::Add { key: "n".into(), by: -1, ttl: Ttl::Ms(TTL_MS_MAX) },
         Operation::Delete { key: "b".into() },
         Operation::Get { key: "c".into() },
-        Operation::Put { key: "\0/\u{1f600}".into(), value: vec![], content_type: None, ttl_ms: None },
+        Operation::Put { key: "\0/\u{1f600}".into(), value: vec![], content_type: None, ttl: Ttl::Unset },
     ];
     let otherwise = Some(vec![Operation::Get { key: "a".into() }]);
     assert_eq!(transaction, Transaction { conditions, then, otherwise });

@@ -68,7 +68,7 @@ fn put_many(state: &mut Machine, numbers: std::ops::Range<usize>, ttl_ms: Option
         key: format!("p/{number}"),
         value: Vec::new(),
         content_type: None,
-        ttl_ms,
+        ttl: ttl_ms.into(),
     };
     let puts: Vec<Operation> = numbers.map(put).collect();
     for chunk in puts.chunks(1_000) {

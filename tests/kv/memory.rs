@@ -2,7 +2,7 @@
 
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::Attribution;
-use keva::node::kv::command::{Command, Condition, Write};
+use keva::node::kv::command::{Command, Condition, Ttl, Write};
 use keva::node::kv::payload::Payload;
 use keva::node::kv::session::WriteId;
 use keva::node::kv::store::Store;
@@ -37,7 +37,13 @@ fn fill(store: &mut Store, stride: u64, value_bytes: usize, ttl_ms: Option<u64>)
         let content_type = Some("application/json".into());
         apply(
             store,
-            Command::Put { key, value: value.into(), content_type, condition: Condition::default(), ttl_ms },
+            Command::Put {
+                key,
+                value: value.into(),
+                content_type,
+                condition: Condition::default(),
+                ttl: ttl_ms.into(),
+            },
         );
     }
 }
@@ -92,7 +98,7 @@ fn put(key: String, value: Vec<u8>) -> Command {
         value: value.into(),
         content_type: None,
         condition: Condition::default(),
-        ttl_ms: None,
+        ttl: Ttl::Unset,
     }
 }
 

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keva::common::limits::IDEMPOTENCY_MS_MIN;
 use keva::node::kv::attribution::Attribution;
-use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Write};
+use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Ttl, Write};
 use keva::node::kv::item::Item;
 use keva::node::kv::outcome::{Applied, OperationResult, ReadResult, WaitEnd};
 use keva::node::kv::session::WriteId;
@@ -40,6 +40,8 @@ struct Model {
     keys: Keys,
     time: u64,
     tokens: BTreeMap<String, (Index, StoredToken)>,
+    /// For each token: its prefixes to write, each with the revision since which it has that right.
+    write_rights: BTreeMap<String, Vec<(String, Index)>>,
     /// By idempotency key: the time, the command, its revision and its outcome.
     names: BTreeMap<String, (u64, Command, u64, Applied)>,
     /// The waiters of all lines, in the order of joining.
@@ -118,8 +120,8 @@ impl Model {
         }
         let mut keys = self.keys.clone();
         let outcome = match command {
-            Command::Put { key, value, content_type, ttl_ms, .. } => {
-                self.set(&mut keys, revision, key, value.to_vec(), content_type.clone(), *ttl_ms);
+            Command::Put { key, value, content_type, ttl, .. } => {
+                self.set(&mut keys, revision, key, value.to_vec(), content_type.clone(), *ttl);
                 Applied::Written
             }
             Command::Delete { key, .. } => {
@@ -143,26 +145,28 @@ impl Model {
                 self.trim_versions();
                 Applied::Written
             }
-            Command::Append { key, value, content_type, ttl_ms, .. } => {
+            Command::Append { key, value, content_type, ttl, .. } => {
                 let old = keys.get(key).cloned();
                 let whole = [old.as_ref().map_or(&[][..], |old| &old.value), value].concat();
                 let content_type = content_type.clone().or(old.and_then(|old| old.content_type));
-                self.set(&mut keys, revision, key, whole, content_type, *ttl_ms);
+                self.set(&mut keys, revision, key, whole, content_type, self.update_ttl(*ttl));
                 Applied::Written
             }
-            Command::Add { key, by, ttl_ms, .. } => {
-                self.add(&mut keys, revision, key, *by, *ttl_ms).map_or_else(refused, Applied::Counted)
+            Command::Add { key, by, ttl, .. } => {
+                self.add(&mut keys, revision, key, *by, *ttl).map_or_else(refused, Applied::Counted)
             }
             Command::DeletePrefix { prefix } => {
                 keys.retain(|key, _| !key.starts_with(prefix));
                 Applied::Deleted((self.keys.len() - keys.len()) as u64)
             }
             Command::Transaction(transaction) => self.transaction(&mut keys, revision, transaction),
-            Command::Expire { keys: named } => {
+            Command::Expire { keys: named, due_by } => {
                 for (name, revision) in named {
-                    if keys.get(name).is_some_and(|key| {
-                        key.revision == revision.0 && key.end.is_some_and(|end| end <= self.time)
-                    }) {
+                    let Some(Key { revision: current, end: Some(end), .. }) = keys.get(name) else {
+                        continue;
+                    };
+                    let was_due = due_by.is_some_and(|due_by| *end <= due_by.0);
+                    if (*current == revision.0 || was_due) && *end <= self.time {
                         keys.remove(name);
                     }
                 }
@@ -218,7 +222,10 @@ impl Model {
         let (new, replace) = match change {
             TokenChange::Put { token, replace } => (token, *replace),
             TokenChange::SetRights { .. } => unreachable!("no strategy sets rights"),
-            TokenChange::Remove { name } => return self.tokens.remove(name).map(drop),
+            TokenChange::Remove { name } => {
+                self.write_rights.remove(name);
+                return self.tokens.remove(name).map(drop);
+            }
         };
         let is_in_the_way = |(_, old): &(Index, StoredToken)| match old.name == new.name {
             true => old.sha256 != new.sha256 && !replace,
@@ -228,7 +235,21 @@ impl Model {
             return None;
         }
         self.tokens.entry(new.name.clone()).or_insert((revision, new.clone())).1 = new.clone();
+
+        let given_at = if self.versions.level >= 5 { revision } else { self.tokens[&new.name].0 };
+        let old_rights = self.write_rights.remove(&new.name).unwrap_or_default();
+        let since = |prefix: &str| {
+            let wider = old_rights.iter().filter(|(old, _)| prefix.starts_with(old));
+            wider.map(|(_, since)| *since).fold(given_at, Index::min)
+        };
+        let rights = new.write.iter().map(|prefix| (prefix.clone(), since(prefix))).collect();
+        self.write_rights.insert(new.name.clone(), rights);
         Some(())
+    }
+
+    /// The time to live of an add or an append.
+    fn update_ttl(&self, ttl: Ttl) -> Ttl {
+        if ttl == Ttl::Unset && self.versions.level >= 5 { Ttl::Keep } else { ttl }
     }
 
     fn set(
@@ -238,15 +259,18 @@ impl Model {
         key: &str,
         value: Vec<u8>,
         content_type: Option<String>,
-        ttl: Option<u64>,
+        ttl: Ttl,
     ) {
-        let end = ttl.map(|ttl| self.time + ttl);
+        let (end, lease) = match keys.get(key) {
+            Some(old) if ttl == Ttl::Keep => (old.end, old.lease),
+            _ => (ttl.ms().map(|ms| self.time + ms), None),
+        };
         let attribution = self.attribution.clone();
-        keys.insert(key.into(), Key { value, content_type, revision, end, lease: None, attribution });
+        keys.insert(key.into(), Key { value, content_type, revision, end, lease, attribution });
     }
 
     /// `None`: refused.
-    fn add(&self, keys: &mut Keys, revision: u64, key: &str, by: i64, ttl: Option<u64>) -> Option<i64> {
+    fn add(&self, keys: &mut Keys, revision: u64, key: &str, by: i64, ttl: Ttl) -> Option<i64> {
         let old = keys.get(key).cloned();
         let number = match &old {
             None => 0,
@@ -254,7 +278,7 @@ impl Model {
         };
         let sum = number.checked_add(by)?;
         let content_type = old.and_then(|old| old.content_type);
-        self.set(keys, revision, key, sum.to_string().into_bytes(), content_type, ttl);
+        self.set(keys, revision, key, sum.to_string().into_bytes(), content_type, self.update_ttl(ttl));
         Some(sum)
     }
 
@@ -264,6 +288,10 @@ impl Model {
             (Requirement::Exists, key) => key.is_some(),
             (Requirement::Revision(revision), key) => key.is_some_and(|key| key.revision == revision.0),
             (Requirement::Value(value), key) => key.is_some_and(|key| key.value == *value),
+            (Requirement::PrefixUnchanged { revision, count }, _) => {
+                let below: Vec<_> = self.keys.iter().filter(|(name, _)| name.starts_with(key)).collect();
+                below.len() as u64 == *count && below.iter().all(|(_, key)| key.revision <= revision.0)
+            }
         }
     }
 
@@ -275,25 +303,32 @@ impl Model {
             (None, _) => &transaction.then,
             (Some(_), Some(otherwise)) => otherwise,
             (Some(at), None) => {
-                let current = self.keys.get(&transaction.conditions[at].0).map(|key| Index(key.revision));
+                let current = match &transaction.conditions[at] {
+                    (_, Requirement::PrefixUnchanged { .. }) => None,
+                    (name, _) => self.keys.get(name).map(|key| Index(key.revision)),
+                };
                 return Applied::RequirementFailed { position: at as u32, current };
             }
         };
         let mut results = Vec::new();
         for operation in operations {
-            let key = operation.key().to_owned();
+            let key = operation.name().to_owned();
             results.push(match operation {
-                Operation::Put { value, content_type, ttl_ms, .. } => {
-                    self.set(keys, revision, &key, value.clone(), content_type.clone(), *ttl_ms);
+                Operation::Put { value, content_type, ttl, .. } => {
+                    self.set(keys, revision, &key, value.clone(), content_type.clone(), *ttl);
                     OperationResult::Put { key }
                 }
-                Operation::Add { by, ttl_ms, .. } => match self.add(keys, revision, &key, *by, *ttl_ms) {
+                Operation::Add { by, ttl, .. } => match self.add(keys, revision, &key, *by, *ttl) {
                     Some(value) => OperationResult::Added { key, value },
                     None => return refused(),
                 },
                 Operation::Delete { .. } => {
                     let existed = keys.remove(&key).is_some();
                     OperationResult::Deleted { key, existed }
+                }
+                Operation::DeletePrefix { .. } => {
+                    let count = keys.extract_if(.., |name, _| name.starts_with(&key)).count() as u64;
+                    OperationResult::DeletedPrefix { prefix: key, count }
                 }
                 Operation::Get { .. } => {
                     let found = match keys.get(&key) {

@@ -9,7 +9,7 @@ use keva::common::util::time::LogicalTime;
 use keva::node::kv::attribution::{Attribution, TIME_S_MAX};
 use keva::node::kv::command::{
     Acquisition, Command, CommandError, Condition, Matcher, Operation, RenewalTarget, Requirement,
-    Transaction, Write,
+    Transaction, Ttl, Write,
 };
 use keva::node::kv::payload::{Payload, PayloadError, is_same_write, stamp, stamp_wall_clock};
 use keva::node::kv::store::Store;
@@ -44,9 +44,18 @@ fn the_largest_commands_fit_in_a_payload() {
     let content_type = || Some("t".repeat(CONTENT_TYPE_BYTES_MAX));
     let value = || vec![7; VALUE_BYTES_MAX];
     let ttl_ms = Some(TTL_MS_MAX);
-    let small = Operation::Put { key: "k".into(), value: vec![7], content_type: Some("t".into()), ttl_ms };
-    let operation =
-        |len| Operation::Put { key: key(), value: vec![7; len], content_type: content_type(), ttl_ms };
+    let small = Operation::Put {
+        key: "k".into(),
+        value: vec![7],
+        content_type: Some("t".into()),
+        ttl: ttl_ms.into(),
+    };
+    let operation = |len| Operation::Put {
+        key: key(),
+        value: vec![7; len],
+        content_type: content_type(),
+        ttl: ttl_ms.into(),
+    };
     let transaction = |requirement, then| {
         let conditions = vec![("k".into(), requirement); TRANSACTION_OPERATIONS_MAX];
         Command::Transaction(Transaction { conditions, then, otherwise: Some(vec![]) })
@@ -57,17 +66,17 @@ fn the_largest_commands_fit_in_a_payload() {
             value: value().into(),
             content_type: content_type(),
             condition: condition(),
-            ttl_ms,
+            ttl: ttl_ms.into(),
         },
         Command::Append {
             key: key(),
             value: value(),
             content_type: content_type(),
             condition: condition(),
-            ttl_ms,
+            ttl: ttl_ms.into(),
             bytes_max: VALUE_BYTES_MAX as u64,
         },
-        Command::Add { key: key(), by: i64::MIN, condition: condition(), ttl_ms },
+        Command::Add { key: key(), by: i64::MIN, condition: condition(), ttl: ttl_ms.into() },
         delete_prefix(&key()),
         Command::Forget { key: key(), condition: condition() },
         Command::ForgetPrefix { prefix: key() },
@@ -82,7 +91,7 @@ fn the_largest_commands_fit_in_a_payload() {
             ..slot(&"/".repeat(KEY_BYTES_MAX), "", SLOTS_MAX)
         }),
         Command::ExpireLeases { keys: vec![(key(), Index(COUNTER_MAX)); EXPIRIES_MAX] },
-        Command::Expire { keys: vec![(key(), Index(COUNTER_MAX / 2)); EXPIRIES_MAX] },
+        Command::Expire { keys: vec![(key(), Index(COUNTER_MAX / 2)); EXPIRIES_MAX], due_by: None },
         Command::ExpireOutcomes { outcomes: vec![(key(), Index(COUNTER_MAX / 2)); EXPIRIES_MAX] },
         transaction(Requirement::Revision(Index(u64::MAX)), vec![small; TRANSACTION_OPERATIONS_MAX]),
         transaction(Requirement::Value(vec![7; 200]), vec![operation(VALUE_BYTES_MAX - (300 << 10))]),
@@ -210,7 +219,7 @@ fn payloads_that_break_a_rule_are_refused() {
     let long = "v".repeat(VALUE_BYTES_MAX + 1);
     let long_type = "t".repeat(CONTENT_TYPE_BYTES_MAX + 1);
     let put_within =
-        |ttl_ms| Operation::Put { key: "k".into(), value: vec![], content_type: None, ttl_ms: Some(ttl_ms) };
+        |ttl_ms| Operation::Put { key: "k".into(), value: vec![], content_type: None, ttl: Ttl::Ms(ttl_ms) };
     let half = || put_within(1);
     let too_many = TRANSACTION_OPERATIONS_MAX + 1;
     let both = Transaction {

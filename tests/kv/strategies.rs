@@ -4,7 +4,7 @@ use keva::common::limits::{
     CONDITION_REVISIONS_MAX, COUNTER_MAX, SLOTS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
 use keva::node::kv::command::{
-    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction,
+    Acquisition, Command, Condition, Matcher, Operation, RenewalTarget, Requirement, Transaction, Ttl,
 };
 use keva::node::kv::version::VersionLimits;
 use keva::node::raft::types::{Incarnation, Index, NodeId};
@@ -41,6 +41,8 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
     };
     let content_type = || weighted(0.3, inputs.pick("[a-c]{0,3}", "[a-z/]{0,40}"));
     let ttl = || weighted(0.4, 1..=inputs.pick(49, TTL_MS_MAX));
+    let write_ttl = || prop_oneof![4 => ttl().prop_map(Ttl::from), 1 => Just(Ttl::Keep)];
+    let prefix = || inputs.pick("(|[0-2]|[0-2]/[0-4]?)", ".{0,40}");
     let by = || inputs.pick((-3..9i64).boxed(), any::<i64>().boxed());
     let revision = || inputs.pick((1..40u64).boxed(), any::<u64>().boxed()).prop_map(Index);
     let matcher = || {
@@ -50,11 +52,11 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
     let condition =
         || (matcher(), matcher()).prop_map(|(if_match, if_none_match)| Condition { if_match, if_none_match });
     let operation = prop_oneof![
-        (key(), value(), content_type(), ttl()).prop_map(|(key, value, content_type, ttl_ms)| {
-            Operation::Put { key, value, content_type, ttl_ms }
-        }),
-        (key(), by(), ttl()).prop_map(|(key, by, ttl_ms)| Operation::Add { key, by, ttl_ms }),
+        (key(), value(), content_type(), write_ttl())
+            .prop_map(|(key, value, content_type, ttl)| { Operation::Put { key, value, content_type, ttl } }),
+        (key(), by(), write_ttl()).prop_map(|(key, by, ttl)| Operation::Add { key, by, ttl }),
         key().prop_map(|key| Operation::Delete { key }),
+        prefix().prop_map(|prefix| Operation::DeletePrefix { prefix }),
         key().prop_map(|key| Operation::Get { key }),
     ];
     let requirement = prop_oneof![
@@ -91,7 +93,6 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
             Command::DropWaiters { origin: NodeId(origin), incarnation: Incarnation(incarnation) }
         }),
     ];
-    let prefix = || inputs.pick("(|[0-2]|[0-2]/[0-4]?)", ".{0,40}");
     // The colliding keys take some thousand bytes of memory, and so do their versions.
     let memory_bytes = weighted(0.6, 0..=inputs.pick(12_000, u64::MAX));
     let about_versions = prop_oneof![
@@ -103,30 +104,33 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         }),
     ];
     let operations = vec(operation, 0..inputs.pick(5, 6));
-    let conditions = vec((key(), requirement), 0..inputs.pick(2, 6));
+    let unchanged = (revision(), 0..inputs.pick(4, 2_000u64))
+        .prop_map(|(revision, count)| Requirement::PrefixUnchanged { revision, count });
+    let conditions =
+        vec(prop_oneof![2 => (key(), requirement), 1 => (prefix(), unchanged)], 0..inputs.pick(2, 6));
     let transaction = (conditions, operations.clone(), prop::option::of(operations))
         .prop_map(|(conditions, then, otherwise)| Transaction { conditions, then, otherwise });
     // The model does not refuse appends because of their length.
     let bytes_max = inputs.pick(VALUE_BYTES_MAX as u64, 0)..=VALUE_BYTES_MAX as u64;
     prop_oneof![
-        6 => (key(), value(), content_type(), condition(), ttl()).prop_map(
-            |(key, value, content_type, condition, ttl_ms)| {
-                Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
+        6 => (key(), value(), content_type(), condition(), write_ttl()).prop_map(
+            |(key, value, content_type, condition, ttl)| {
+                Command::Put { key, value: value.into(), content_type, condition, ttl }
             }
         ),
         3 => (key(), condition()).prop_map(|(key, condition)| Command::Delete { key, condition }),
-        2 => (key(), value(), content_type(), condition(), ttl(), bytes_max).prop_map(
-            |(key, value, content_type, condition, ttl_ms, bytes_max)| {
-                Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }
+        2 => (key(), value(), content_type(), condition(), write_ttl(), bytes_max).prop_map(
+            |(key, value, content_type, condition, ttl, bytes_max)| {
+                Command::Append { key, value, content_type, condition, ttl, bytes_max }
             }
         ),
-        2 => (key(), by(), condition(), ttl())
-            .prop_map(|(key, by, condition, ttl_ms)| Command::Add { key, by, condition, ttl_ms }),
+        2 => (key(), by(), condition(), write_ttl())
+            .prop_map(|(key, by, condition, ttl)| Command::Add { key, by, condition, ttl }),
         1 => prefix().prop_map(|prefix| Command::DeletePrefix { prefix }),
         4 => transaction.prop_map(Command::Transaction),
-        1 => named_keys().prop_map(|keys| Command::Expire { keys }),
+        1 => named_keys().prop_map(|keys| Command::Expire { keys, due_by: None }),
         1 => Just(Command::Tick),
-        1 => ("a|ab|b", "[0-3]", key(), any::<bool>())
+        2 => ("a|ab|b", "[0-3]", prefix(), any::<bool>())
             .prop_map(|(name, token, prefix, replace)| put_token(&name, &token, &[&prefix], replace)),
         1 => "a|ab|b".prop_map(|name| remove_token(&name)),
         4 => (target, 1..=inputs.pick(49, TTL_MS_MAX)).prop_map(|(target, ttl_ms)| renewal(target, ttl_ms)),

@@ -112,9 +112,15 @@ fn retries_delay_no_other_write() {
 #[test]
 fn reads_refusals_and_locks_are_executed_again() {
     let (mut cluster, [leader, ..]) = forgetful();
-    let create = |ttl_ms| {
+    let create = |ttl_ms: Option<u64>| {
         let value = b"v".as_slice().into();
-        Command::Put { key: "k".into(), value, content_type: None, condition: Condition::if_absent(), ttl_ms }
+        Command::Put {
+            key: "k".into(),
+            value,
+            content_type: None,
+            condition: Condition::if_absent(),
+            ttl: ttl_ms.into(),
+        }
     };
     let requests =
         [named("lock", create(Some(60_000))), named("refused", create(None)), named("read", read("k"))];

@@ -16,6 +16,7 @@ use keva::node::replica::submission::Caller;
 use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITTEN, is_append_response, put_with_ttl, write_of,
 };
+use support::commands::add;
 use support::memory_storage::{MemoryStorage, Space};
 
 /// From the end of a TTL until every node has applied the expiry: two messages each way, plus rounding.
@@ -46,7 +47,7 @@ pub(crate) fn ttl_of(cluster: &mut Cluster, key: &str, asked_at: Millis) -> u64 
 
 fn expiries(cluster: &Cluster, id: NodeId) -> Vec<Vec<(String, Index)>> {
     let keys = |(_, _, command)| match command {
-        Command::Expire { keys } => Some(keys),
+        Command::Expire { keys, .. } => Some(keys),
         _ => None,
     };
     cluster.commands(id).into_iter().filter_map(keys).collect()
@@ -88,7 +89,7 @@ fn forwarded_expiries_and_ticks_are_dropped() {
     cluster.settle();
     let last_index = cluster.status(leader).last_index;
     for (origin, command) in [
-        (sender, Command::Expire { keys: vec![("k".into(), revision)] }),
+        (sender, Command::Expire { keys: vec![("k".into(), revision)], due_by: None }),
         (sender, Command::Tick),
         (leader, Command::Tick),
     ] {
@@ -252,4 +253,26 @@ fn a_ttl_starts_when_the_write_is_proposed() {
         let _ = replica.sync(now).expect("memory works");
         assert_eq!(replica.store().get("k").is_some(), is_there, "after {millis} ms");
     }
+}
+
+/// Each write changes the revision between the leader's decision and its entry.
+#[test]
+fn a_series_of_adds_does_not_keep_a_key() {
+    let (mut cluster, [leader, ..]) = Cluster::of_three(1);
+    assert_eq!(cluster.ask(leader, write_of(put_with_ttl("n", "0", 100))), WRITTEN);
+    for _ in 0..100 + LATE_MS {
+        cluster.submit(leader, write_of(add("n", 1)), TIMEOUT_MS);
+        cluster.run(1);
+    }
+    let counter = cluster.replica(leader).store().get("n");
+    assert!(counter.as_ref().is_none_or(|counter| counter.expires_at.is_none()), "{counter:?}");
+}
+
+#[test]
+fn an_expiry_below_level_5_is_one_that_the_last_release_can_apply() {
+    let (mut cluster, [leader, ..]) = Cluster::settled(1, |cluster| cluster.first_level = 4);
+    let asked_at = write_with_ttl(&mut cluster, leader, "k", 100);
+    ttl_of(&mut cluster, "k", asked_at);
+    assert_eq!(expiries(&cluster, leader).len(), 1);
+    assert!(cluster.commands(leader).iter().all(|(_, _, command)| command.level() <= 4));
 }

@@ -1,10 +1,10 @@
-//! A leader raises an old format level by itself, and first turns the history off.
+//! A leader raises an old format level by itself, and first turns the history off. Only an upgrade goes beyond that.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 
 use keva::common::limits::VERSIONS_BYTES_DEFAULT;
-use keva::common::limits::levels::{LEVEL_FIRST, LEVEL_MIN};
+use keva::common::limits::levels::{LEVEL, LEVEL_FIRST, LEVEL_MIN};
 use keva::common::util::time::LogicalTime;
 use keva::node::kv::command::{Command, Condition};
 use keva::node::kv::payload::Payload;
@@ -22,7 +22,7 @@ use crate::cluster::{
     Cluster, ELECTION_TIMEOUT_MS, TIMEOUT_MS, WRITER, WRITTEN, attributed, node, put, value_in, write_of,
 };
 use crate::whole_nodes::{Setup, World, is_entries};
-use support::commands::{acquire, lock};
+use support::commands::{acquire, lock, put_keeping_ttl};
 use support::members::{member, peer_info};
 use support::memory_storage::MemoryStorage;
 
@@ -221,7 +221,7 @@ fn an_upgrade_that_comes_before_the_raise_turns_the_history_on() {
     let (mut cluster, [leader, _]) = with_delayed_raise();
     assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
     cluster.run(ELECTION_TIMEOUT_MS);
-    assert_eq!(states(&mut cluster), [(LEVEL_MIN, VERSIONS_BYTES_DEFAULT); 3]);
+    assert_eq!(states(&mut cluster), [(LEVEL, VERSIONS_BYTES_DEFAULT); 3]);
 }
 
 /// Its own log is still at level 1, but the greeting of a peer tells it of the raise.
@@ -250,4 +250,64 @@ fn a_node_that_was_down_during_the_raise_attributes_its_writes() {
 
     let item = cluster.replica(late).store().get("k").expect("it was written");
     assert_eq!(item.attribution, Some(Attribution { writer: WRITER.into(), time_s: 1_000 }));
+}
+
+/// Three nodes at level 4. The leader knows that the last one runs the release before.
+fn with_old_member() -> (Cluster, [NodeId; 3]) {
+    let (mut cluster, [leader, follower, old]) = Cluster::settled(11, |cluster| cluster.first_level = 4);
+    greet(&mut cluster, leader, old, 4);
+    (cluster, [leader, follower, old])
+}
+
+fn levels(cluster: &mut Cluster) -> Vec<u16> {
+    states(cluster).into_iter().map(|(level, _)| level).collect()
+}
+
+#[test]
+fn an_upgrade_leaves_no_member_behind() {
+    let (mut cluster, ids) = with_old_member();
+    for id in ids {
+        assert_eq!(cluster.ask(id, write_of(Command::Upgrade)), WRITTEN);
+    }
+    assert_eq!(levels(&mut cluster), [4; 3]);
+}
+
+#[test]
+fn only_an_upgrade_begins_level_5() {
+    let (mut cluster, [leader, follower, old]) = with_old_member();
+    greet(&mut cluster, leader, old, 5);
+    assert_eq!(cluster.ask(follower, write_of(put_keeping_ttl("k", "v"))), Outcome::UpgradeNeeded);
+    cluster.write(follower, "k", "v");
+    assert_eq!(levels(&mut cluster), [4; 3]);
+
+    assert_eq!(cluster.ask(follower, write_of(Command::Upgrade)), WRITTEN);
+    assert_eq!(levels(&mut cluster), [5; 3]);
+    assert_eq!(cluster.ask(follower, write_of(put_keeping_ttl("k", "v"))), WRITTEN);
+}
+
+#[test]
+fn an_upgrade_that_times_out_behind_large_writes_raises_nothing() {
+    let (mut cluster, [leader, ..]) = Cluster::settled(4, |cluster| cluster.first_level = 4);
+    cluster.lose(is_entries);
+    cluster.start_write(leader, "large", &"v".repeat(1 << 20));
+    cluster.run(5);
+    cluster.limit_memory(leader, 1);
+
+    let ticket = cluster.submit(leader, write_of(Command::Upgrade), 20);
+    assert!(matches!(cluster.await_reply(ticket).outcome, Outcome::NotApplied(_)));
+    cluster.heal();
+    assert_eq!(levels(&mut cluster), [4; 3]);
+}
+
+/// A client takes `upgrade-needed` as final, and continues in the old way.
+#[test]
+fn a_node_that_missed_the_upgrade_does_not_ask_for_it() {
+    let mut world = World::new(Setup { is_open: true, level: 4, ..Setup::default() });
+    world.lose = Box::new(is_entries);
+    world.administer("POST /v1/cluster/upgrade", "");
+
+    let pipes = [world.connect_as_root(world.troubled, "POST /v1/storage/key/k?ttl=keep", "v")];
+    world.lose = Box::new(|_| false);
+    world.await_answers(&pipes, 1_000);
+    assert_eq!(pipes[0].statuses(), [200]);
 }

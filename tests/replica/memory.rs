@@ -1,6 +1,6 @@
 //! Memory limits: only the keys count, and only the limits of live voters.
 
-use keva::node::kv::command::{Command, Condition, Operation, Write};
+use keva::node::kv::command::{Command, Condition, Operation, Ttl, Write};
 use keva::node::raft::types::NodeId;
 use keva::node::replica::io::{NotApplied, Outcome, Request};
 
@@ -27,7 +27,7 @@ fn small_lock(number: usize) -> Command {
         value: vec![0; 856].into(),
         content_type: None,
         condition: Condition::if_absent(),
-        ttl_ms: Some(60_000),
+        ttl: Ttl::Ms(60_000),
     }
 }
 
@@ -181,6 +181,6 @@ fn a_transaction_at_the_limit_may_read_but_not_create_a_counter() {
 
     let rename = when(Vec::new(), vec![op_get("a"), op_delete("a"), op_put("b", "v")]);
     assert!(matches!(cluster.ask(leader, write_of(rename)), Outcome::Applied(_)));
-    let count = when(Vec::new(), vec![Operation::Add { key: "c".into(), by: 1, ttl_ms: None }]);
+    let count = when(Vec::new(), vec![Operation::Add { key: "c".into(), by: 1, ttl: Ttl::Unset }]);
     assert_eq!(cluster.ask(leader, write_of(count)), not_applied(NotApplied::OutOfMemory));
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use keva::common::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use keva::common::util::time::{LogicalTime, Millis};
-use keva::node::kv::command::{Command, Operation};
+use keva::node::kv::command::{Command, Operation, Ttl};
 use keva::node::kv::payload::Payload;
 use keva::node::kv::session::WriteId;
 use keva::node::raft::message::{Envelope, Message};
@@ -15,7 +15,7 @@ use keva::node::replica::leader::expiry::EXPIRIES_IN_FLIGHT_MAX;
 use crate::cluster::{Cluster, TIMEOUT_MS, WRITTEN, is_append_response, write_of};
 use crate::expiry::{LATE_MS, ttl_of, write_with_ttl};
 use crate::whole_nodes::{Setup, World};
-use support::commands::{delete, renew, renew_prefix, when};
+use support::commands::{delete, put_keeping_ttl, renew, renew_prefix, when};
 
 /// Renews `k`, and returns when the client sent the request.
 #[track_caller]
@@ -156,7 +156,7 @@ fn keys_that_were_renewed_together_expire_together() {
             key: format!("{prefix}{number}"),
             value: Vec::new(),
             content_type: None,
-            ttl_ms: Some(60_000),
+            ttl: Ttl::Ms(60_000),
         };
         cluster.ask(leader, write_of(when(Vec::new(), (0..200).map(put).collect())));
     }
@@ -267,7 +267,7 @@ fn expiries_with_and_without_leases_share_their_limit() {
             key: format!("{batch}/{number}"),
             value: Vec::new(),
             content_type: None,
-            ttl_ms: Some(400),
+            ttl: Ttl::Ms(400),
         };
         cluster.ask(leader, write_of(when(Vec::new(), (0..EXPIRIES_MAX).map(put).collect())));
     }
@@ -298,4 +298,15 @@ fn a_timely_renewal_keeps_its_key_while_a_late_one_waits_too() {
     cluster.heal();
     let outcome = cluster.await_reply(timely).outcome;
     assert!(matches!(outcome, Outcome::Applied(Applied::Renewed(_))), "{outcome:?}");
+}
+
+#[test]
+fn a_write_that_keeps_a_lease_leaves_its_deadline() {
+    let (mut cluster, [leader, ..]) = with_lease(1, 1_000);
+    cluster.run(500);
+    let asked_at = renew_at(&mut cluster, leader, 1_000);
+    cluster.run(700);
+    assert_eq!(cluster.ask(leader, write_of(put_keeping_ttl("k", "new"))), WRITTEN);
+    let lived_ms = ttl_of(&mut cluster, "k", asked_at);
+    assert!((1_000..=1_000 + LATE_MS).contains(&lived_ms), "{lived_ms}");
 }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use keva::common::limits::SNAPSHOT_CHUNK_BYTES;
-use keva::node::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Write};
+use keva::node::kv::command::{Acquisition, Command, Operation, Requirement, Transaction, Ttl, Write};
 use keva::node::raft::backoff::{REFUSAL_PAUSE_MS_MAX, REFUSED_BYTES_PER_SECOND};
 use keva::node::raft::message::Message;
 use keva::node::raft::types::NodeId;
@@ -115,7 +115,8 @@ fn the_holder_of_a_lock_can_write_its_mount_key_on_a_full_disk() {
     for (key, value, is_admitted) in
         [("lock.mounted/a", "holder", true), ("lock.other", "holder", false), ("other", "holder", false)]
     {
-        let put = Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None };
+        let put =
+            Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl: Ttl::Unset };
         let conditions = vec![(String::from("lock"), Requirement::Value("holder".into()))];
         let command = Command::Transaction(Transaction { conditions, then: vec![put], otherwise: None });
         let outcome = cluster.ask(leader, write_of(command));

@@ -4,6 +4,7 @@ use keva::common::limits::WAIT_MS_MAX;
 use keva::common::secrets::TokenHash;
 use keva::node::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, Renewal, RenewalTarget, Requirement, Transaction,
+    Ttl,
 };
 use keva::node::kv::tokens::{StoredToken, TokenChange};
 use keva::node::raft::types::Index;
@@ -18,18 +19,24 @@ pub fn put_if(key: &str, value: &str, condition: Condition) -> Command {
         value: value.as_bytes().into(),
         content_type: None,
         condition,
-        ttl_ms: None,
+        ttl: Ttl::Unset,
     }
 }
 
 pub fn put_with_ttl(key: &str, value: &str, ttl_ms: u64) -> Command {
     let (condition, ttl_ms) = (Condition::default(), Some(ttl_ms));
-    Command::Put { key: key.into(), value: value.as_bytes().into(), content_type: None, condition, ttl_ms }
+    Command::Put {
+        key: key.into(),
+        value: value.as_bytes().into(),
+        content_type: None,
+        condition,
+        ttl: ttl_ms.into(),
+    }
 }
 
 pub fn typed(key: &str, value: &[u8], content_type: Option<&str>) -> Command {
     let (content_type, condition) = (content_type.map(Into::into), Condition::default());
-    Command::Put { key: key.into(), value: value.into(), content_type, condition, ttl_ms: None }
+    Command::Put { key: key.into(), value: value.into(), content_type, condition, ttl: Ttl::Unset }
 }
 
 pub fn delete(key: &str) -> Command {
@@ -42,13 +49,13 @@ pub fn append(key: &str, value: &[u8], bytes_max: u64) -> Command {
         value: value.into(),
         content_type: None,
         condition: Condition::default(),
-        ttl_ms: None,
+        ttl: Ttl::Unset,
         bytes_max,
     }
 }
 
 pub fn add(key: &str, by: i64) -> Command {
-    Command::Add { key: key.into(), by, condition: Condition::default(), ttl_ms: None }
+    Command::Add { key: key.into(), by, condition: Condition::default(), ttl: Ttl::Unset }
 }
 
 pub fn delete_prefix(prefix: &str) -> Command {
@@ -56,7 +63,10 @@ pub fn delete_prefix(prefix: &str) -> Command {
 }
 
 pub fn expire(keys: &[(&str, u64)]) -> Command {
-    Command::Expire { keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect() }
+    Command::Expire {
+        keys: keys.iter().map(|(key, revision)| ((*key).into(), Index(*revision))).collect(),
+        due_by: None,
+    }
 }
 
 pub fn renewal(target: RenewalTarget, ttl_ms: u64) -> Command {
@@ -123,7 +133,7 @@ pub fn when(conditions: Vec<(&str, Requirement)>, then: Vec<Operation>) -> Comma
 }
 
 pub fn op_put(key: &str, value: &str) -> Operation {
-    Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None }
+    Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl: Ttl::Unset }
 }
 
 pub fn op_delete(key: &str) -> Operation {
@@ -140,4 +150,24 @@ pub fn revisions(list: &[u64]) -> Option<Matcher> {
 
 pub fn forget(key: &str) -> Command {
     Command::Forget { key: key.into(), condition: Condition::default() }
+}
+
+/// A put that keeps the key's time to live.
+pub fn put_keeping_ttl(key: &str, value: &str) -> Command {
+    let condition = Condition::default();
+    Command::Put {
+        key: key.into(),
+        value: value.as_bytes().into(),
+        content_type: None,
+        condition,
+        ttl: Ttl::Keep,
+    }
+}
+
+pub fn op_delete_prefix(prefix: &str) -> Operation {
+    Operation::DeletePrefix { prefix: prefix.into() }
+}
+
+pub fn unchanged(revision: u64, count: u64) -> Requirement {
+    Requirement::PrefixUnchanged { revision: Index(revision), count }
 }

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use fastrand::Rng;
+use serde_json::json;
 
 use super::history::{Action, History, HistoryClock, Operation, Outcome, Version};
 use super::http_client::{Failure, HttpClient};
@@ -22,6 +23,11 @@ const OPERATIONS_PER_NODE: usize = 60;
 /// Whether this client sends its operations to `/v2/keys/`, as Patroni does.
 pub fn is_patroni(client: u32) -> bool {
     client % 3 == 1
+}
+
+/// Whether this client sends its writes as transactions that name their key as a prefix.
+pub fn uses_prefixes(client: u32) -> bool {
+    client % 3 == 2
 }
 
 /// What all clients of a history share.
@@ -161,14 +167,24 @@ impl HistoryClient {
     fn perform(&mut self, key: u32, action: Action) -> bool {
         let call = self.run.clock.now();
         let is_patroni = is_patroni(self.client);
-        let send = if is_patroni { patroni_request } else { request };
-        let answer = send(&mut self.connections[self.node], &self.run.name, key, action);
+        let is_transaction = uses_prefixes(self.client) && action != Action::Get;
+        // No name is a prefix of another.
+        let name = format!("{}-{key}.", self.run.name);
+        let connection = &mut self.connections[self.node];
+        let answer = if is_patroni {
+            patroni_request(connection, &name, action)
+        } else if is_transaction {
+            transaction_request(connection, &name, action)
+        } else {
+            request(connection, &name, action)
+        };
         let end = self.run.clock.now();
         let (outcome, revision) = match &answer {
             Ok(answer) if is_patroni => {
                 let index = answer.header("X-Etcd-Index").and_then(|index| index.parse().ok());
                 (patroni_outcome_of(action, answer), index)
             }
+            Ok(answer) if is_transaction => (transaction_outcome_of(action, answer), answer.revision()),
             Ok(answer) => (outcome_of(action, answer), answer.revision()),
             Err(Failure::NotSent(_)) => (Outcome::NotApplied, None),
             Err(Failure::Unknown(_)) => (Outcome::Unknown, None),
@@ -187,8 +203,8 @@ impl HistoryClient {
     }
 }
 
-fn request(client: &mut HttpClient, name: &str, key: u32, action: Action) -> Result<Answer, Failure> {
-    let target = format!("/v1/storage/key/{name}-{key}?{NODE_TIMEOUT}");
+fn request(client: &mut HttpClient, name: &str, action: Action) -> Result<Answer, Failure> {
+    let target = format!("/v1/storage/key/{name}?{NODE_TIMEOUT}");
     let body = action.value().map(|value| value.to_string()).unwrap_or_default();
     match action {
         Action::Get => client.request("GET", &target, &[], b""),
@@ -219,8 +235,32 @@ fn outcome_of(action: Action, answer: &Answer) -> Outcome {
     }
 }
 
-fn patroni_request(client: &mut HttpClient, name: &str, key: u32, action: Action) -> Result<Answer, Failure> {
-    let target = format!("/v2/keys/{name}-{key}?{NODE_TIMEOUT}");
+/// Sends a write as a transaction. If its condition fails, it reads the key's revision.
+fn transaction_request(client: &mut HttpClient, name: &str, action: Action) -> Result<Answer, Failure> {
+    let conditions = match action {
+        Action::Create { .. } => json!([{"prefix": name, "rev": 0, "count": 0}]),
+        Action::CompareAndSet { expected, .. } => {
+            json!([{"prefix": name, "rev": expected.revision, "count": 1}])
+        }
+        Action::Get | Action::Put { .. } | Action::Delete => json!([]),
+    };
+    let operation = match action.value() {
+        Some(value) => json!({"put": name, "value": value.to_string(), "ttl": "keep"}),
+        None => json!({"delete_prefix": name}),
+    };
+    let body = json!({"if": conditions, "then": [operation], "else": [{"get": name}]});
+    client.request("POST", &format!("/v1/storage/txn?{NODE_TIMEOUT}"), &[], body.to_string().as_bytes())
+}
+
+fn transaction_outcome_of(action: Action, answer: &Answer) -> Outcome {
+    if answer.status == 200 && answer.json()["succeeded"] == false {
+        return Outcome::ConditionFailed(answer.json()["results"][0]["revision"].as_u64());
+    }
+    outcome_of(action, answer)
+}
+
+fn patroni_request(client: &mut HttpClient, name: &str, action: Action) -> Result<Answer, Failure> {
+    let target = format!("/v2/keys/{name}?{NODE_TIMEOUT}");
     let form = match action {
         Action::Get => return client.request("GET", &target, &[], b""),
         Action::Delete => return client.request("DELETE", &target, &[], b""),

@@ -1,7 +1,7 @@
 //! Random commands, watchers, slow readers, broken connections, snapshots and short histories.
 
 use keva::common::limits::WATCH_COMMENT_MS;
-use keva::node::kv::command::{Command, Condition, Operation, Transaction};
+use keva::node::kv::command::{Command, Condition, Operation, Transaction, Ttl};
 use keva::node::replica::io::{KeyRange, Ticket};
 use keva::node::watch::Format;
 use proptest::prelude::*;
@@ -48,14 +48,14 @@ fn put() -> impl Strategy<Value = Command> {
         value: value.into(),
         content_type: None,
         condition: Condition::default(),
-        ttl_ms,
+        ttl: ttl_ms.into(),
     })
 }
 
 fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
         3 => (key(), value())
-            .prop_map(|(key, value)| Operation::Put { key, value, content_type: None, ttl_ms: None }),
+            .prop_map(|(key, value)| Operation::Put { key, value, content_type: None, ttl: Ttl::Unset }),
         2 => key().prop_map(|key| Operation::Delete { key }),
     ]
 }

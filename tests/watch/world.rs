@@ -191,7 +191,7 @@ impl World {
     pub(crate) fn expire(&mut self) {
         let keys = self.store.expired(LogicalTime(self.now.0), 100);
         if !keys.is_empty() {
-            self.apply(Command::Expire { keys });
+            self.apply(Command::Expire { keys, due_by: None });
         }
     }
 

@@ -6,7 +6,7 @@
 /// A program that adds a format has a higher level. Above [`LEVEL_MIN`], only `keva upgrade` raises a cluster's level,
 /// and only if all members support it. So nodes can be upgraded one at a time in any order, and can be downgraded
 /// until then.
-pub const LEVEL: u16 = 4;
+pub const LEVEL: u16 = 5;
 /// The lowest format level at which this program runs a cluster. It refuses a peer that supports less, and as leader it
 /// raises a lower level. It must be a level that the release before supports, so that nodes can go back.
 pub const LEVEL_MIN: u16 = 4;
@@ -33,3 +33,10 @@ pub(crate) const OUTCOME_EXPIRY_LEVEL: u16 = 4;
 pub(crate) const OUTCOMES_FORGET_LEVEL: u16 = 4;
 /// The level from which the configuration lists all removed nodes.
 pub(crate) const REMOVALS_LEVEL: u16 = 4;
+
+/// The level from which a transaction can require that a prefix is unchanged, and can delete a prefix.
+pub const PREFIX_LEVEL: u16 = 5;
+/// The level from which a write can keep a key's time to live. An add and an append then keep it by default.
+pub const KEPT_TTL_LEVEL: u16 = 5;
+/// The level from which the cluster stores since when a token has each of its rights to write.
+pub const RIGHTS_AGE_LEVEL: u16 = 5;

@@ -2,6 +2,7 @@
 
 use crate::common::limits::{
     QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, TOKENS_MAX,
+    TRANSACTION_PREFIX_KEYS_MAX,
 };
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
@@ -90,7 +91,7 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 /// The error when the request needs a higher format level than the cluster has.
 pub(crate) fn upgrade_needed() -> Problem {
     let detail = "this cluster still uses the format of an older Keva, which lacks this feature, so \
-                  nothing was changed; install this version on all nodes, and see keva help upgrade";
+                  nothing was changed; install this version on all nodes, and run keva upgrade";
     Problem::new(Status::CONFLICT, "upgrade-needed", detail)
 }
 
@@ -184,6 +185,13 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
             let detail = format!(
                 "the prefix has more than {RENEWED_KEYS_MAX} keys with a time to live, or more than \
                  {RENEWED_PREFIX_KEYS_MAX} keys in all, so nothing was renewed; use longer prefixes"
+            );
+            (Status::CONFLICT, "too-many-keys", detail)
+        }
+        Refusal::TooManyToDelete => {
+            let detail = format!(
+                "a transaction can delete at most {TRANSACTION_PREFIX_KEYS_MAX} keys by their prefix, so nothing was \
+                 changed; use longer prefixes, or DELETE /v1/storage/keys?prefix="
             );
             (Status::CONFLICT, "too-many-keys", detail)
         }

@@ -52,7 +52,8 @@ pub struct Item {
     /// When the key expires, if it has a time to live. For a key with a lease, this is the *horizon*: the
     /// latest time at which it expires, unless another renewal is logged.
     pub expires_at: Option<LogicalTime>,
-    /// The key's lease, if it was renewed since its last write. Keys that were renewed together have equal leases.
+    /// The key's lease, if it was renewed since a write has set its time to live. Keys that were renewed together have
+    /// equal leases.
     pub lease: Option<Arc<Lease>>,
     /// Who wrote the key, and when. `None` if that happened below format level 3.
     pub attribution: Option<Attribution>,
@@ -107,6 +108,11 @@ impl Item {
             bytes += lease_memory_bytes(key);
         }
         bytes
+    }
+
+    /// The part of [`Item::memory_bytes`] that is for the time to live and the lease.
+    pub(crate) fn ttl_memory_bytes(&self, key: &str) -> u64 {
+        self.memory_bytes(key) - memory_bytes(key, self.value.len(), self.content_type.as_deref(), false)
     }
 }
 

@@ -83,7 +83,8 @@ impl Store {
         has_ttl: bool,
     ) -> RenewalPlan<'a> {
         let item = self.items.get(key);
-        if let Some(position) = requirements.iter().position(|requirement| !requirement.holds(item.as_ref()))
+        if let Some(position) =
+            requirements.iter().position(|requirement| !requirement.holds(key, &self.items))
         {
             let position = u32::try_from(position).expect("the number of requirements is limited");
             let current = item.map(|item| item.revision);
@@ -114,7 +115,7 @@ impl Store {
                 let RenewalTarget::Value { key, value, .. } = renewal.target else {
                     unreachable!("only a renewal with a value writes")
                 };
-                let item = self.item_builder(index).item(value, None, renewal.ttl_ms);
+                let item = self.item_builder(index).item(value, None, renewal.ttl_ms.into(), None);
                 self.put(&key, item);
                 return Applied::Written;
             }

@@ -32,7 +32,7 @@ pub enum Applied {
     RequirementFailed {
         /// The position of the first condition that did not hold, from 0.
         position: u32,
-        /// The revision that the key of the failed condition had, or `None` if the key did not exist.
+        /// The revision that the key of the failed condition had. `None` for a missing key, and for a prefix.
         current: Option<Index>,
     },
     /// The command could not be executed; nothing changed.
@@ -175,6 +175,8 @@ pub enum Refusal {
     QueueFull,
     /// A later write with the same idempotency key has taken the waiter's place.
     TakenOver,
+    /// The prefixes that a transaction deletes have more than `TRANSACTION_PREFIX_KEYS_MAX` keys.
+    TooManyToDelete,
 }
 
 /// The result of a transaction.
@@ -207,6 +209,13 @@ pub enum OperationResult {
         key: String,
         /// Whether it existed.
         existed: bool,
+    },
+    /// The keys with a prefix were deleted.
+    DeletedPrefix {
+        /// The prefix.
+        prefix: String,
+        /// The number of keys.
+        count: u64,
     },
     /// A key was read.
     Got {

@@ -21,7 +21,7 @@ const SHORT_RECORD_BYTES_MAX: usize = RECORD_HEADER_BYTES + IDEMPOTENCY_KEY_BYTE
 pub(crate) fn record_bytes_max(command: &Command) -> u64 {
     let result_bytes_max = |operation: &Operation| match operation {
         Operation::Get { .. } => IDEMPOTENT_OUTCOME_BYTES_MAX,
-        _ => RESULT_OVERHEAD_BYTES + operation.key().len(),
+        _ => RESULT_OVERHEAD_BYTES + operation.name().len(),
     };
     let content_bytes = match command {
         Command::Transaction(transaction) => transaction.operations().map(result_bytes_max).sum(),

@@ -42,7 +42,7 @@ const IS_DEADLINE: u64 = 1 << 62;
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
 /// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
 /// these: see `limits`.
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 
 /// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -171,9 +171,9 @@ fn decode_command(body: &[u8]) -> Result<Command, PayloadError> {
     let command =
         unpack_compact::<Command>(body).map_err(|error| PayloadError::Command(error.to_string()))?;
     match command {
-        Some(Command::Expire { keys }) => match decode_outcomes(&keys) {
+        Some(Command::Expire { keys, due_by: None }) => match decode_outcomes(&keys) {
             Some(outcomes) => Ok(Command::ExpireOutcomes { outcomes }),
-            None => Ok(Command::Expire { keys }),
+            None => Ok(Command::Expire { keys, due_by: None }),
         },
         Some(command) => Ok(command),
         None => Err(PayloadError::TrailingBytes),
@@ -311,8 +311,9 @@ mod tests {
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX,
         KEY_BYTES_MAX, KEY_VERSIONS_MAX, LEASE_HORIZON_MS, QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX,
         RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX,
-        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX,
-        VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
+        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_PREFIX_KEYS_MAX,
+        TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES,
+        VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
     };
     use crate::node::kv::command::OPERATION_OVERHEAD_BYTES;
     use crate::node::kv::snapshot::format;
@@ -333,7 +334,8 @@ mod tests {
     /// same entry differently. Changing one requires a new payload version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, format::VERSION), (4, 5));
+        assert_eq!((VERSION, format::VERSION), (5, 5));
+        assert_eq!(TRANSACTION_PREFIX_KEYS_MAX, 10_000);
         assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
         assert_eq!([QUEUE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
         assert_eq!([LEASE_HORIZON_MS, QUEUES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);

@@ -231,24 +231,33 @@ impl Queues {
         match command {
             Command::Delete { key, .. } | Command::Forget { key, .. } => self.find_affected(key, &mut names),
             Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => {
-                self.find_affected(prefix, &mut names);
-                names.extend(self.names().filter(|name| name.as_str().starts_with(prefix)).cloned());
+                self.find_affected_by_prefix(prefix, &mut names);
             }
-            Command::Expire { keys } | Command::ExpireLeases { keys } => {
+            Command::Expire { keys, .. } | Command::ExpireLeases { keys } => {
                 for (key, _) in keys {
                     self.find_affected(key, &mut names);
                 }
             }
             Command::Transaction(transaction) => {
                 for operation in transaction.operations() {
-                    if let Operation::Delete { key } = operation {
-                        self.find_affected(key, &mut names);
+                    match operation {
+                        Operation::Delete { key } => self.find_affected(key, &mut names),
+                        Operation::DeletePrefix { prefix } => {
+                            self.find_affected_by_prefix(prefix, &mut names)
+                        }
+                        Operation::Put { .. } | Operation::Add { .. } | Operation::Get { .. } => {}
                     }
                 }
             }
             _ => {}
         }
         names
+    }
+
+    /// Like [`Queues::find_affected`], for all keys with a prefix.
+    fn find_affected_by_prefix(&self, prefix: &str, names: &mut BTreeSet<QueueName>) {
+        self.find_affected(prefix, names);
+        names.extend(self.names().filter(|name| name.as_str().starts_with(prefix)).cloned());
     }
 
     /// Adds to `names` the queues in which a waiter may get its lock or slot after a change of `key`.

@@ -540,7 +540,7 @@ mod tests {
     use crate::common::limits::levels::REPEATS_LEVEL;
     use crate::common::util::cache::BATCH_LEN_MAX;
     use crate::common::util::rng::Rng;
-    use crate::node::kv::command::{Command, Condition, Write};
+    use crate::node::kv::command::{Command, Condition, Ttl, Write};
     use crate::node::raft::types::{Incarnation, NodeId};
 
     /// A random command. Such commands leave versions of every kind: packed and long ones, repeats,
@@ -554,7 +554,13 @@ mod tests {
             3 => 5_000,
             kind => kind as usize % 3 * 150,
         };
-        Command::Put { key, value: vec![b'v'; value_len].into(), content_type: None, condition, ttl_ms: None }
+        Command::Put {
+            key,
+            value: vec![b'v'; value_len].into(),
+            content_type: None,
+            condition,
+            ttl: Ttl::Unset,
+        }
     }
 
     #[test]

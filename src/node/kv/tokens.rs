@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::levels::{RIGHTS_LEVEL, TOKENS_LEVEL};
+use crate::common::limits::levels::{RIGHTS_AGE_LEVEL, RIGHTS_LEVEL, TOKENS_LEVEL};
 use crate::common::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::common::util::pack::{pack, unpack_compact};
 use crate::node::kv::outcome::Refusal;
@@ -105,6 +105,11 @@ struct Table {
     by_name: BTreeMap<String, Arc<AddedToken>>,
     /// The encoded size of all values of `by_name`.
     bytes: usize,
+    /// For the tokens that got a right to write after they were added: the revision from which they have each of their
+    /// `write` prefixes.
+    write_since: BTreeMap<String, Vec<Index>>,
+    /// The encoded size of `write_since`.
+    write_since_bytes: usize,
 }
 
 impl Table {
@@ -114,6 +119,21 @@ impl Table {
         self.remove(&name);
         self.bytes += pack(&added).len();
         self.by_name.insert(name, Arc::new(added));
+    }
+
+    /// Records since when a token has each of its rights to write. `None`: since it was added.
+    fn set_write_since(&mut self, name: &str, since: Option<Vec<Index>>) {
+        let old = match since {
+            Some(since) => self.write_since.insert(name.to_owned(), since),
+            None => self.write_since.remove(name),
+        };
+        if old.as_ref() != self.write_since.get(name) {
+            self.write_since_bytes = self.encode_write_since().len();
+        }
+    }
+
+    fn encode_write_since(&self) -> Vec<u8> {
+        if self.write_since.is_empty() { Vec::new() } else { pack(&self.write_since) }
     }
 
     fn remove(&mut self, name: &str) {
@@ -173,11 +193,30 @@ impl Tokens {
         Some(token)
     }
 
+    /// For each of a token's `write` prefixes, the revision from which it has had that right without a break. A right
+    /// that it got below [`RIGHTS_AGE_LEVEL`] counts from when the token was added.
+    #[must_use]
+    pub fn write_since(&self, name: &str) -> Vec<Index> {
+        let Some((added_at, token)) = self.0.by_name.get(name).map(Arc::as_ref) else { return Vec::new() };
+        match self.0.write_since.get(name) {
+            Some(since) => since.clone(),
+            None => vec![*added_at; token.write.len()],
+        }
+    }
+
+    /// The revision from which a token may write all keys with this prefix, if it has that right.
+    fn writable_since(&self, name: &str, prefix: &str) -> Option<Index> {
+        let rights = self.get(name)?.write.iter().zip(self.write_since(name));
+        rights.filter(|(right, _)| prefix.starts_with(*right)).map(|(_, since)| since).min()
+    }
+
     /// The tokens that `other` lacks, or has in another form.
     pub(crate) fn missing_from<'a>(&'a self, other: &'a Tokens) -> impl Iterator<Item = &'a AddedToken> {
         // `Arc` compares the pointers first.
-        let differs =
-            |(name, added): &(&String, &Arc<AddedToken>)| other.0.by_name.get(*name) != Some(*added);
+        let differs = |(name, added): &(&String, &Arc<AddedToken>)| {
+            other.0.by_name.get(*name) != Some(*added)
+                || other.0.write_since.get(*name) != self.0.write_since.get(*name)
+        };
         self.0.by_name.iter().filter(differs).map(|(_, added)| added.as_ref())
     }
 
@@ -223,27 +262,70 @@ impl Tokens {
         if self.get(ROOT).is_some() { count - 1 } else { count }
     }
 
-    /// Applies the change of the entry at `index`.
-    pub(super) fn apply(&mut self, index: Index, change: TokenChange) -> Result<(), Refusal> {
+    /// Applies the change of the entry at `index`, by the rules of this format level.
+    pub(super) fn apply(&mut self, index: Index, change: TokenChange, level: u16) -> Result<(), Refusal> {
         self.check(&change)?;
 
-        let table = Arc::make_mut(&mut self.0);
         match change {
-            TokenChange::Put { token, .. } => {
-                let added_at = match table.by_name.get(&token.name).map(Arc::as_ref) {
-                    Some((added_at, _)) => *added_at,
-                    None => index,
-                };
-                table.insert((added_at, token));
-            }
+            TokenChange::Put { token, .. } => self.put(index, token, level),
             TokenChange::SetRights { name, read, write } => {
-                let (added_at, old) = table.by_name[&name].as_ref();
-                let token = StoredToken { name, sha256: old.sha256, read, write };
-                table.insert((*added_at, token));
+                let (_, old) = self.0.by_name[&name].as_ref();
+                self.put(index, StoredToken { name, sha256: old.sha256, read, write }, level);
             }
-            TokenChange::Remove { name } => table.remove(&name),
+            TokenChange::Remove { name } => {
+                let table = Arc::make_mut(&mut self.0);
+                table.remove(&name);
+                table.set_write_since(&name, None);
+            }
         }
         Ok(())
+    }
+
+    /// Stores a token. If its name exists, it keeps its age, and so does each right that an earlier one includes.
+    fn put(&mut self, index: Index, token: StoredToken, level: u16) {
+        let added_at = match self.0.by_name.get(&token.name).map(Arc::as_ref) {
+            Some((added_at, _)) => *added_at,
+            None => index,
+        };
+        let since_of = |prefix: &String| self.writable_since(&token.name, prefix).unwrap_or(index);
+        let since: Vec<Index> = token.write.iter().map(since_of).collect();
+        let is_recorded = level >= RIGHTS_AGE_LEVEL && since.iter().any(|since| *since > added_at);
+
+        let table = Arc::make_mut(&mut self.0);
+        table.set_write_since(&token.name, if is_recorded { Some(since) } else { None });
+        table.insert((added_at, token));
+    }
+
+    /// The ages of the rights as a snapshot holds them: a MessagePack map. Empty if all rights are as old as their
+    /// tokens.
+    pub(super) fn encode_ages(&self) -> Vec<u8> {
+        self.0.encode_write_since()
+    }
+
+    /// The length of [`Tokens::encode_ages`].
+    pub(super) fn ages_len(&self) -> usize {
+        self.0.write_since_bytes
+    }
+
+    /// Loads the ages of the rights from a snapshot up to `applied`. Returns whether a valid log could have produced
+    /// these bytes.
+    pub(super) fn load_ages(&mut self, bytes: &[u8], applied: Index) -> bool {
+        let Ok(Some(write_since)) = unpack_compact::<BTreeMap<String, Vec<Index>>>(bytes) else {
+            return false;
+        };
+        for (name, since) in &write_since {
+            let Some((added_at, token)) = self.0.by_name.get(name).map(Arc::as_ref) else { return false };
+            let are_in_range = since.iter().all(|since| (*added_at..=applied).contains(since));
+            let has_later_right = since.iter().any(|since| since > added_at);
+            if since.len() != token.write.len() || !are_in_range || !has_later_right {
+                return false;
+            }
+        }
+
+        let table = Arc::make_mut(&mut self.0);
+        table.write_since = write_since;
+        table.write_since_bytes = bytes.len();
+        self.encode_ages() == bytes
     }
 
     /// The tokens as a snapshot holds them: a MessagePack list. Empty if there are none.

@@ -64,7 +64,11 @@ impl CommandTraits {
             },
             is_rewrite: matches!(command, Command::Renew(renewal) if renewal.is_rewrite()),
             queue_step: QueueStep::of(write),
-            is_for_prefix: matches!(command, Command::DeletePrefix { .. } | Command::ForgetPrefix { .. }),
+            is_for_prefix: match command {
+                Command::DeletePrefix { .. } | Command::ForgetPrefix { .. } => true,
+                Command::Transaction(transaction) => transaction.deletes_prefix(),
+                _ => false,
+            },
             forgotten: match command {
                 Command::Forget { key: name, .. } | Command::ForgetPrefix { prefix: name } => {
                     Some(name.clone())

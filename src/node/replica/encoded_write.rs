@@ -4,7 +4,7 @@
 use std::ops::Deref;
 
 use crate::common::util::time::Millis;
-use crate::node::kv::command::{Command, Condition, Write};
+use crate::node::kv::command::{Command, Condition, Ttl, Write};
 use crate::node::kv::outcome_expiry::record_bytes_max;
 use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
 use crate::node::kv::queues::waiter_memory_bytes;
@@ -51,7 +51,7 @@ impl EncodedWrite {
                 WriteKind::Acquisition { waiter_bytes: Some(waiter_memory_bytes(acquisition)) }
             }
             Command::Acquire(_) => WriteKind::Acquisition { waiter_bytes: None },
-            Command::Put { condition, ttl_ms: Some(_), .. } if *condition == Condition::if_absent() => {
+            Command::Put { condition, ttl: Ttl::Ms(_), .. } if *condition == Condition::if_absent() => {
                 WriteKind::Acquisition { waiter_bytes: None }
             }
             _ => WriteKind::Other,

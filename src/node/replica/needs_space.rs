@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::common::util::holder_name::mount_folder;
 use crate::node::kv::command::{
-    Acquisition, Command, Condition, Operation, RenewalTarget, Requirement, Transaction,
+    Acquisition, Command, Condition, Operation, RenewalTarget, Requirement, Transaction, Ttl,
 };
 use crate::node::kv::item::memory_bytes;
 use crate::node::kv::queues::waiter_memory_bytes;
@@ -27,7 +27,7 @@ pub(super) fn is_small_lock(command: &Command) -> bool {
         Command::Acquire(acquisition) if acquisition.ttl_ms.is_some() => {
             put_bytes(&acquisition.key, &acquisition.value, acquisition.content_type.as_deref())
         }
-        Command::Put { key, value, content_type, condition, ttl_ms: Some(..=PUT_LOCK_TTL_MS_MAX) }
+        Command::Put { key, value, content_type, condition, ttl: Ttl::Ms(..=PUT_LOCK_TTL_MS_MAX) }
             if *condition == Condition::if_absent() =>
         {
             put_bytes(key, value, content_type.as_deref())
@@ -101,32 +101,34 @@ fn may_join(store: &Store, acquisition: &Acquisition) -> bool {
 /// The most memory that the command adds. What it deletes is not subtracted.
 pub(super) fn memory_growth(store: &Store, command: &Command) -> u64 {
     match command {
-        Command::Put { key, value, content_type, ttl_ms, .. } => {
-            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+        Command::Put { key, value, content_type, ttl, .. } => {
+            item_growth(store, key, value.len(), content_type.as_deref(), *ttl)
         }
-        Command::Append { key, value, content_type, ttl_ms, .. } => {
+        Command::Append { key, value, content_type, ttl, .. } => {
             let current = store.get(key);
             let current = current.as_ref();
             let value_len = current.map_or(0, |item| item.value.len()) + value.len();
             let current_type = current.and_then(|item| item.content_type.as_deref());
             let content_type = content_type.as_deref().or(current_type);
-            item_growth(store, key, value_len, content_type, *ttl_ms)
+            item_growth(store, key, value_len, content_type, update_ttl(*ttl))
         }
-        Command::Add { key, ttl_ms, .. } => item_growth(store, key, counter_len(store, key), None, *ttl_ms),
+        Command::Add { key, ttl, .. } => {
+            item_growth(store, key, counter_len(store, key), None, update_ttl(*ttl))
+        }
         Command::Transaction(Transaction { then, otherwise, .. }) => {
             let otherwise = otherwise.as_deref().unwrap_or_default();
             branch_growth(store, then).max(branch_growth(store, otherwise))
         }
         Command::Renew(renewal) => match &renewal.target {
             RenewalTarget::Value { key, value, .. } => {
-                item_growth(store, key, value.len(), None, renewal.ttl_ms)
+                item_growth(store, key, value.len(), None, renewal.ttl_ms.into())
             }
             RenewalTarget::Key { .. } | RenewalTarget::Prefix { .. } => 0,
         },
         Command::Acquire(acquisition) if may_join(store, acquisition) => waiter_memory_bytes(acquisition),
         Command::Acquire(acquisition) => {
             let Acquisition { key, value, content_type, ttl_ms, .. } = &**acquisition;
-            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+            item_growth(store, key, value.len(), content_type.as_deref(), Ttl::from(*ttl_ms))
         }
         Command::Token(_)
         | Command::Delete { .. }
@@ -154,19 +156,20 @@ pub(super) fn net_memory_growth(store: &Store, command: &Command) -> u64 {
 }
 
 fn net_branch_growth(store: &Store, operations: &[Operation]) -> u64 {
-    let mut after: BTreeMap<&str, u64> = BTreeMap::new();
+    let mut after: BTreeMap<&str, u64> =
+        store.keys_below_deleted_prefixes(operations).map(|key| (key, 0)).collect();
     for operation in operations {
         let bytes = match operation {
-            Operation::Put { key, value, content_type, ttl_ms } => {
-                memory_bytes(key, value.len(), content_type.as_deref(), ttl_ms.is_some())
+            Operation::Put { key, value, content_type, ttl } => {
+                new_memory_bytes(store, key, value.len(), content_type.as_deref(), *ttl)
             }
-            Operation::Add { key, ttl_ms, .. } => {
-                memory_bytes(key, counter_len(store, key), None, ttl_ms.is_some())
+            Operation::Add { key, ttl, .. } => {
+                new_memory_bytes(store, key, counter_len(store, key), None, update_ttl(*ttl))
             }
             Operation::Delete { .. } => 0,
-            Operation::Get { .. } => continue,
+            Operation::DeletePrefix { .. } | Operation::Get { .. } => continue,
         };
-        after.insert(operation.key(), bytes);
+        after.insert(operation.name(), bytes);
     }
     let before: u64 = after.keys().filter_map(|key| Some(store.get(key)?.memory_bytes(key))).sum();
     after.values().sum::<u64>().saturating_sub(before)
@@ -184,23 +187,35 @@ fn branch_growth(store: &Store, operations: &[Operation]) -> u64 {
 
 fn operation_growth(store: &Store, operation: &Operation) -> u64 {
     match operation {
-        Operation::Put { key, value, content_type, ttl_ms } => {
-            item_growth(store, key, value.len(), content_type.as_deref(), *ttl_ms)
+        Operation::Put { key, value, content_type, ttl } => {
+            item_growth(store, key, value.len(), content_type.as_deref(), *ttl)
         }
-        Operation::Add { key, ttl_ms, .. } => item_growth(store, key, counter_len(store, key), None, *ttl_ms),
-        Operation::Delete { .. } | Operation::Get { .. } => 0,
+        Operation::Add { key, ttl, .. } => {
+            item_growth(store, key, counter_len(store, key), None, update_ttl(*ttl))
+        }
+        Operation::Delete { .. } | Operation::DeletePrefix { .. } | Operation::Get { .. } => 0,
     }
 }
 
-fn item_growth(
-    store: &Store,
-    key: &str,
-    value_len: usize,
-    content_type: Option<&str>,
-    ttl_ms: Option<u64>,
-) -> u64 {
+/// The time to live with which an add or an append takes the most memory at any format level.
+fn update_ttl(ttl: Ttl) -> Ttl {
+    if ttl == Ttl::Unset { Ttl::Keep } else { ttl }
+}
+
+fn item_growth(store: &Store, key: &str, value_len: usize, content_type: Option<&str>, ttl: Ttl) -> u64 {
     let before = store.get(key).map_or(0, |item| item.memory_bytes(key));
-    memory_bytes(key, value_len, content_type, ttl_ms.is_some()).saturating_sub(before)
+    new_memory_bytes(store, key, value_len, content_type, ttl).saturating_sub(before)
+}
+
+/// The memory of a key after a write.
+fn new_memory_bytes(store: &Store, key: &str, value_len: usize, content_type: Option<&str>, ttl: Ttl) -> u64 {
+    let bytes = memory_bytes(key, value_len, content_type, ttl.ms().is_some());
+    if ttl == Ttl::Keep
+        && let Some(item) = store.get(key)
+    {
+        return bytes + item.ttl_memory_bytes(key);
+    }
+    bytes
 }
 
 /// The size of a key with this value and content type. Never 0.
@@ -213,11 +228,12 @@ fn present_bytes(store: &Store, key: &str) -> usize {
     store.get(key).map_or(0, |item| put_bytes(key, &item.value, item.content_type.as_deref()))
 }
 
-/// Whether the keys that the operations change are larger in total afterwards.
+/// Whether the keys that the operations change are larger in total afterwards. Prefixes count as deleted first.
 fn branch_grows(store: &Store, operations: &[Operation]) -> bool {
-    let mut after: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut after: BTreeMap<&str, usize> =
+        store.keys_below_deleted_prefixes(operations).map(|key| (key, 0)).collect();
     for operation in operations {
-        let key = operation.key();
+        let key = operation.name();
         let old_bytes = match after.get(key) {
             Some(bytes) => *bytes,
             None => present_bytes(store, key),
@@ -226,6 +242,7 @@ fn branch_grows(store: &Store, operations: &[Operation]) -> bool {
             Operation::Put { value, content_type, .. } => put_bytes(key, value, content_type.as_deref()),
             Operation::Add { .. } if old_bytes == 0 => key.len() + NUMBER_BYTES,
             Operation::Delete { .. } => 0,
+            Operation::DeletePrefix { .. } => continue,
             Operation::Add { .. } | Operation::Get { .. } => old_bytes,
         };
         after.insert(key, new_bytes);
@@ -245,7 +262,7 @@ mod tests {
     use crate::node::raft::types::{Incarnation, Index, NodeId};
 
     fn put(key: &str, value: &str) -> Operation {
-        Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl_ms: None }
+        Operation::Put { key: key.into(), value: value.into(), content_type: None, ttl: Ttl::Unset }
     }
 
     fn delete(key: &str) -> Operation {
@@ -253,17 +270,18 @@ mod tests {
     }
 
     fn add(key: &str) -> Operation {
-        Operation::Add { key: key.into(), by: 1, ttl_ms: None }
+        Operation::Add { key: key.into(), by: 1, ttl: Ttl::Unset }
     }
 
     fn single(operation: Operation) -> Command {
         let condition = Condition::default();
         match operation {
-            Operation::Put { key, value, content_type, ttl_ms } => {
-                Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
+            Operation::Put { key, value, content_type, ttl } => {
+                Command::Put { key, value: value.into(), content_type, condition, ttl }
             }
-            Operation::Add { key, by, ttl_ms } => Command::Add { key, by, condition, ttl_ms },
+            Operation::Add { key, by, ttl } => Command::Add { key, by, condition, ttl },
             Operation::Delete { key } => Command::Delete { key, condition },
+            Operation::DeletePrefix { prefix } => Command::DeletePrefix { prefix },
             Operation::Get { .. } => panic!("a get exists only in transactions"),
         }
     }
@@ -274,7 +292,7 @@ mod tests {
             value: value.into(),
             content_type: None,
             condition: Condition::default(),
-            ttl_ms: None,
+            ttl: Ttl::Unset,
             bytes_max: 100,
         }
     }
@@ -304,6 +322,7 @@ mod tests {
             transaction(vec![put("five", ""), put("long name", "")], None),
             transaction(vec![delete("five"), put("five", "123456")], None),
             transaction(vec![add("new")], None),
+            transaction(vec![Operation::DeletePrefix { prefix: "n".into() }, put("new", "1")], None),
             transaction(vec![delete("five")], Some(vec![put("new", "1")])),
         ] {
             assert!(command_grows(&store, &command), "{command:?}");
@@ -316,9 +335,10 @@ mod tests {
             single(delete("five")),
             single(delete("absent")),
             Command::DeletePrefix { prefix: "f".into() },
-            Command::Expire { keys: vec![("five".into(), Index(1))] },
+            Command::Expire { keys: vec![("five".into(), Index(1))], due_by: None },
             Command::Tick,
             transaction(vec![], None),
+            transaction(vec![Operation::DeletePrefix { prefix: "f".into() }, put("new", "123456")], None),
             transaction(vec![get, add("n"), delete("absent")], None),
             transaction(vec![put("five", "1234567"), put("five", "")], None),
             transaction(vec![delete("five"), put("new", "123456")], None),

@@ -94,11 +94,11 @@ impl<S: NodeStorage> Node<S> {
             ..self.subscriber(ticket)
         };
         let prefix = &subscription.range.prefix;
-        subscriber.readable_since = if client_rights.may_see_history(prefix).is_ok() {
-            self.context.access.hidden_until(&client_rights, prefix)
-        } else {
-            self.replica.readable_since(client_rights.stored_name(), prefix)
-        };
+        subscriber.readable_since = self.replica.readable_since(client_rights.stored_name(), prefix);
+        if client_rights.may_see_history(prefix).is_ok() {
+            let hidden_until = self.context.access.hidden_until(&client_rights, prefix);
+            subscriber.readable_since = subscriber.readable_since.min(hidden_until);
+        }
         self.follow(subscriber, ticket, subscription);
         Ok(())
     }

@@ -276,7 +276,13 @@ fn put_token(saved: SavedToken) -> Result<Command, Failure> {
 
 fn put_key(saved: SavedKey) -> Command {
     let SavedKey { key, value, content_type, ttl_ms } = saved;
-    Command::Put { key, value: value.into(), content_type, condition: Condition::default(), ttl_ms }
+    Command::Put {
+        key,
+        value: value.into(),
+        content_type,
+        condition: Condition::default(),
+        ttl: ttl_ms.into(),
+    }
 }
 
 /// Checks a write from a backup file, and applies it at the next revision.

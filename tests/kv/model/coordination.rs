@@ -43,7 +43,7 @@ pub(super) fn without_wait(command: &Command) -> Command {
     }
     let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
     let condition = Condition { if_match: None, if_none_match: Some(Matcher::Any) };
-    Command::Put { key, value: value.into(), content_type, condition, ttl_ms }
+    Command::Put { key, value: value.into(), content_type, condition, ttl: ttl_ms.into() }
 }
 
 /// Whether the line has slots, and its prefix or key.
@@ -85,7 +85,7 @@ impl Model {
                         && key.end.is_some() == renewal.ttl_ms.is_some()
                 });
                 if !is_same {
-                    self.set(keys, revision, name, value.clone(), None, renewal.ttl_ms);
+                    self.set(keys, revision, name, value.clone(), None, renewal.ttl_ms.into());
                     return Applied::Written;
                 }
                 (vec![name.clone()], Applied::Renewed(Index(keys[name].revision)))
@@ -128,7 +128,7 @@ impl Model {
             self.grants.push(Grant { revision, attempt });
         }
         let mut written = Keys::new();
-        self.set(&mut written, revision, &key, value, content_type, ttl_ms);
+        self.set(&mut written, revision, &key, value, content_type, ttl_ms.into());
         self.change(revision, &key, written.remove(&key));
     }
 

@@ -19,7 +19,7 @@ use super::{Keys, Model, keys_of, without_reason};
 use crate::snapshots::{HEADER_BYTES, SESSION_BYTES};
 use crate::strategies::{Inputs, command};
 use crate::writes::id;
-use support::commands::{acquire, delete, expire, expire_leases, put, slot, takes_idempotency_key};
+use support::commands::{acquire, delete, expire_leases, put, slot, takes_idempotency_key};
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -37,7 +37,7 @@ pub(super) enum Step {
     Leave(usize, bool),
     Writer(Option<String>),
     RemovalsMax(usize),
-    /// The cluster reaches format level 4.
+    /// The cluster reaches format level 4, and then 5.
     Upgrade,
     Pass,
     Begin,
@@ -125,9 +125,9 @@ impl Run {
                     revision.0 -= 1;
                 }
                 if !keys.is_empty() {
-                    let keys: Vec<_> =
-                        keys.iter().map(|(key, revision)| (key.as_str(), revision.0)).collect();
-                    self.apply(n, expire(&keys).into());
+                    let due_by =
+                        if n.is_multiple_of(3) { None } else { Some(LogicalTime(seen.0 - elapsed / 2)) };
+                    self.apply(n, Command::Expire { keys, due_by }.into());
                 }
             }
             Step::Release(pick) => {
@@ -156,8 +156,8 @@ impl Run {
             Step::Writer(writer) => self.writer = writer,
             Step::RemovalsMax(count) => self.removals_max = count,
             Step::Upgrade => {
-                self.store.set_level(4);
-                self.model.versions.level = 4;
+                self.model.versions.level = (self.model.versions.level + 1).clamp(4, 5);
+                self.store.set_level(self.model.versions.level);
             }
             Step::Pass => self.store.apply_empty(index),
             Step::Begin if self.draft.is_none() => {
@@ -223,6 +223,10 @@ impl Run {
         let items = self.store.range(&range).map(|(key, item)| (key.to_owned(), item.clone()));
         assert_eq!(keys_of(items), self.model.keys);
         assert!(self.store.tokens().iter().eq(self.model.tokens.values()));
+        for (name, rights) in &self.model.write_rights {
+            let since: Vec<Index> = rights.iter().map(|(_, since)| *since).collect();
+            assert_eq!(self.store.tokens().write_since(name), since, "the rights of {name}");
+        }
         assert_eq!(self.store.logical_time().0, self.model.time);
         let (leased, others): (Vec<_>, Vec<_>) =
             self.model.keys.iter().partition(|(_, item)| item.lease.is_some());
@@ -261,7 +265,7 @@ impl Run {
         // sessions and sections, or the trailer.
         let lines = 152 * self.most_line_records;
         let history = 40 + 16 * self.most_versions;
-        let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64 + 16) + lines + history;
+        let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64 + 32) + lines + history;
         let piece = header.max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");
         if !is_whole {

@@ -98,7 +98,7 @@ fn has_written(decision: &Decision) -> bool {
 
 fn takes_lock(command: &Command) -> bool {
     match command {
-        Command::Put { condition, ttl_ms, .. } => *condition == Condition::if_absent() && ttl_ms.is_some(),
+        Command::Put { condition, ttl, .. } => *condition == Condition::if_absent() && ttl.ms().is_some(),
         other => matches!(other, Command::Acquire(_)),
     }
 }

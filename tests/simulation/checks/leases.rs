@@ -39,7 +39,7 @@ impl Model {
                     has_same_value && content.ttl_ms.is_some() == ttl_ms.is_some()
                 });
                 if !is_same {
-                    self.put(staged, revision, key, value.as_slice().into(), None, ttl_ms);
+                    self.put(staged, revision, key, value.as_slice().into(), None, ttl_ms.into());
                     return Decision::Written;
                 }
                 self.lease(staged, revision, key, ttl_ms);

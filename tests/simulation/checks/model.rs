@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use keva::common::limits::IDEMPOTENCY_MS_MIN;
 use keva::node::kv::attribution::Attribution;
-use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Ttl, Write};
 use keva::node::kv::session::WriteId;
 use serde_json::{Value, json};
 
@@ -56,6 +56,8 @@ pub(crate) struct Content {
     pub(crate) ttl_ms: Option<u64>,
     /// In logical time.
     pub(crate) ends_at: Option<u64>,
+    /// If this write has kept the TTL: the earlier content whose write has set it.
+    pub(crate) ttl_origin: Option<Rc<Content>>,
     /// The entry that has last renewed it. `ends_at` is then the horizon.
     pub(crate) lease: Option<u64>,
     /// It is the value of a waiter, not of the entry's own command.
@@ -269,9 +271,9 @@ impl Model {
             return Decision::Failed(current.map(|content| content.revision));
         }
         match command {
-            Command::Put { key, value, content_type, ttl_ms, .. } => {
+            Command::Put { key, value, content_type, ttl, .. } => {
                 let content_type = content_type.as_deref().map(Rc::from);
-                self.put(staged, revision, key, value[..].into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, value[..].into(), content_type, *ttl);
                 Decision::Written
             }
             Command::Delete { key, .. } => {
@@ -283,7 +285,7 @@ impl Model {
                 staged.insert(key.clone(), (None, Kind::Delete));
                 Decision::Written
             }
-            Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
+            Command::Append { key, value, content_type, ttl, bytes_max, .. } => {
                 let old_type = current.as_ref().and_then(|content| content.content_type.clone());
                 let content_type = content_type.as_deref().map(Rc::from).or(old_type);
                 let mut whole = current.map_or_else(Vec::new, |content| content.value.to_vec());
@@ -291,19 +293,19 @@ impl Model {
                 if whole.len() as u64 > *bytes_max {
                     return Decision::Refused("value-too-large");
                 }
-                self.put(staged, revision, key, whole.into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, whole.into(), content_type, self.update_ttl(*ttl));
                 Decision::Written
             }
-            Command::Add { key, by, ttl_ms, .. } => match self.add(staged, revision, key, *by, *ttl_ms) {
+            Command::Add { key, by, ttl, .. } => match self.add(staged, revision, key, *by, *ttl) {
                 Ok(sum) => Decision::Counted(sum),
                 Err(code) => Decision::Refused(code),
             },
-            Command::DeletePrefix { prefix } => self.delete_prefix(staged, prefix),
+            Command::DeletePrefix { prefix } => Decision::Deleted(self.delete_prefix(staged, prefix)),
             Command::ForgetPrefix { prefix } => {
                 for key in self.keys.keys().filter(|key| key.starts_with(prefix.as_str())) {
                     self.versions.forget(key, revision, &mut self.marks);
                 }
-                self.delete_prefix(staged, prefix)
+                Decision::Deleted(self.delete_prefix(staged, prefix))
             }
             Command::KeepVersions { .. } => {
                 self.versions.configure(command, &mut self.marks);
@@ -320,14 +322,9 @@ impl Model {
                     decision
                 }
             },
-            Command::Expire { keys } => {
+            Command::Expire { keys, due_by } => {
                 for (key, named) in keys {
-                    let current = self.current(staged, key).filter(|content| content.revision == named.0);
-                    if current.is_some_and(|content| content.ends_at.is_some_and(|end| end <= self.time)) {
-                        self.expire(staged, revision, key);
-                    } else {
-                        self.overtaken += 1;
-                    }
+                    self.expire_if_due(staged, revision, key, (named.0, due_by.map(|time| time.0)));
                 }
                 Decision::Internal
             }
@@ -352,9 +349,49 @@ impl Model {
         }
     }
 
-    fn delete_prefix(&self, staged: &mut Staged, prefix: &str) -> Decision {
-        staged.extend(self.range(prefix, u64::MAX).map(|(key, _)| (key.to_string(), (None, Kind::Delete))));
-        Decision::Deleted(staged.len() as u64)
+    /// Returns the number of keys that it has deleted.
+    fn delete_prefix(&self, staged: &mut Staged, prefix: &str) -> u64 {
+        let mut keys: BTreeSet<String> =
+            self.range(prefix, u64::MAX).map(|(key, _)| key.to_string()).collect();
+        keys.extend(staged.keys().filter(|key| key.starts_with(prefix)).cloned());
+        keys.retain(|key| self.current(staged, key).is_some());
+        staged.extend(keys.iter().map(|key| (key.clone(), (None, Kind::Delete))));
+        keys.len() as u64
+    }
+
+    /// The leader has seen the key expire at the revision `named`, and all keys up to the time `due_by`.
+    fn expire_if_due(
+        &mut self,
+        staged: &mut Staged,
+        revision: u64,
+        key: &str,
+        (named, due_by): (u64, Option<u64>),
+    ) {
+        let current =
+            self.current(staged, key).and_then(|content| Some((content.revision, content.ends_at?)));
+        match current {
+            Some((written, end)) if end <= self.time && written == named => {
+                self.expire(staged, revision, key)
+            }
+            Some((_, end)) if end <= self.time && Some(end) <= due_by => {
+                self.marks.push(Mark::KeptTtlExpired);
+                self.expire(staged, revision, key);
+            }
+            _ => self.overtaken += 1,
+        }
+    }
+
+    /// The TTL of an add or an append.
+    fn update_ttl(&self, ttl: Ttl) -> Ttl {
+        if ttl == Ttl::Unset && self.versions.level >= 5 { Ttl::Keep } else { ttl }
+    }
+
+    fn meets(&self, name: &str, requirement: &Requirement) -> bool {
+        let Requirement::PrefixUnchanged { revision, count } = requirement else {
+            return meets(requirement, self.at(name, u64::MAX));
+        };
+        let revisions: Vec<u64> = self.range(name, u64::MAX).map(|(_, content)| content.revision).collect();
+        revisions.len() as u64 == *count && revisions.iter().all(|written| *written <= revision.0)
     }
 
     pub(super) fn expire(&mut self, staged: &mut Staged, revision: u64, key: &str) {
@@ -370,19 +407,29 @@ impl Model {
         key: &str,
         value: Rc<[u8]>,
         content_type: Option<Rc<str>>,
-        ttl_ms: Option<u64>,
+        ttl: Ttl,
     ) {
+        let ttl_ms = ttl.ms();
         let ends_at = ttl_ms.map(|ttl_ms| self.time + ttl_ms);
-        let content = Content {
+        let mut content = Content {
             value,
             content_type,
             revision,
             ttl_ms,
             ends_at,
+            ttl_origin: None,
             lease: None,
             is_granted: false,
             attribution: self.attribution.clone(),
         };
+        if ttl == Ttl::Keep
+            && let Some(old @ Content { ttl_ms: Some(_), .. }) = self.current(staged, key)
+        {
+            content.ttl_ms = old.ttl_ms;
+            content.ends_at = old.ends_at;
+            content.lease = old.lease;
+            content.ttl_origin = Some(old.ttl_origin.clone().unwrap_or_else(|| Rc::new(old)));
+        }
         staged.insert(key.to_owned(), (Some(content), Kind::Put));
     }
 
@@ -392,7 +439,7 @@ impl Model {
         revision: u64,
         key: &str,
         by: i64,
-        ttl_ms: Option<u64>,
+        ttl: Ttl,
     ) -> Result<i64, &'static str> {
         let current = self.current(staged, key);
         let content_type = current.as_ref().and_then(|content| content.content_type.clone());
@@ -404,7 +451,14 @@ impl Model {
             }
         };
         let sum = before.checked_add(by).ok_or("overflow")?;
-        self.put(staged, revision, key, sum.to_string().into_bytes().into(), content_type, ttl_ms);
+        self.put(
+            staged,
+            revision,
+            key,
+            sum.to_string().into_bytes().into(),
+            content_type,
+            self.update_ttl(ttl),
+        );
         Ok(sum)
     }
 
@@ -414,9 +468,8 @@ impl Model {
         revision: u64,
         transaction: &Transaction,
     ) -> Result<Decision, Decision> {
-        let mut conditions = transaction.conditions.iter();
         let failed =
-            conditions.position(|(key, requirement)| !meets(requirement, self.current(staged, key).as_ref()));
+            transaction.conditions.iter().position(|(name, requirement)| !self.meets(name, requirement));
         let operations = match (failed, &transaction.otherwise) {
             (None, _) => &transaction.then,
             (Some(_), Some(otherwise)) => otherwise,
@@ -437,18 +490,21 @@ impl Model {
         operation: &Operation,
     ) -> Result<Value, &'static str> {
         Ok(match operation {
-            Operation::Put { key, value, content_type, ttl_ms } => {
+            Operation::Put { key, value, content_type, ttl } => {
                 let content_type = content_type.as_deref().map(Rc::from);
-                self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
+                self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl);
                 json!({"put": key, "revision": revision})
             }
-            Operation::Add { key, by, ttl_ms } => {
-                json!({"add": key, "value": self.add(staged, revision, key, *by, *ttl_ms)?})
+            Operation::Add { key, by, ttl } => {
+                json!({"add": key, "value": self.add(staged, revision, key, *by, *ttl)?})
             }
             Operation::Delete { key } => {
                 let existed = self.current(staged, key).is_some();
                 staged.insert(key.clone(), (None, Kind::Delete));
                 json!({"delete": key, "existed": existed})
+            }
+            Operation::DeletePrefix { prefix } => {
+                json!({"delete_prefix": prefix, "deleted": self.delete_prefix(staged, prefix)})
             }
             Operation::Get { key } => match self.current(staged, key) {
                 None => json!({"get": key, "missing": true}),
@@ -504,6 +560,7 @@ pub(super) fn meets(requirement: &Requirement, current: Option<&Content>) -> boo
         Requirement::Exists => current.is_some(),
         Requirement::Revision(wanted) => current.is_some_and(|content| content.revision == wanted.0),
         Requirement::Value(wanted) => current.is_some_and(|content| *content.value == **wanted),
+        Requirement::PrefixUnchanged { .. } => unreachable!("it is not for one key"),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Counts the rare outcomes of committed entries, for `--marks`.
 
-use keva::node::kv::command::{Command, Operation};
+use keva::node::kv::command::{Command, Operation, Requirement, Transaction};
 
 use super::model::Decision;
 use super::record::Record;
@@ -16,7 +16,7 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
     }
     if let Some(write) = &entry.write
         && let Command::Transaction(placeholder) = &write.command
-        && placeholder.operations().map(Operation::key).eq(["retry"])
+        && placeholder.operations().map(Operation::name).eq(["retry"])
     {
         marks.hit(Mark::RetryRejected);
     }
@@ -27,6 +27,11 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
     {
         marks.hit(Mark::WidestPrefixDeletedDuringStop);
     }
+    if let Some(write) = &entry.write
+        && let Command::Transaction(transaction) = &write.command
+    {
+        note_prefixes(marks, transaction, &entry.decision);
+    }
     if std::mem::take(&mut record.model.overtaken) > 0 {
         marks.hit(Mark::ExpiryOvertaken);
     }
@@ -35,6 +40,27 @@ pub(crate) fn note(marks: &mut Marks, record: &mut Record) {
     }
     for mark in record.model.marks.drain(..) {
         marks.hit(mark);
+    }
+}
+
+fn note_prefixes(marks: &mut Marks, transaction: &Transaction, decision: &Decision) {
+    let conditions = &transaction.conditions;
+    match decision {
+        Decision::Transaction(succeeded, results) => {
+            let has_keys = |(_, requirement): &(String, Requirement)| {
+                matches!(requirement, Requirement::PrefixUnchanged { count: 1.., .. })
+            };
+            if *succeeded && conditions.iter().any(has_keys) {
+                marks.hit(Mark::PrefixUnchanged);
+            }
+            if results.iter().any(|result| result["deleted"].as_u64() > Some(0)) {
+                marks.hit(Mark::PrefixDeletedInTransaction);
+            }
+        }
+        Decision::RequirementFailed(position) if conditions[*position].1.is_for_prefix() => {
+            marks.hit(Mark::PrefixChanged);
+        }
+        _ => {}
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn as_put(request: &Acquisition) -> Command {
         value: value.into(),
         content_type,
         condition: Condition { if_match: None, if_none_match },
-        ttl_ms,
+        ttl: ttl_ms.into(),
     }
 }
 
@@ -205,7 +205,7 @@ impl Model {
         // A slot that is taken again was in use before.
         let can_be_taken_back = waiter.request.wait_ms.is_some() && self.current(staged, key).is_none();
         let content_type = content_type.as_deref().map(Rc::from);
-        self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl_ms);
+        self.put(staged, revision, key, value.as_slice().into(), content_type, (*ttl_ms).into());
         if let Some((Some(content), _)) = staged.get_mut(key) {
             content.is_granted = true;
             content.attribution = waiter.attribution_at(self.time).map(Rc::new);

@@ -46,6 +46,8 @@ pub(crate) struct Committed {
 /// See the module documentation.
 #[derive(Debug, Default)]
 pub(crate) struct Record {
+    /// The format level at which the cluster was founded.
+    pub(crate) first_level: Option<u16>,
     pub(crate) log: Vec<Committed>,
     pub(crate) model: Model,
     pub(crate) ttls: Ttls,
@@ -81,7 +83,7 @@ pub(crate) fn tag_of(command: &Command) -> Option<u64> {
         Command::Transaction(transaction) => transaction.operations().find_map(|operation| match operation {
             Operation::Put { value, .. } => value_number(value),
             Operation::Add { by, .. } => of_sum(*by),
-            Operation::Delete { .. } | Operation::Get { .. } => None,
+            Operation::Delete { .. } | Operation::DeletePrefix { .. } | Operation::Get { .. } => None,
         }),
         Command::Acquire(acquisition) => value_number(&acquisition.value),
         Command::Renew(renewal) => match &renewal.target {
@@ -168,6 +170,7 @@ impl Record {
             self.writers.upgrade = Some(index);
         }
         versions.level = level;
+        self.first_level.get_or_insert(level);
     }
 
     /// Whether the entry that raised the level to 3 or higher was committed before this tick.
@@ -302,6 +305,7 @@ fn is_of_service(content: &Content) -> bool {
 
 /// The tag of the request that gave a key its TTL.
 fn writer_of(log: &[Committed], content: &Content) -> u64 {
+    let content = content.ttl_origin.as_deref().unwrap_or(content);
     if content.is_granted {
         return value_number(&content.value).expect("holders write their tags");
     }

@@ -191,6 +191,8 @@ pub(crate) enum Class {
     SeparateHosts,
     /// Load: real clients call a job of `keva once`, whose runs are slow, fail and crash. Only `--with` selects it.
     Jobs,
+    /// Load, with `Transactions` or `Ttls`: transactions test and delete prefixes, and writes keep TTLs.
+    Prefixes,
 }
 
 /// What operators do.
@@ -226,7 +228,7 @@ impl Class {
             Class::Clones | Class::Conflict | Class::Blackout | Class::Unlink => 8,
             Class::Succession | Class::SlowVotes | Class::Shortage | Class::LostPages => 8,
             Class::EmptyMajority | Class::LongLog => 8,
-            Class::SeparateHosts => 50,
+            Class::SeparateHosts | Class::Prefixes => 50,
             Class::TornWrite => 70,
             Class::Transactions | Class::Ttls | Class::Retries | Class::Listings | Class::Watches => 50,
             Class::Backups | Class::Transfers | Class::Scripts | Class::EarlyElections => 50,

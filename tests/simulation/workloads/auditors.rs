@@ -3,7 +3,7 @@
 
 use fastrand::Rng;
 use keva::common::limits::VERSIONS_BYTES_DEFAULT;
-use keva::node::kv::command::{Command, Condition, Matcher, Operation, Transaction};
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Transaction, Ttl};
 use keva::node::kv::range::KeyRange;
 use keva::node::raft::types::Index;
 use serde_json::Value;
@@ -71,7 +71,7 @@ impl Task {
                     caller.may_write(prefix)
                 }
                 Command::Transaction(transaction) => {
-                    transaction.operations().all(|operation| caller.may_write(operation.key()))
+                    transaction.operations().all(|operation| caller.may_write(operation.name()))
                 }
                 command => caller.may_write(command.key().expect("the other writes have one key")),
             },
@@ -356,7 +356,13 @@ impl Auditor {
                 let ttl_ms =
                     if draw == 11 { Some(self.rng.u64(1..=env.plan.election_ms * 10)) } else { None };
                 let content_type = if draw == 12 { Some(format!("text/x-{tag}")) } else { None };
-                Command::Put { key, value: self.value(tag).into(), content_type, condition, ttl_ms }
+                Command::Put {
+                    key,
+                    value: self.value(tag).into(),
+                    content_type,
+                    condition,
+                    ttl: ttl_ms.into(),
+                }
             }
         }
     }
@@ -377,7 +383,7 @@ impl Auditor {
                 if !then.is_empty() && !tag.is_multiple_of(4) {
                     value = b"same".to_vec();
                 }
-                then.push(Operation::Put { key, value, content_type: None, ttl_ms: None });
+                then.push(Operation::Put { key, value, content_type: None, ttl: Ttl::Unset });
             }
         }
         Transaction { conditions: Vec::new(), then, otherwise: None }

@@ -1,7 +1,7 @@
 //! The requests of holders, and the checks of their responses.
 
 use fastrand::Rng;
-use keva::node::kv::command::{Acquisition, Command, Renewal, RenewalTarget, Requirement};
+use keva::node::kv::command::{Acquisition, Command, Renewal, RenewalTarget, Requirement, Ttl};
 use serde_json::{Value, json};
 
 use crate::checks::order::Span;
@@ -118,7 +118,7 @@ fn ttl_of(renewal: &Renewal) -> u64 {
 fn renewal_request(rng: &mut Rng, renewal: &Renewal) -> Request {
     let mut request = match &renewal.target {
         RenewalTarget::Key { key, condition } => {
-            with_options(rng, Request::on_key("POST", key), condition, None)
+            with_options(rng, Request::on_key("POST", key), condition, Ttl::Unset)
         }
         RenewalTarget::Prefix { prefix } => {
             let mut request = Request::new("POST", "/v1/storage/keys");
@@ -141,6 +141,7 @@ fn patroni_request(key: &str, value: &[u8], requirements: &[Requirement], ttl_ms
             Requirement::Exists => "&prevExist=true".to_owned(),
             Requirement::Revision(revision) => format!("&prevIndex={revision}"),
             Requirement::Value(value) => format!("&prevValue={}", String::from_utf8_lossy(value)),
+            Requirement::PrefixUnchanged { .. } => unreachable!("Patroni names one key"),
         };
     }
 
@@ -196,7 +197,7 @@ impl Attempt {
         load.spans.push(Span { call: self.call, end: env.checks.next_tick(), revision, is_logged: true });
 
         match command {
-            Command::Put { key, ttl_ms: Some(ttl_ms), .. } => {
+            Command::Put { key, ttl: Ttl::Ms(ttl_ms), .. } => {
                 let tag = self.claim.tag().expect("a put has a tag");
                 Told::Holds { key: key.clone(), tag, revision, ttl_ms: *ttl_ms }
             }

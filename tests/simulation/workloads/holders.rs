@@ -298,7 +298,7 @@ impl Holder {
             value: value.into(),
             content_type: None,
             condition: Condition::default(),
-            ttl_ms,
+            ttl: ttl_ms.into(),
         })
     }
 

@@ -5,7 +5,7 @@ use std::io::Write as _;
 
 use fastrand::Rng;
 use keva::common::secrets::TokenHash;
-use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Write};
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Ttl, Write};
 use keva::node::kv::range::KeyRange;
 use keva::node::raft::types::Index;
 use serde_json::{Value, json};
@@ -52,6 +52,7 @@ pub(crate) fn rich_key(number: usize) -> String {
 pub(crate) struct Chooser<'a> {
     pub(crate) rng: &'a mut Rng,
     pub(crate) plan: &'a Plan,
+    pub(crate) record: &'a Record,
     /// The request's unique tag, which a write puts into its value.
     pub(crate) tag: u64,
     /// The revisions of the rich keys, as far as the user knows them.
@@ -75,12 +76,7 @@ impl Chooser<'_> {
             5 => self.delete(),
             6..10 => self.add(),
             10..14 => self.append(),
-            14 => {
-                // The keys of a rollout begin with "r", too.
-                let widest = if has(Class::Rollout) { "r/" } else { "r" };
-                let prefix = [widest, "r/", "r/1", "s", "none"][self.rng.usize(..5)];
-                Command::DeletePrefix { prefix: prefix.into() }
-            }
+            14 => Command::DeletePrefix { prefix: self.prefix() },
             _ => Command::Transaction(self.transaction()),
         };
         RichRequest::Write(Write::new(command, None))
@@ -91,11 +87,33 @@ impl Chooser<'_> {
         (number, rich_key(number))
     }
 
-    fn ttl_ms(&mut self) -> Option<u64> {
+    fn prefix(&mut self) -> String {
+        // The keys of a rollout begin with "r", too.
+        let widest = if self.plan.classes.has(Class::Rollout) { "r/" } else { "r" };
+        [widest, "r/", "r/1", "s", "none"][self.rng.usize(..5)].into()
+    }
+
+    /// Whether to use something of format level 5, in one of `cases`.
+    fn picks_level_5(&mut self, cases: u32) -> bool {
+        self.plan.classes.has(Class::Prefixes) && self.rng.u32(..cases) == 0
+    }
+
+    /// A condition on a prefix, as a user would take it from a listing a moment ago.
+    fn unchanged_prefix(&mut self) -> (String, Requirement) {
+        let prefix = self.prefix();
+        let revision = self.record.len().saturating_sub(self.rng.u64(..8));
+        let count = self.record.model.range(&prefix, revision).count() as u64;
+        (prefix, Requirement::PrefixUnchanged { revision: Index(revision), count })
+    }
+
+    fn ttl(&mut self) -> Ttl {
         if !self.plan.classes.has(Class::Ttls) || self.rng.u32(..3) == 0 {
-            return None;
+            return Ttl::Unset;
         }
-        Some(match self.rng.u32(..8) {
+        if self.picks_level_5(3) {
+            return Ttl::Keep;
+        }
+        Ttl::Ms(match self.rng.u32(..8) {
             0 => LONG_TTL_MS,
             1 => self.rng.u64(1..10),
             2 => self.rng.u64(1..=ttl_ms_max(self.plan)),
@@ -132,7 +150,7 @@ impl Chooser<'_> {
         let (number, key) = self.key();
         let condition = self.condition(number);
         let (value, content_type) = (self.value(), self.content_type());
-        Command::Put { key, value: value.into(), content_type, condition, ttl_ms: self.ttl_ms() }
+        Command::Put { key, value: value.into(), content_type, condition, ttl: self.ttl() }
     }
 
     /// Derived from the tag, so that it does not affect other random draws.
@@ -158,7 +176,7 @@ impl Chooser<'_> {
     fn add(&mut self) -> Command {
         let (number, key) = self.key();
         let condition = if self.rng.u32(..4) == 0 { self.condition(number) } else { Condition::default() };
-        Command::Add { key, by: self.by(), condition, ttl_ms: self.ttl_ms() }
+        Command::Add { key, by: self.by(), condition, ttl: self.ttl() }
     }
 
     fn append(&mut self) -> Command {
@@ -169,8 +187,8 @@ impl Chooser<'_> {
             value.push(b'.');
         }
         let bytes_max = self.plan.value_bytes_max as u64;
-        let (content_type, ttl_ms) = (self.content_type(), self.ttl_ms());
-        Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }
+        let (content_type, ttl) = (self.content_type(), self.ttl());
+        Command::Append { key, value, content_type, condition, ttl, bytes_max }
     }
 
     fn transaction(&mut self) -> Transaction {
@@ -185,6 +203,9 @@ impl Chooser<'_> {
             };
             conditions.push((key, requirement));
         }
+        if self.picks_level_5(2) {
+            conditions.push(self.unchanged_prefix());
+        }
         let then = self.operations();
         let otherwise = (self.rng.u32(..3) == 0).then(|| self.operations());
         Transaction { conditions, then, otherwise }
@@ -194,21 +215,19 @@ impl Chooser<'_> {
     fn operations(&mut self) -> Vec<Operation> {
         let mut operations = Vec::new();
         for _ in 0..=self.rng.usize(..5) {
+            if self.picks_level_5(5) {
+                operations.push(Operation::DeletePrefix { prefix: self.prefix() });
+            }
             let key = self.key().1;
             operations.push(match self.rng.u32(..4) {
                 0 => Operation::Get { key },
                 1 => Operation::Delete { key },
-                2 => Operation::Add { key, by: self.by(), ttl_ms: self.ttl_ms() },
-                _ => Operation::Put { key, value: self.value(), content_type: None, ttl_ms: self.ttl_ms() },
+                2 => Operation::Add { key, by: self.by(), ttl: self.ttl() },
+                _ => Operation::Put { key, value: self.value(), content_type: None, ttl: self.ttl() },
             });
         }
         let key = self.key().1;
-        operations.push(Operation::Put {
-            key,
-            value: self.value(),
-            content_type: None,
-            ttl_ms: self.ttl_ms(),
-        });
+        operations.push(Operation::Put { key, value: self.value(), content_type: None, ttl: self.ttl() });
         operations
     }
 
@@ -250,6 +269,11 @@ impl RichRequest {
         matches!(self, RichRequest::Write(_))
     }
 
+    /// The format level that the request needs.
+    fn level(&self) -> u16 {
+        if let RichRequest::Write(write) = self { write.level() } else { 1 }
+    }
+
     /// The request in a random one of its equivalent forms.
     pub(crate) fn to_request(&self, rng: &mut Rng) -> Request {
         match self {
@@ -283,6 +307,9 @@ impl RichRequest {
         let head = &answer.head;
         match (head.status, answer.code().as_str()) {
             (408 | 503 | 507, _) => return Verdict::NotApplied,
+            (409, "upgrade-needed") if self.level() > record.first_level.unwrap_or_default() => {
+                return Verdict::NotApplied;
+            }
             (504, _) if self.is_write() => return Verdict::Unknown,
             _ => {}
         }
@@ -383,24 +410,24 @@ impl Request {
 
 pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
     match command {
-        Command::Put { key, value, content_type, condition, ttl_ms } => {
+        Command::Put { key, value, content_type, condition, ttl } => {
             let mut request = Request::on_key(if rng.bool() { "PUT" } else { "POST" }, key);
             request.headers.extend(content_type.iter().map(|name| format!("Content-Type: {name}")));
             request.body = Some(value.to_vec());
-            with_options(rng, request, condition, *ttl_ms)
+            with_options(rng, request, condition, *ttl)
         }
-        Command::Append { key, value, content_type, condition, ttl_ms, .. } => {
+        Command::Append { key, value, content_type, condition, ttl, .. } => {
             let mut request = Request::on_key("POST", key);
             request.headers.extend(content_type.iter().map(|name| format!("Content-Type: {name}")));
             request.query.push("append".to_owned());
             request.body = Some(value.clone());
-            with_options(rng, request, condition, *ttl_ms)
+            with_options(rng, request, condition, *ttl)
         }
-        Command::Add { key, by, condition, ttl_ms } => {
+        Command::Add { key, by, condition, ttl } => {
             let mut request = Request::on_key("POST", key);
             request.query.push(format!("add={by}"));
             request.body = rng.bool().then(Vec::new);
-            with_options(rng, request, condition, *ttl_ms)
+            with_options(rng, request, condition, *ttl)
         }
         Command::Delete { key, condition } => {
             let mut request = Request::on_key("DELETE", key);
@@ -409,7 +436,7 @@ pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
                 request.query.push("delete".to_owned());
                 request.body = Some(Vec::new());
             }
-            with_options(rng, request, condition, None)
+            with_options(rng, request, condition, Ttl::Unset)
         }
         Command::DeletePrefix { prefix } => {
             let mut request = Request::new("DELETE", "/v1/storage/keys");
@@ -441,12 +468,7 @@ pub(crate) fn write_command(rng: &mut Rng, command: &Command) -> Request {
     }
 }
 
-pub(crate) fn with_options(
-    rng: &mut Rng,
-    mut request: Request,
-    condition: &Condition,
-    ttl_ms: Option<u64>,
-) -> Request {
+pub(crate) fn with_options(rng: &mut Rng, mut request: Request, condition: &Condition, ttl: Ttl) -> Request {
     let is_short = rng.bool();
     match &condition.if_match {
         None => {}
@@ -459,7 +481,11 @@ pub(crate) fn with_options(
         Some(_) if is_short => request.query.push("if_absent".to_owned()),
         Some(_) => request.headers.push("If-None-Match: *".to_owned()),
     }
-    request.query.extend(ttl_ms.map(|ttl_ms| format!("ttl={}", duration(rng, ttl_ms))));
+    match ttl {
+        Ttl::Unset => {}
+        Ttl::Ms(ms) => request.query.push(format!("ttl={}", duration(rng, ms))),
+        Ttl::Keep => request.query.push("ttl=keep".to_owned()),
+    }
     request
 }
 
@@ -482,22 +508,28 @@ fn transaction_json(transaction: &Transaction) -> Value {
             Requirement::Absent => json!({"key": key, "absent": true}),
             Requirement::Exists => json!({"key": key, "exists": true}),
             Requirement::Value(value) => json!({"key": key, "value": text(value)}),
+            Requirement::PrefixUnchanged { revision, count } => {
+                json!({"prefix": key, "rev": revision.0, "count": count})
+            }
         })
         .collect();
-    let with_ttl = |mut operation: Value, ttl_ms: Option<u64>| {
-        if let Some(ttl_ms) = ttl_ms {
-            operation["ttl"] = format!("{ttl_ms}ms").into();
+    let with_ttl = |mut operation: Value, ttl: Ttl| {
+        match ttl {
+            Ttl::Unset => {}
+            Ttl::Ms(ms) => operation["ttl"] = format!("{ms}ms").into(),
+            Ttl::Keep => operation["ttl"] = "keep".into(),
         }
         operation
     };
     let operations = |list: &[Operation]| -> Value {
         list.iter()
             .map(|operation| match operation {
-                Operation::Put { key, value, ttl_ms, .. } => {
-                    with_ttl(json!({"put": key, "value": text(value)}), *ttl_ms)
+                Operation::Put { key, value, ttl, .. } => {
+                    with_ttl(json!({"put": key, "value": text(value)}), *ttl)
                 }
-                Operation::Add { key, by, ttl_ms } => with_ttl(json!({"add": key, "by": by}), *ttl_ms),
+                Operation::Add { key, by, ttl } => with_ttl(json!({"add": key, "by": by}), *ttl),
                 Operation::Delete { key } => json!({"delete": key}),
+                Operation::DeletePrefix { prefix } => json!({"delete_prefix": prefix}),
                 Operation::Get { key } => json!({"get": key}),
             })
             .collect()

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use fastrand::Rng;
-use keva::node::kv::command::{Command, Operation, Write};
+use keva::node::kv::command::{Command, Operation, Ttl, Write};
 use serde_json::Value;
 
 use crate::checks::Record;
@@ -126,7 +126,14 @@ impl User {
                 env.mark(Mark::PageContinued);
                 RichRequest::List(page)
             }
-            None => Chooser { rng: &mut rich.rng, plan: &env.plan, tag, known: &rich.known }.choose(),
+            None => Chooser {
+                rng: &mut rich.rng,
+                plan: &env.plan,
+                record: &env.checks.record,
+                tag,
+                known: &rich.known,
+            }
+            .choose(),
         };
         if let RichRequest::Write(write) = &mut ask {
             env.checks.record.ttls.on_ask(tag);
@@ -223,7 +230,7 @@ impl User {
         let (key, revision) = match &load.rich_requests[number].ask {
             RichRequest::Read { key, .. } => (key.as_str(), answer.head.etag),
             RichRequest::Write(Write { command: Command::Transaction(transaction), .. }) => {
-                let put = transaction.then.last().map(Operation::key);
+                let put = transaction.then.last().map(Operation::name);
                 (put.unwrap_or_default(), answer.head.revision)
             }
             RichRequest::Write(Write { command, .. }) => {
@@ -295,7 +302,7 @@ fn note_answer(env: &mut Env, ask: &RichRequest, answer: &Answer) {
     match ask {
         RichRequest::List(_) => env.mark(Mark::Listed),
         RichRequest::Read { is_stale: true, .. } => env.mark(Mark::StaleRead),
-        RichRequest::Write(Write { command: Command::Put { ttl_ms: Some(_), condition, .. }, .. })
+        RichRequest::Write(Write { command: Command::Put { ttl: Ttl::Ms(_), condition, .. }, .. })
             if condition.if_match.is_some() =>
         {
             let mark = if answer.head.status == 200 { Mark::Renewed } else { Mark::RenewedTooLate };

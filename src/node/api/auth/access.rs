@@ -93,7 +93,8 @@ impl Access {
         for (hash, name, rights) in tokens {
             let source = if name == ROOT { Source::DerivedRoot } else { Source::File };
             let stands_for_root = !has_root && rights.may_write("");
-            let mut client_rights = access.client_rights(name, KnownToken { hash, source, rights });
+            let mut client_rights =
+                access.client_rights(name, KnownToken { hash, source, rights, write_since: Vec::new() });
             if stands_for_root {
                 client_rights.is_administrator = true;
             }
@@ -106,7 +107,8 @@ impl Access {
     #[must_use]
     pub fn with_secrets(mut self, hashes: impl IntoIterator<Item = TokenHash>) -> Access {
         for hash in hashes {
-            let token = KnownToken { hash, source: Source::Secret, rights: Rights::all() };
+            let token =
+                KnownToken { hash, source: Source::Secret, rights: Rights::all(), write_since: Vec::new() };
             let client_rights = self.client_rights(ROOT.into(), token);
             self.add_local(hash, client_rights);
         }
@@ -173,7 +175,9 @@ impl Access {
     fn stored_token_rights(&self, (added, token): &AddedToken) -> ClientRights {
         let StoredToken { name, sha256, read, write } = token.clone();
         let rights = if name == ROOT { Rights::all() } else { Rights { read, write } };
-        let known = KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights };
+        let write_since = self.stored.borrow().write_since(&name);
+        let known =
+            KnownToken { hash: TokenHash(sha256), source: Source::Cluster(*added), rights, write_since };
         self.client_rights(name, known)
     }
 
@@ -220,18 +224,25 @@ impl Access {
         }
         for prefix in &before.write {
             current.may_write(prefix)?;
+            // A node that catches up can apply the loss of a right and its return at once.
+            if self.hidden_until(&current, prefix) > self.hidden_until(client_rights, prefix) {
+                let detail = "the rights of this token have changed during the request; send it again";
+                return Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail));
+            }
         }
         Ok(())
     }
 
     /// The revision up to which replaced and deleted values below `prefix` are hidden from a client: the one that has
-    /// added its token. Nothing is hidden from root, or if the right comes from keva.toml.
+    /// given its token the right to write there. Nothing is hidden from root, or if the right comes from keva.toml.
     pub(crate) fn hidden_until(&self, client_rights: &ClientRights, prefix: &str) -> Index {
-        let Some(Source::Cluster(added_at)) = client_rights.source() else { return Index(0) };
+        let Some(token @ KnownToken { source: Source::Cluster(_), .. }) = &client_rights.token else {
+            return Index(0);
+        };
         if client_rights.is_administrator || self.anonymous.may_see_history(prefix).is_ok() {
             return Index(0);
         }
-        added_at
+        token.writable_since(prefix).unwrap_or(Index(u64::MAX))
     }
 
     /// The rights that have replaced `client_rights`. `None` if those are not outdated.

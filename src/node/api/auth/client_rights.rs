@@ -37,6 +37,16 @@ pub(crate) struct KnownToken {
     pub(crate) source: Source,
     /// The token's own rights, without those of anonymous clients.
     pub(crate) rights: Rights,
+    /// If the cluster stores the token: the revision from which it has each of its rights to write.
+    pub(crate) write_since: Vec<Index>,
+}
+
+impl KnownToken {
+    /// The revision from which a stored token may write all keys with this prefix, if it has that right.
+    pub(super) fn writable_since(&self, prefix: &str) -> Option<Index> {
+        let rights = self.rights.write.iter().zip(&self.write_since);
+        rights.filter(|(right, _)| prefix.starts_with(*right)).map(|(_, since)| *since).min()
+    }
 }
 
 /// Where a token comes from.

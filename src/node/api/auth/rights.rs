@@ -152,12 +152,13 @@ impl ClientRights {
     pub(crate) fn check_transaction(&self, transaction: &Transaction) -> Result<(), Problem> {
         // Even an empty transaction takes an entry of the log.
         self.check_known()?;
-        for (key, _) in &transaction.conditions {
-            self.may_read(key)?;
+        for (key_or_prefix, _) in &transaction.conditions {
+            self.may_read(key_or_prefix)?;
         }
         for operation in transaction.operations() {
             match operation {
                 Operation::Get { key } => self.may_read(key)?,
+                Operation::DeletePrefix { prefix } => self.may_write(prefix)?,
                 Operation::Put { key, .. } | Operation::Add { key, .. } | Operation::Delete { key } => {
                     self.may_write(key)?;
                 }

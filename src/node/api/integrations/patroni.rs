@@ -163,7 +163,7 @@ fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout
 }
 
 fn transaction(requirements: Vec<Requirement>, operation: Operation) -> Command {
-    let with_key = |requirement| (operation.key().to_owned(), requirement);
+    let with_key = |requirement| (operation.name().to_owned(), requirement);
     let conditions = requirements.into_iter().map(with_key).collect();
     Command::Transaction(Transaction { conditions, then: vec![operation], otherwise: None })
 }
@@ -241,7 +241,7 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
     let requirements = requirements(&form)?;
 
     let is_new = requirements.contains(&Requirement::Absent);
-    let put = Operation::Put { key: key.clone(), value: value.into(), content_type: None, ttl_ms };
+    let put = Operation::Put { key: key.clone(), value: value.into(), content_type: None, ttl: ttl_ms.into() };
     let mut command = transaction(requirements.clone(), put);
     check_transaction(&command)?;
 

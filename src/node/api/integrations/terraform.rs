@@ -29,7 +29,7 @@ use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
 use crate::node::http::response::{Response, SANDBOX};
 use crate::node::http::status::Status;
-use crate::node::kv::command::{Command, Operation, Requirement, Transaction, Write};
+use crate::node::kv::command::{Command, Operation, Requirement, Transaction, Write, Ttl};
 use crate::node::replica::io::{
     Applied, Consistency, OperationResult, Outcome, ReadResult, Reply, Request, Store, TransactionResult,
 };
@@ -200,7 +200,7 @@ fn transaction(change: &StateChange, body: Vec<u8>) -> Transaction {
         key: key(name),
         value,
         content_type: content_type.map(String::from),
-        ttl_ms: None,
+        ttl: Ttl::Unset,
     };
     let delete = |name| Operation::Delete { key: key(name) };
     let id = change.id.as_bytes();

@@ -181,7 +181,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
     let kind = key_operation(head, query)?;
     let key = parse_key(key)?;
     let timeout_ms = query.timeout_ms()?;
-    let ttl_ms = query.ttl_ms()?;
+    let ttl = query.ttl()?;
     let idempotency_key = idempotency_key(head)?;
     if matches!(kind, KeyOperation::Put | KeyOperation::Append) {
         check_body(head, length, "to store an empty value send Content-Length: 0 (with curl: -d '')")?;
@@ -204,7 +204,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
     };
 
     if let KeyOperation::Add(by) = kind {
-        return Ok(submit(Command::Add { key, by, condition, ttl_ms }).into());
+        return Ok(submit(Command::Add { key, by, condition, ttl }).into());
     }
     if kind == KeyOperation::Delete {
         if query.flag("forget")? {
@@ -219,8 +219,8 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
         refuse_form(content_type.as_deref(), &value)?;
         if kind == KeyOperation::Append {
             let bytes_max = value_bytes_max as u64;
-            return Ok(submit(Command::Append { key, value, content_type, condition, ttl_ms, bytes_max }));
+            return Ok(submit(Command::Append { key, value, content_type, condition, ttl, bytes_max }));
         }
-        Ok(submit(Command::Put { key, value: value.into(), content_type, condition, ttl_ms }))
+        Ok(submit(Command::Put { key, value: value.into(), content_type, condition, ttl }))
     }))
 }

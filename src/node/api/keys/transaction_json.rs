@@ -16,10 +16,10 @@ use crate::common::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_O
 use crate::common::util::json_syntax::{rest_of_line, syntax_advice};
 use crate::common::util::text::{TextError, decode};
 use crate::node::api::request::headers::is_storable;
-use crate::node::api::request::query::{bad_ttl, parse_ttl_ms};
+use crate::node::api::request::query::{KEEP_TTL, bad_ttl, parse_ttl_ms};
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
-use crate::node::kv::command::{Command, CommandError, Operation, Requirement, Transaction, check_key};
+use crate::node::kv::command::{Command, CommandError, Operation, Requirement, Transaction, Ttl, check_key};
 use crate::node::raft::types::Index;
 
 /// The whole body.
@@ -38,9 +38,14 @@ struct TransactionJson {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ConditionJson {
-    key: String,
+    #[serde(default)]
+    key: Field<String>,
+    #[serde(default)]
+    prefix: Field<String>,
     #[serde(default)]
     rev: Field<u64>,
+    #[serde(default)]
+    count: Field<u64>,
     #[serde(default)]
     absent: Field<bool>,
     #[serde(default)]
@@ -58,6 +63,7 @@ struct OperationJson {
     put: Field<String>,
     add: Field<String>,
     delete: Field<String>,
+    delete_prefix: Field<String>,
     get: Field<String>,
     value: Field<String>,
     value_base64: Field<String>,
@@ -237,10 +243,34 @@ fn refuse<T>(detail: impl Into<String>) -> Result<T, ElementError> {
     Err((Status::BAD_REQUEST, detail.into()))
 }
 
-fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Requirement), ElementError> {
-    let key = key(json.key)?;
+fn condition(mut json: ConditionJson, value_bytes_max: usize) -> Result<(String, Requirement), ElementError> {
+    match (json.key.0.take(), json.prefix.0.take()) {
+        (Some(name), None) => Ok((key(name)?, key_requirement(json, value_bytes_max)?)),
+        (None, Some(name)) => Ok((prefix(name)?, prefix_requirement(&json)?)),
+        _ => refuse(r#"a condition has exactly one of "key" and "prefix""#),
+    }
+}
+
+fn prefix_requirement(json: &ConditionJson) -> Result<Requirement, ElementError> {
+    let ConditionJson { rev, count, absent, exists, value, value_base64, .. } = json;
+    let is_for_key =
+        absent.0.is_some() || exists.0.is_some() || value.0.is_some() || value_base64.0.is_some();
+    match (rev.0, count.0) {
+        (Some(revision), Some(count)) if !is_for_key => {
+            Ok(Requirement::PrefixUnchanged { revision: Index(revision), count })
+        }
+        _ => refuse(
+            r#"a condition on a prefix has only "rev" and "count": the revision of a listing, and its number of keys"#,
+        ),
+    }
+}
+
+fn key_requirement(json: ConditionJson, value_bytes_max: usize) -> Result<Requirement, ElementError> {
+    if json.count.0.is_some() {
+        return refuse(r#""count" belongs to a condition on a "prefix""#);
+    }
     let value = value(json.value.0, json.value_base64.0, value_bytes_max)?;
-    let requirement = match (json.rev.0, json.absent.0, json.exists.0, value) {
+    match (json.rev.0, json.absent.0, json.exists.0, value) {
         (Some(0), None, None, None) => {
             refuse("rev is a revision, from 1; for a key that must not exist write \"absent\":true")
         }
@@ -253,8 +283,7 @@ fn condition(json: ConditionJson, value_bytes_max: usize) -> Result<(String, Req
         _ => {
             refuse(r#"a condition has exactly one of "rev", "absent", "exists", "value" and "value_base64""#)
         }
-    };
-    Ok((key, requirement?))
+    }
 }
 
 fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, ElementError> {
@@ -263,9 +292,17 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
         return refuse(format!("\"{name}\" takes no \"{field}\""));
     }
 
+    if let Some(name) = json.delete_prefix.0 {
+        // As in `DELETE /v1/storage/keys`, an unset variable must not delete all keys.
+        if name.is_empty() {
+            return refuse("the prefix is empty; to delete all keys, use DELETE /v1/storage/keys?all");
+        }
+        return Ok(Operation::DeletePrefix { prefix: prefix(name)? });
+    }
+
     let target = json.put.0.or(json.add.0).or(json.delete.0).or(json.get.0);
     let key = key(target.expect("the operation has a name"))?;
-    let ttl_ms = ttl(json.ttl.0.as_deref())?;
+    let ttl = ttl(json.ttl.0.as_deref())?;
     match name {
         "put" => {
             let Some(value) = value(json.value.0, json.value_base64.0, value_bytes_max)? else {
@@ -278,10 +315,10 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
                 let max = CONTENT_TYPE_BYTES_MAX;
                 return refuse(format!("\"content_type\" must be 1 to {max} visible ASCII characters"));
             }
-            Ok(Operation::Put { key, value, content_type, ttl_ms })
+            Ok(Operation::Put { key, value, content_type, ttl })
         }
         "add" => match json.by.0 {
-            Some(by) => Ok(Operation::Add { key, by, ttl_ms }),
+            Some(by) => Ok(Operation::Add { key, by, ttl }),
             None => refuse("\"add\" needs \"by\", a whole number"),
         },
         "delete" => Ok(Operation::Delete { key }),
@@ -289,14 +326,15 @@ fn operation(json: OperationJson, value_bytes_max: usize) -> Result<Operation, E
     }
 }
 
-/// The name of the field that holds the key.
+/// The name of the field that holds the key or the prefix.
 fn operation_name(json: &OperationJson) -> Result<&'static str, ElementError> {
-    match (&json.put.0, &json.add.0, &json.delete.0, &json.get.0) {
-        (Some(_), None, None, None) => Ok("put"),
-        (None, Some(_), None, None) => Ok("add"),
-        (None, None, Some(_), None) => Ok("delete"),
-        (None, None, None, Some(_)) => Ok("get"),
-        _ => refuse("an operation has exactly one of \"put\", \"add\", \"delete\" and \"get\""),
+    match (&json.put.0, &json.add.0, &json.delete.0, &json.delete_prefix.0, &json.get.0) {
+        (Some(_), None, None, None, None) => Ok("put"),
+        (None, Some(_), None, None, None) => Ok("add"),
+        (None, None, Some(_), None, None) => Ok("delete"),
+        (None, None, None, Some(_), None) => Ok("delete_prefix"),
+        (None, None, None, None, Some(_)) => Ok("get"),
+        _ => refuse(r#"an operation has exactly one of "put", "add", "delete", "delete_prefix" and "get""#),
     }
 }
 
@@ -316,10 +354,11 @@ fn surplus_field(json: &OperationJson, name: &str) -> Option<&'static str> {
     }
 }
 
-fn ttl(text: Option<&str>) -> Result<Option<u64>, ElementError> {
-    let Some(text) = text else { return Ok(None) };
+fn ttl(text: Option<&str>) -> Result<Ttl, ElementError> {
+    let Some(text) = text else { return Ok(Ttl::Unset) };
     match parse_ttl_ms(text) {
-        Some(ttl_ms) => Ok(Some(ttl_ms)),
+        Some(ttl_ms) => Ok(Ttl::Ms(ttl_ms)),
+        None if text == KEEP_TTL => Ok(Ttl::Keep),
         None => refuse(bad_ttl("\"ttl\"", text)),
     }
 }
@@ -330,6 +369,13 @@ fn key(key: String) -> Result<String, ElementError> {
         Err(CommandError::KeyEmpty) => refuse("the key is empty"),
         Err(_) => refuse(format!("the key has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len())),
     }
+}
+
+fn prefix(prefix: String) -> Result<String, ElementError> {
+    if prefix.len() > KEY_BYTES_MAX {
+        return refuse(format!("the prefix has {} bytes; at most {KEY_BYTES_MAX} are allowed", prefix.len()));
+    }
+    Ok(prefix)
 }
 
 fn value(

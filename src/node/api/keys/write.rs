@@ -112,6 +112,9 @@ fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
         OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),
         OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
         OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
+        OperationResult::DeletedPrefix { prefix, count } => {
+            ("delete_prefix", prefix, format!(",\"deleted\":{count}"))
+        }
         OperationResult::Got { key, found } => match found {
             ReadResult::Missing => ("get", key, String::from(",\"missing\":true")),
             ReadResult::Forgotten => ("get", key, String::from(",\"forgotten\":true")),
@@ -164,6 +167,11 @@ fn requirement_text(precondition: Option<&Precondition>, position: u32, current:
     let reason = match (requirement, current) {
         (Requirement::Value(_), Some(current)) => {
             format!("key \"{key}\" has another value, at revision {current}")
+        }
+        (Requirement::PrefixUnchanged { revision, count }, _) => {
+            format!(
+                "prefix \"{key}\" has a key that is newer than revision {revision}, or its number of keys is not {count}"
+            )
         }
         (Requirement::Revision(wanted), _) => difference(key, Some(wanted.to_string()), current),
         _ => difference(key, None, current),

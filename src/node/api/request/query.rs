@@ -8,6 +8,7 @@ use crate::common::limits::{
 };
 use crate::node::api::request::target::{percent_decode, shortened};
 use crate::node::http::problem::Problem;
+use crate::node::kv::command::Ttl;
 use crate::node::replica::io::Consistency;
 
 /// The parameters of one request: names and values.
@@ -166,10 +167,27 @@ impl<'a> Query<'a> {
         let Some(text) = self.get("ttl") else { return Ok(None) };
         match parse_ttl_ms(text) {
             Some(ttl_ms) => Ok(Some(ttl_ms)),
+            None if text == KEEP_TTL => Err(bad_parameter(
+                "a renewal, a lock that waits and a slot cannot keep a time to live; give one, like ttl=30s",
+            )),
             None => Err(bad_parameter(bad_ttl("ttl", text))),
         }
     }
+
+    /// `ttl` of a put, an add or an append, which may also be `keep`.
+    ///
+    /// # Errors
+    /// As [`Query::ttl_ms`].
+    pub(crate) fn ttl(&self) -> Result<Ttl, Problem> {
+        if self.get("ttl") == Some(KEEP_TTL) {
+            return Ok(Ttl::Keep);
+        }
+        self.ttl_ms().map(Ttl::from)
+    }
 }
+
+/// The word in place of a time to live with which a write keeps the one that its key has.
+pub(crate) const KEEP_TTL: &str = "keep";
 
 /// A time to live in milliseconds: 1 to [`TTL_MS_MAX`].
 #[must_use]

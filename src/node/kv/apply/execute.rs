@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::common::limits::levels::KEPT_TTL_LEVEL;
 use crate::common::util::fair_queue::ClientId;
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::apply::item_builder::ItemBuilder;
 use crate::node::kv::apply::key_changes::OldValue;
 use crate::node::kv::apply::transaction::{Overlay, Writes};
 use crate::node::kv::attribution::client_of;
-use crate::node::kv::command::{Command, Condition, Write, ensure};
+use crate::node::kv::command::{Command, Condition, Ttl, Write, ensure};
 use crate::node::kv::idempotency::{Record, RetryId, StoredOutcome, fingerprint};
 use crate::node::kv::item::Item;
 use crate::node::kv::outcome::{Applied, Refusal};
@@ -118,11 +120,13 @@ impl Store {
         command: Command,
         is_stored: bool,
     ) -> Result<Applied, Refusal> {
-        // An unconditional put does not need the current item, and the lookup would be its largest cost.
-        let is_unconditional_put =
-            matches!(&command, Command::Put { condition, .. } if *condition == Condition::default());
+        // A plain put does not need the current item, and the lookup would be its largest cost.
+        let is_plain_put = match &command {
+            Command::Put { condition, ttl, .. } => *condition == Condition::default() && *ttl != Ttl::Keep,
+            _ => false,
+        };
         let current = match command.key() {
-            Some(key) if !is_unconditional_put => self.items.get(key),
+            Some(key) if !is_plain_put => self.items.get(key),
             _ => None,
         };
         let current = current.as_ref();
@@ -134,35 +138,32 @@ impl Store {
 
         let builder = self.item_builder(index);
         match command {
-            Command::Put { key, value, content_type, ttl_ms, .. } => {
-                let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
+            Command::Put { key, value, content_type, ttl, .. } => {
+                let item = builder.item(value, content_type.map(Arc::from), ttl, current);
                 self.put(&key, item);
             }
             Command::Delete { key, .. } => self.remove(index, &key, ChangeKind::Delete),
             Command::Forget { key, .. } => self.forget(index, &key),
-            Command::Append { key, value, content_type, ttl_ms, bytes_max, .. } => {
+            Command::Append { key, value, content_type, ttl, bytes_max, .. } => {
                 let value = appended(current, &value, bytes_max)?;
-                let content_type = match content_type {
-                    Some(content_type) => Some(Arc::from(content_type)),
-                    None => current.and_then(|item| item.content_type.clone()),
-                };
-                self.put(&key, builder.item(value, content_type, ttl_ms));
+                self.put(&key, builder.updated(value, content_type, ttl, current));
             }
-            Command::Add { key, by, ttl_ms, .. } => {
-                let (number, item) = builder.add(&key, current, by, ttl_ms)?;
+            Command::Add { key, by, ttl, .. } => {
+                let (number, item) = builder.add(&key, current, by, ttl)?;
                 self.put(&key, item);
                 return Ok(Applied::Counted(number));
             }
             Command::Transaction(transaction) => {
+                self.scanned += transaction.expected_prefix_keys();
                 let overlay = Overlay::new(&self.items, builder, is_stored);
                 let (outcome, writes) = overlay.run(transaction)?;
                 self.apply_writes(index, writes);
                 return Ok(outcome);
             }
-            Command::Expire { keys } => self.expire(index, keys),
+            Command::Expire { keys, due_by } => self.expire(index, keys, due_by),
             Command::ExpireOutcomes { outcomes } => self.expire_outcomes(outcomes),
             Command::Tick | Command::Upgrade => {}
-            Command::Token(change) => self.tokens.apply(index, *change)?,
+            Command::Token(change) => self.tokens.apply(index, *change, self.level)?,
             Command::Renew(renewal) => return Ok(self.renew(index, *renewal)),
             Command::ExpireLeases { keys } => self.expire_leases(index, keys),
             Command::Leave { seq, is_client_gone: true } => self.abandon(index, WriteId { seq, ..id }),
@@ -179,7 +180,13 @@ impl Store {
 
     /// A builder for the items that the entry at `index` writes.
     pub(in crate::node::kv) fn item_builder(&self, index: Index) -> ItemBuilder {
-        ItemBuilder { revision: index, now: self.logical_time, attribution: self.attribution.clone() }
+        let update_ttl = if self.level >= KEPT_TTL_LEVEL { Ttl::Keep } else { Ttl::Unset };
+        ItemBuilder {
+            revision: index,
+            now: self.logical_time,
+            attribution: self.attribution.clone(),
+            update_ttl,
+        }
     }
 
     /// Applies what a transaction has written.
@@ -192,24 +199,22 @@ impl Store {
         }
     }
 
-    fn expire(&mut self, index: Index, keys: Vec<(String, Index)>) {
+    /// Deletes those of `keys` that have expired, and still have the revision that the leader saw or were due by
+    /// `due_by`.
+    fn expire(&mut self, index: Index, keys: Vec<(String, Index)>, due_by: Option<LogicalTime>) {
         for (key, revision) in keys {
-            self.expire_key(index, &key, revision);
+            let Some(item) = self.items.get(&key) else { continue };
+            let Some(end) = item.expires_at else { continue };
+            let is_decided = item.revision == revision || due_by.is_some_and(|due_by| end <= due_by);
+            if is_decided && end <= self.logical_time {
+                self.remove(index, &key, ChangeKind::Expire);
+            }
         }
     }
 
     fn expire_outcomes(&mut self, outcomes: Vec<(String, Index)>) {
         for (key, revision) in outcomes {
             self.idempotency.expire(&key, revision);
-        }
-    }
-
-    /// Deletes a key if it has expired, and still has the revision that the leader saw.
-    fn expire_key(&mut self, index: Index, key: &str, revision: Index) {
-        let Some(item) = self.items.get(key) else { return };
-        let has_expired = item.expires_at.is_some_and(|end| end <= self.logical_time);
-        if item.revision == revision && has_expired {
-            self.remove(index, key, ChangeKind::Expire);
         }
     }
 }

@@ -1,6 +1,10 @@
 //! What is known of a command before it is applied: the keys that it may change, and its work.
 
-use crate::common::limits::{APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_TURN_MAX, RENEWED_PREFIX_KEYS_MAX};
+use crate::common::limits::{
+    APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX,
+    RENEWED_PREFIX_KEYS_MAX, TRANSACTION_PREFIX_KEYS_MAX,
+};
+use crate::node::kv::apply::transaction::first_failed;
 use crate::node::kv::command::{Acquisition, Command, Operation, RenewalTarget, Transaction};
 use crate::node::kv::item::Item;
 use crate::node::kv::key_marks::Keys;
@@ -43,12 +47,18 @@ impl Store {
             Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => name(Keys::Prefix(prefix)),
             Command::Transaction(transaction) => {
                 for operation in transaction.operations() {
-                    if !matches!(operation, Operation::Get { .. }) {
-                        name(Keys::One(operation.key()));
+                    match operation {
+                        Operation::Put { key, .. }
+                        | Operation::Add { key, .. }
+                        | Operation::Delete { key } => {
+                            name(Keys::One(key));
+                        }
+                        Operation::DeletePrefix { prefix } => name(Keys::Prefix(prefix)),
+                        Operation::Get { .. } => {}
                     }
                 }
             }
-            Command::Expire { keys } | Command::ExpireLeases { keys } => {
+            Command::Expire { keys, .. } | Command::ExpireLeases { keys } => {
                 for (key, _) in keys {
                     name(Keys::One(key));
                 }
@@ -90,9 +100,14 @@ impl Store {
             Command::Transaction(transaction) => {
                 let works = transaction.operations().map(|operation| match operation {
                     Operation::Get { key } => value_len(key),
+                    Operation::DeletePrefix { prefix } => {
+                        let keys = self.items.count_with_prefix(prefix).clamp(1, TRANSACTION_PREFIX_KEYS_MAX);
+                        keys * APPLY_BYTES_PER_CHANGED_KEY
+                    }
                     _ => APPLY_BYTES_PER_CHANGED_KEY,
                 });
-                works.fold(0, usize::saturating_add)
+                let checking = transaction.expected_prefix_keys().saturating_mul(APPLY_BYTES_PER_SCANNED_KEY);
+                works.fold(checking, usize::saturating_add)
             }
             // The usual renewal needs no entry, and the leader serves the renewals of clients round robin.
             Command::Renew(_) => return 0,
@@ -107,13 +122,22 @@ impl Store {
         if !transaction.operations().any(|operation| is_read(&operation)) {
             return Vec::new();
         }
-        let holds = transaction
-            .conditions
-            .iter()
-            .all(|(key, requirement)| requirement.holds(self.items.get(key).as_ref()));
+        let holds = first_failed(transaction, &self.items).is_none();
         let branch =
             if holds { &transaction.then } else { transaction.otherwise.as_deref().unwrap_or_default() };
-        branch.iter().filter(is_read).filter_map(|read| self.items.get(read.key())).collect()
+        branch.iter().filter(is_read).filter_map(|read| self.items.get(read.name())).collect()
+    }
+
+    /// The existing keys below the prefixes that these operations delete, up to as many as a transaction may delete.
+    pub(crate) fn keys_below_deleted_prefixes<'a>(
+        &'a self,
+        operations: &'a [Operation],
+    ) -> impl Iterator<Item = &'a str> {
+        let prefixes = operations.iter().filter_map(|operation| match operation {
+            Operation::DeletePrefix { prefix } => Some(prefix),
+            _ => None,
+        });
+        prefixes.flat_map(|prefix| self.items.keys_with_prefix(prefix)).take(TRANSACTION_PREFIX_KEYS_MAX)
     }
 
     /// How many keys a renewal looks at.

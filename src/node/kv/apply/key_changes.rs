@@ -144,7 +144,9 @@ impl Store {
         let exists = matches!(change.kind, ChangeKind::Put(_));
         self.views.on_change(&change.key, old.as_ref(), exists);
         self.queues.find_affected(&change.key, &mut self.due_queues);
-        if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref()) {
+        if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref())
+            && !has_lease(&change)
+        {
             self.replaced_leases.push(*lease);
             self.lease_changes.push(Arc::clone(&change.key));
         }
@@ -197,6 +199,11 @@ impl Store {
         }
         self.scanned += self.versions.push(&change.key, version, budget);
     }
+}
+
+/// Whether the key has a lease after this change. Only a write that keeps the time to live leaves one.
+fn has_lease(change: &Change) -> bool {
+    matches!(&change.kind, ChangeKind::Put(item) if item.lease.is_some())
 }
 
 /// Whether a write has left a permanent key with the value and the content type that it had.

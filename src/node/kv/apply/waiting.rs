@@ -234,8 +234,8 @@ impl Store {
 
         let now = self.logical_time;
         let attribution = attribution.map(|joined| joined.after(now - joined_time));
-        let builder = ItemBuilder { revision: index, now, attribution };
-        let item = builder.item(value, content_type.map(Arc::from), ttl_ms);
+        let builder = ItemBuilder { now, attribution, ..self.item_builder(index) };
+        let item = builder.item(value, content_type.map(Arc::from), ttl_ms.into(), None);
         self.put(&key, item);
     }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::node::kv::item::Item;
+use crate::node::kv::items::Items;
 use crate::node::raft::types::Index;
 
 /// What must be true of a key for a command to take effect: RFC 9110, section 13.1. Both parts must hold.
@@ -33,7 +33,7 @@ fn named_revision<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Index, D
     u64::deserialize(deserializer).map(Index)
 }
 
-/// A transaction's condition on one key.
+/// A transaction's condition on one key, or on a prefix.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Requirement {
     /// The key has this revision.
@@ -44,6 +44,15 @@ pub enum Requirement {
     Exists,
     /// The key has exactly this value.
     Value(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The keys with the prefix are the same as at some revision. A write would have left a newer key, and a deletion
+    /// alone a lower count.
+    PrefixUnchanged {
+        /// No key has a higher revision.
+        #[serde(deserialize_with = "named_revision")]
+        revision: Index,
+        /// The number of keys.
+        count: u64,
+    },
 }
 
 impl Condition {
@@ -76,13 +85,24 @@ impl Matcher {
 }
 
 impl Requirement {
-    /// Whether the requirement holds for `current`. `None` means that the key does not exist.
-    pub(in crate::node::kv) fn holds(&self, current: Option<&Item>) -> bool {
+    /// Whether the requirement is for a prefix, and not for a key.
+    #[must_use]
+    pub fn is_for_prefix(&self) -> bool {
+        matches!(self, Requirement::PrefixUnchanged { .. })
+    }
+
+    /// Whether the requirement holds for the key or prefix `name`.
+    pub(in crate::node::kv) fn holds(&self, name: &str, items: &Items) -> bool {
         match self {
-            Requirement::Revision(revision) => current.is_some_and(|item| item.revision == *revision),
-            Requirement::Absent => current.is_none(),
-            Requirement::Exists => current.is_some(),
-            Requirement::Value(value) => current.is_some_and(|item| *item.value == **value),
+            Requirement::Revision(revision) => items.get(name).is_some_and(|item| item.revision == *revision),
+            Requirement::Absent => !items.contains(name),
+            Requirement::Exists => items.contains(name),
+            Requirement::Value(value) => items.get(name).is_some_and(|item| *item.value == **value),
+            Requirement::PrefixUnchanged { revision, count } => {
+                // The count comes first, because it bounds the search.
+                items.count_with_prefix(name) as u64 == *count
+                    && items.revisions_with_prefix(name).all(|current| current <= *revision)
+            }
         }
     }
 
@@ -90,7 +110,10 @@ impl Requirement {
     pub(in crate::node::kv) fn value_len(&self) -> usize {
         match self {
             Requirement::Value(value) => value.len(),
-            Requirement::Revision(_) | Requirement::Absent | Requirement::Exists => 0,
+            Requirement::Revision(_)
+            | Requirement::Absent
+            | Requirement::Exists
+            | Requirement::PrefixUnchanged { .. } => 0,
         }
     }
 }

@@ -62,6 +62,6 @@ mod tests {
     fn a_list_of_both_keys_and_outcomes_is_invalid() {
         let keys = vec![element(OUTCOME_OFFSET + 7), element(7)];
         assert_eq!(decode_outcomes(&keys), None);
-        assert_eq!(Command::Expire { keys }.check(), Err(CommandError::Expiries));
+        assert_eq!(Command::Expire { keys, due_by: None }.check(), Err(CommandError::Expiries));
     }
 }

@@ -4,25 +4,32 @@ mod condition;
 mod coordination;
 pub(super) mod expiry;
 mod rules;
+mod transaction;
+mod ttl;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::levels::{COORDINATION_LEVEL, HISTORY_LEVEL, OUTCOME_EXPIRY_LEVEL};
-use crate::common::limits::{
-    IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
+use crate::common::limits::levels::{
+    COORDINATION_LEVEL, HISTORY_LEVEL, KEPT_TTL_LEVEL, LEVEL_FIRST, OUTCOME_EXPIRY_LEVEL,
 };
+use crate::common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
 use crate::common::util::pack::shared_bytes;
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::attribution::Attribution;
 pub use crate::node::kv::command::condition::{Condition, Matcher, Requirement};
 pub(crate) use crate::node::kv::command::coordination::slot_prefix;
 pub use crate::node::kv::command::coordination::{Acquisition, Renewal, RenewalTarget};
+#[cfg(test)]
+pub(super) use crate::node::kv::command::rules::OPERATION_OVERHEAD_BYTES;
 pub use crate::node::kv::command::rules::{CommandError, check_key};
-pub(super) use crate::node::kv::command::rules::{OPERATION_OVERHEAD_BYTES, check_acquisition, ensure};
+pub(super) use crate::node::kv::command::rules::{check_acquisition, ensure};
 use crate::node::kv::command::rules::{
-    check_condition, check_expiries, check_renewal, check_ttl, check_value, renewal_bytes,
+    check_condition, check_expiries, check_prefix, check_renewal, check_ttl, check_value, renewal_bytes,
 };
+pub use crate::node::kv::command::transaction::{Operation, Transaction};
+pub use crate::node::kv::command::ttl::Ttl;
 use crate::node::kv::tokens::TokenChange;
 use crate::node::kv::version::VersionLimits;
 use crate::node::raft::types::{Incarnation, Index, NodeId};
@@ -47,9 +54,6 @@ impl From<Command> for Write {
 }
 
 /// A change to the state. Conditions are evaluated when the command is applied, never earlier.
-///
-/// A time to live (TTL) is 1 to `TTL_MS_MAX` milliseconds of logical time, counted from the entry's time. A
-/// key that is written without a TTL never expires.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Command {
     /// Set the value of a key.
@@ -64,7 +68,7 @@ pub enum Command {
         /// Apply only if this holds.
         condition: Condition,
         /// The key's time to live.
-        ttl_ms: Option<u64>,
+        ttl: Ttl,
     },
     /// Delete a key. Succeeds even if the key does not exist.
     Delete {
@@ -85,7 +89,7 @@ pub enum Command {
         /// Apply only if this holds.
         condition: Condition,
         /// The key's time to live.
-        ttl_ms: Option<u64>,
+        ttl: Ttl,
         /// The command is refused if the whole value would be longer than this. At most `VALUE_BYTES_MAX`.
         bytes_max: u64,
     },
@@ -98,7 +102,7 @@ pub enum Command {
         /// Apply only if this holds.
         condition: Condition,
         /// The key's time to live.
-        ttl_ms: Option<u64>,
+        ttl: Ttl,
     },
     /// Delete all keys that start with a prefix. The empty prefix matches all keys.
     DeletePrefix {
@@ -110,8 +114,12 @@ pub enum Command {
     /// Delete expired keys. Only the leader proposes this.
     Expire {
         /// At most `EXPIRIES_MAX` keys, each with the revision that the leader saw expire. A key that was
-        /// written again since then is kept.
+        /// written again since then is kept, unless it was due by `due_by`.
         keys: Vec<(String, Index)>,
+        /// The time up to which the leader has decided that keys expire. Without it, a series of writes that keep a
+        /// key's time to live could keep that key forever. `None` below [`KEPT_TTL_LEVEL`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        due_by: Option<LogicalTime>,
     },
     /// Only advance the logical time. Only the leader proposes this.
     Tick,
@@ -171,55 +179,6 @@ pub enum Command {
         /// At most `EXPIRIES_MAX` idempotency keys, each with the revision of its outcome.
         #[serde(serialize_with = "expiry::serialize_outcomes")]
         outcomes: Vec<(String, Index)>,
-    },
-}
-
-/// Runs `then` if all `conditions` hold, and `otherwise` if not. It is atomic: if one operation is refused,
-/// none takes effect.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Transaction {
-    /// The conditions, each with its key. At most `TRANSACTION_OPERATIONS_MAX`.
-    pub conditions: Vec<(String, Requirement)>,
-    /// The operations to run if all conditions hold. At most `TRANSACTION_OPERATIONS_MAX`, together with
-    /// `otherwise`. Each operation sees the effects of earlier ones.
-    pub then: Vec<Operation>,
-    /// The operations to run if a condition does not hold. With `None`, the transaction fails instead.
-    pub otherwise: Option<Vec<Operation>>,
-}
-
-/// One step of a transaction.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Operation {
-    /// Set the value of a key: see [`Command::Put`].
-    Put {
-        /// The key.
-        key: String,
-        /// The value, which may be any bytes.
-        #[serde(with = "serde_bytes")]
-        value: Vec<u8>,
-        /// The value's content type.
-        content_type: Option<String>,
-        /// The key's time to live.
-        ttl_ms: Option<u64>,
-    },
-    /// Add to a key's number: see [`Command::Add`].
-    Add {
-        /// The key.
-        key: String,
-        /// The amount to add.
-        by: i64,
-        /// The key's time to live.
-        ttl_ms: Option<u64>,
-    },
-    /// Delete a key: see [`Command::Delete`].
-    Delete {
-        /// The key.
-        key: String,
-    },
-    /// Read a key.
-    Get {
-        /// The key.
-        key: String,
     },
 }
 
@@ -332,21 +291,26 @@ impl Command {
             return Command::Acquire(Box::new(Acquisition { wait_ms: None, ..acquisition }));
         }
         let Acquisition { key, value, content_type, ttl_ms, .. } = acquisition;
-        Command::Put { key, value: value.into(), content_type, condition: Condition::if_absent(), ttl_ms }
+        Command::Put {
+            key,
+            value: value.into(),
+            content_type,
+            condition: Condition::if_absent(),
+            ttl: ttl_ms.into(),
+        }
     }
 
     /// The format level that a cluster needs for this command.
     #[must_use]
     pub fn level(&self) -> u16 {
         match self {
-            Command::Put { .. }
-            | Command::Delete { .. }
-            | Command::Append { .. }
-            | Command::Add { .. }
+            Command::Put { ttl, .. } | Command::Append { ttl, .. } | Command::Add { ttl, .. } => ttl.level(),
+            Command::Transaction(transaction) => transaction.level(),
+            Command::Expire { due_by: Some(_), .. } => KEPT_TTL_LEVEL,
+            Command::Delete { .. }
             | Command::DeletePrefix { .. }
-            | Command::Transaction(_)
-            | Command::Expire { .. }
-            | Command::Tick => 1,
+            | Command::Expire { due_by: None, .. }
+            | Command::Tick => LEVEL_FIRST,
             Command::Token(change) => change.level(),
             Command::Upgrade
             | Command::Renew(_)
@@ -401,19 +365,17 @@ impl Command {
         }
 
         match self {
-            Command::Put { value, content_type, ttl_ms, .. } => {
-                check_value(value, content_type.as_deref(), *ttl_ms)
+            Command::Put { value, content_type, ttl, .. } => {
+                check_value(value, content_type.as_deref(), ttl.ms())
             }
-            Command::Append { value, content_type, ttl_ms, bytes_max, .. } => {
+            Command::Append { value, content_type, ttl, bytes_max, .. } => {
                 ensure(*bytes_max <= VALUE_BYTES_MAX as u64, CommandError::ValueTooLong)?;
-                check_value(value, content_type.as_deref(), *ttl_ms)
+                check_value(value, content_type.as_deref(), ttl.ms())
             }
-            Command::Add { ttl_ms, .. } => check_ttl(*ttl_ms),
-            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => {
-                ensure(prefix.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
-            }
+            Command::Add { ttl, .. } => check_ttl(ttl.ms()),
+            Command::DeletePrefix { prefix } | Command::ForgetPrefix { prefix } => check_prefix(prefix),
             Command::Transaction(transaction) => transaction.check(),
-            Command::Expire { keys } => check_expiries(keys, expiry::is_key_revision),
+            Command::Expire { keys, .. } => check_expiries(keys, expiry::is_key_revision),
             Command::ExpireLeases { keys } => check_expiries(keys, |_| true),
             Command::ExpireOutcomes { outcomes } => check_expiries(outcomes, expiry::is_outcome_revision),
             Command::Token(change) => ensure(change.is_valid(), CommandError::Token),
@@ -427,60 +389,6 @@ impl Command {
             | Command::DropWaiters { .. }
             | Command::Forget { .. }
             | Command::LimitVersions(_) => Ok(()),
-        }
-    }
-}
-
-impl Transaction {
-    /// The operations of both branches.
-    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
-        let otherwise = self.otherwise.as_deref().unwrap_or_default();
-        self.then.iter().chain(otherwise)
-    }
-
-    /// An upper bound on the encoded size of the conditions and operations, in bytes.
-    fn bytes(&self) -> usize {
-        let conditions = self.conditions.iter().map(|(key, requirement)| key.len() + requirement.value_len());
-        let operations = self.operations().map(|operation| match operation {
-            Operation::Put { key, value, content_type, .. } => {
-                let type_len = content_type.as_ref().map_or(0, String::len);
-                key.len() + value.len() + type_len
-            }
-            Operation::Add { key, .. } | Operation::Delete { key } | Operation::Get { key } => key.len(),
-        });
-        conditions.chain(operations).map(|bytes| bytes + OPERATION_OVERHEAD_BYTES).sum()
-    }
-
-    fn check(&self) -> Result<(), CommandError> {
-        let count = self.conditions.len().max(self.operations().count());
-        ensure(count <= TRANSACTION_OPERATIONS_MAX, CommandError::TooManyOperations)?;
-        ensure(self.bytes() <= VALUE_BYTES_MAX, CommandError::TransactionTooLong)?;
-
-        self.conditions.iter().try_for_each(|(key, _)| check_key(key))?;
-        self.operations().try_for_each(Operation::check)
-    }
-}
-
-impl Operation {
-    /// The operation's key.
-    #[must_use]
-    pub fn key(&self) -> &str {
-        match self {
-            Operation::Put { key, .. }
-            | Operation::Add { key, .. }
-            | Operation::Delete { key }
-            | Operation::Get { key } => key,
-        }
-    }
-
-    fn check(&self) -> Result<(), CommandError> {
-        check_key(self.key())?;
-        match self {
-            Operation::Put { value, content_type, ttl_ms, .. } => {
-                check_value(value, content_type.as_deref(), *ttl_ms)
-            }
-            Operation::Add { ttl_ms, .. } => check_ttl(*ttl_ms),
-            Operation::Delete { .. } | Operation::Get { .. } => Ok(()),
         }
     }
 }

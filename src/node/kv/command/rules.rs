@@ -4,10 +4,10 @@ use thiserror::Error;
 
 use crate::common::limits::{
     CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, KEY_BYTES_MAX,
-    SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
-    VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
+    SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TRANSACTION_OPERATIONS_MAX,
+    TRANSACTION_PREFIX_KEYS_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
 };
-use crate::node::kv::command::condition::{Condition, Matcher};
+use crate::node::kv::command::condition::{Condition, Matcher, Requirement};
 use crate::node::kv::command::coordination::{Acquisition, Renewal, RenewalTarget, slot_prefix};
 use crate::node::raft::types::Index;
 
@@ -41,6 +41,12 @@ pub enum CommandError {
     /// The keys and values of a transaction total more than [`VALUE_BYTES_MAX`] bytes.
     #[error("the keys and values of the transaction are longer than {VALUE_BYTES_MAX} bytes")]
     TransactionTooLong,
+    /// The conditions of a transaction expect more than [`TRANSACTION_PREFIX_KEYS_MAX`] keys below their prefixes.
+    #[error("the counts of a transaction's prefixes may total at most {TRANSACTION_PREFIX_KEYS_MAX} keys")]
+    TooManyPrefixKeys,
+    /// A renewal has a requirement for a prefix.
+    #[error("a renewal can have requirements only for its own key")]
+    Requirement,
     /// An `Expire` command has no keys, more than [`EXPIRIES_MAX`], or a revision that cannot be encoded.
     #[error("an entry must expire 1 to {EXPIRIES_MAX} keys")]
     Expiries,
@@ -96,6 +102,11 @@ pub fn check_key(key: &str) -> Result<(), CommandError> {
     ensure(key.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
 }
 
+/// Checks that a prefix has at most [`KEY_BYTES_MAX`] bytes. It may be empty.
+pub(super) fn check_prefix(prefix: &str) -> Result<(), CommandError> {
+    ensure(prefix.len() <= KEY_BYTES_MAX, CommandError::KeyTooLong)
+}
+
 pub(in crate::node::kv) fn check_condition(condition: &Condition) -> Result<(), CommandError> {
     for matcher in [&condition.if_match, &condition.if_none_match] {
         if let Some(Matcher::Revisions(revisions)) = matcher {
@@ -131,6 +142,9 @@ pub(in crate::node::kv) fn check_renewal(renewal: &Renewal) -> Result<(), Comman
     ensure(renewal.ttl_ms.is_some() || renewal.is_rewrite(), CommandError::Ttl)?;
     if let RenewalTarget::Key { condition, .. } = &renewal.target {
         check_condition(condition)?;
+    }
+    if let RenewalTarget::Value { requirements, .. } = &renewal.target {
+        ensure(!requirements.iter().any(Requirement::is_for_prefix), CommandError::Requirement)?;
     }
     ensure(renewal_bytes(renewal) <= VALUE_BYTES_MAX, CommandError::ValueTooLong)
 }

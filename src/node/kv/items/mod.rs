@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::common::util::cache::{Batch, touch, touch_slice};
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::item::{Item, extra_bytes, item_bytes, lease_memory_bytes};
-use crate::node::kv::items::packer::{Body, ItemPacker, has_ttl};
+use crate::node::kv::items::packer::{Body, ItemPacker, has_ttl, revision};
 use crate::node::kv::packed::map::PackedMap;
 use crate::node::kv::packed::page::Record;
 use crate::node::raft::types::Index;
@@ -180,6 +180,14 @@ impl Items {
     /// Iterates in order over the keys that start with `prefix`.
     pub(super) fn keys_with_prefix<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a str> {
         self.keys_from(Bound::Included(prefix)).take_while(move |key| key.starts_with(prefix))
+    }
+
+    /// The revisions of the keys that start with `prefix`. It does not unpack the items.
+    pub(super) fn revisions_with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = Index> {
+        let records = self.map.iter_from(Bound::Included(prefix.as_bytes()));
+        records
+            .take_while(|record| record.key.starts_with(prefix.as_bytes()))
+            .map(|record| revision(record.body))
     }
 
     /// The number of keys that have a lease.

@@ -127,6 +127,11 @@ pub(super) fn has_ttl(body: &[u8]) -> bool {
     body[0] & EXPIRES != 0
 }
 
+/// The revision of the item with this body.
+pub(super) fn revision(body: &[u8]) -> Index {
+    Index(take_number(&mut &body[1..]))
+}
+
 fn push_number(body: &mut Body, number: u64) {
     push_varint(number, |byte| body.push(byte));
 }

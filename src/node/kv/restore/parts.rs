@@ -153,8 +153,7 @@ impl Restore {
 
         let has_valid_revision = revision > Index(0) && revision <= header.applied_index;
         ensure(has_valid_revision, broken("has an invalid revision"))?;
-        let lease =
-            if flags & HAS_LEASE != 0 { Some(self.read_lease(header, revision, &broken)?) } else { None };
+        let lease = if flags & HAS_LEASE != 0 { Some(self.read_lease(header, &broken)?) } else { None };
         let attribution =
             if flags & HAS_ATTRIBUTION != 0 { Some(self.read_attribution(&broken)?) } else { None };
         // The TTL was set no later than the snapshot's time.
@@ -227,18 +226,17 @@ impl Restore {
         Ok(Version { key: key.into(), position, attribution, after, before })
     }
 
-    /// Reads the lease of an item that has this revision.
+    /// Reads the lease of an item. It is older than the item's revision if a write has kept it.
     fn read_lease(
         &mut self,
         header: &Header,
-        revision: Index,
         broken: impl Fn(&'static str) -> RestoreError,
     ) -> Result<Arc<Lease>, RestoreError> {
         let numbers = self.take(LEASE_BYTES)?;
         let ttl_ms = u64_at(numbers, 0);
         let entry = Index(u64_at(numbers, 8));
 
-        let has_valid_entry = entry > revision && entry <= header.applied_index;
+        let has_valid_entry = entry > Index(0) && entry <= header.applied_index;
         ensure((1..=TTL_MS_MAX).contains(&ttl_ms) && has_valid_entry, broken("has an invalid lease"))?;
         Ok(Arc::new(Lease { ttl_ms, entry }))
     }

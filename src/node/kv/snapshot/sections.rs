@@ -23,9 +23,12 @@ pub(in crate::node::kv) enum Section {
     Grants = 3,
     /// The settings of the versions. The versions themselves are too many for a section.
     History = 4,
+    /// Since when the tokens have their rights to write.
+    RightsAges = 5,
 }
 
-const SECTIONS: [Section; 4] = [Section::Tokens, Section::Waiters, Section::Grants, Section::History];
+const SECTIONS: [Section; 5] =
+    [Section::Tokens, Section::Waiters, Section::Grants, Section::History, Section::RightsAges];
 
 /// The state that is written as sections.
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +45,7 @@ impl Sections<'_> {
             Section::Waiters => self.queues.waiters_len(),
             Section::Grants => self.queues.grants_len(),
             Section::History => self.versions.section_len(),
+            Section::RightsAges => self.tokens.ages_len(),
         }
     }
 
@@ -51,6 +55,7 @@ impl Sections<'_> {
             Section::Waiters => self.queues.encode_waiters(),
             Section::Grants => self.queues.encode_grants(),
             Section::History => self.versions.encode_section(),
+            Section::RightsAges => self.tokens.encode_ages(),
         }
     }
 
@@ -96,6 +101,7 @@ pub(in crate::node::kv) fn decode_sections(
             Section::Waiters => queues.load_waiters(content, applied),
             Section::Grants => queues.load_grants(content, applied),
             Section::History => versions.load_section(content),
+            Section::RightsAges => tokens.load_ages(content, applied),
         };
         if !is_valid || content.is_empty() {
             return None;
