@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
 use clap::{Args, value_parser};
+use serde_json::json;
 
 use crate::client::Client;
 use crate::client::listing::{ListedKey, Listing};
@@ -26,6 +27,10 @@ pub struct Get {
     /// Print all keys that begin with this prefix, with their values, one line of JSON each
     #[arg(long, value_name = "PREFIX", conflicts_with_all = ["revision", "wait"])]
     prefix: Option<String>,
+
+    /// With --prefix, end with a line that counts the keys; keva import --delete needs it
+    #[arg(long, requires = "prefix", conflicts_with = "key")]
+    with_count: bool,
 
     /// Print the key's revision instead of its value, for use with --if-rev
     #[arg(long)]
@@ -91,15 +96,37 @@ impl Get {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         self.force.refuse(pattern_hint(prefix))?;
         let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
-        print_listing(client, listing, &mut JsonLines)
+        let mut lines = JsonLines::default();
+        print_listing(client, listing, &mut lines)?;
+        if self.with_count {
+            lines.print_closing_count(prefix)?;
+        }
+        Ok(())
     }
 }
 
 /// The output format that prints each key as a line of JSON.
-struct JsonLines;
+#[derive(Default)]
+struct JsonLines {
+    revision: u64,
+    count: u64,
+}
+
+impl JsonLines {
+    /// Prints the last line of an export. It proves that no key with this prefix was cut off or filtered out.
+    fn print_closing_count(&self, prefix: &str) -> Result<(), Failure> {
+        let closing = json!({"count": self.count, "prefix": prefix, "revision": self.revision});
+        print_json(format!("{closing}\n").as_bytes())
+    }
+}
 
 impl Format for JsonLines {
+    fn begin(&mut self, revision: u64, _: &mut Vec<u8>) {
+        self.revision = revision;
+    }
+
     fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
+        self.count += 1;
         out.extend_from_slice(json.as_bytes());
         out.push(b'\n');
     }

@@ -48,3 +48,18 @@ fn pages_complete_a_stream_that_was_cut() {
         assert_eq!(String::from_utf8_lossy(&run_with_cut_stream(&cluster, &words)), whole, "{line}");
     }
 }
+
+#[test]
+fn a_closing_count_follows_the_same_lines() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for key in ["k/a", "k/b", "other"] {
+        assert_eq!(put(&mut client, key, "1").status, 200);
+    }
+    let revision = client.ask("GET", "/v1/storage/keys", &[], b"").revision().expect("a revision");
+
+    let shell = Shell::new(&[cluster.client_address(0)]);
+    let lines = shell.run(&["get", "--prefix", "k/"]);
+    let counted = shell.run(&["get", "--prefix", "k/", "--with-count"]);
+    assert_eq!(counted, format!("{lines}{{\"count\":2,\"prefix\":\"k/\",\"revision\":{revision}}}\n"));
+}
