@@ -45,6 +45,8 @@ pub struct Put<'a> {
     pub value: NewValue,
     pub content_type: Option<&'a str>,
     pub ttl: Option<Duration>,
+    /// Asks to keep the key's time to live. `ttl` must then be `None`.
+    pub keeps_ttl: bool,
     pub if_revision: Option<u64>,
     pub if_absent: bool,
     /// Makes the key's folder a semaphore with this many slots: the write succeeds only if the key exists already, or
@@ -98,7 +100,16 @@ impl<'a> Put<'a> {
     /// Creates a write that sets the value, with no TTL and no condition.
     pub fn new(key: &'a str, value: impl Into<Vec<u8>>) -> Put<'a> {
         let value = NewValue::Set(value.into());
-        Put { key, value, content_type: None, ttl: None, if_revision: None, if_absent: false, slots: None }
+        Put {
+            key,
+            value,
+            content_type: None,
+            ttl: None,
+            keeps_ttl: false,
+            if_revision: None,
+            if_absent: false,
+            slots: None,
+        }
     }
 
     pub(super) fn into_request(self) -> Request {
@@ -108,8 +119,9 @@ impl<'a> Put<'a> {
             NewValue::Append(value) => Request::write("POST", &path, value).flag("append"),
             NewValue::Add(number) => Request::write("POST", &path, Vec::new()).parameter("add", number),
         };
+        let ttl = if self.keeps_ttl { Some(String::from("keep")) } else { self.ttl.map(in_millis) };
         request
-            .maybe_parameter("ttl", self.ttl.map(in_millis))
+            .maybe_parameter("ttl", ttl)
             .maybe_parameter("if_rev", self.if_revision)
             .maybe_parameter("slots", self.slots)
             .flag_if("if_absent", self.if_absent)

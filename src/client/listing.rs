@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request};
+use crate::client::value_json::ValueFields;
 use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Which keys to list.
@@ -39,6 +40,19 @@ pub struct ListedKey {
     pub(crate) written: Option<String>,
     #[serde(default)]
     pub(crate) renewed: bool,
+}
+
+/// A key of a listing, with its value.
+#[derive(Deserialize, Debug)]
+pub(crate) struct ValuedKey {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
+    pub(crate) size: u64,
+    /// Remaining time to live, in seconds.
+    pub(crate) ttl: Option<u64>,
+    pub(crate) content_type: Option<String>,
+    #[serde(flatten)]
+    pub(crate) value: ValueFields,
 }
 
 /// A listed key with hints at what it is used for: the start of its value, and whether clients wait for it.
@@ -152,6 +166,20 @@ impl Call<'_> {
             }
             Ok(())
         })
+    }
+
+    /// Like [`Call::each_key`], with the values. Returns the revision of the first page.
+    pub(crate) fn each_value<E: From<Error>>(
+        &mut self,
+        listing: Listing<'_>,
+        mut take: impl FnMut(ValuedKey) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let mut first_revision = u64::MAX;
+        self.each_page(&listing.request().flag("values"), listing.after, |page| {
+            first_revision = first_revision.min(page.revision);
+            page.keys.into_iter().try_for_each(&mut take)
+        })?;
+        Ok(first_revision)
     }
 
     pub(crate) fn probe(&mut self, prefix: &str) -> Result<Probe, Error> {

@@ -2,12 +2,35 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 /// Longest line of a snapshot or a watch, in bytes. JSON escapes a control character as six bytes.
 pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
+
+/// The field of a JSON object that holds a value. One of the two is set.
+#[derive(Serialize, Deserialize, Debug)]
+pub(crate) struct ValueFields {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+}
+
+impl ValueFields {
+    pub(crate) fn of(value: Vec<u8>) -> ValueFields {
+        match String::from_utf8(value) {
+            Ok(text) => ValueFields { value: Some(text), value_base64: None },
+            Err(error) => ValueFields { value: None, value_base64: Some(BASE64.encode(error.as_bytes())) },
+        }
+    }
+
+    pub(crate) fn decode(self) -> Result<Vec<u8>, String> {
+        decode_value(self.value, self.value_base64)?.ok_or_else(|| String::from("a key has no value"))
+    }
+}
 
 /// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.
 pub(crate) fn with_value(mut object: Value, value: &[u8]) -> Value {

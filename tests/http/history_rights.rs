@@ -336,5 +336,8 @@ fn a_new_right_shows_no_older_value_even_after_a_snapshot() {
     let context = context_with([(ADMIN, Rights::all())], None);
     client.restart(&context, true);
     assert_eq!(LATER.get(&mut client, &format!("key/app/k?rev={}", written[0])).text(), "old");
-    assert_eq!(LATER.get(&mut client, &format!("key/db/k?rev={}", written[1])).status, 404);
+    assert_eq!(LATER.get(&mut client, &format!("key/db/k?rev={}", written[1])).status, 410);
+    let history = LATER.json(&mut client, "keys?history&values&limit=2");
+    assert_eq!(columns(&history["changes"], &["key"]), json!([["db/k"], ["app/k"]]));
+    assert_eq!([0, 1].map(|position| &history["changes"][position]["previous"]["kept"]), [false, true]);
 }

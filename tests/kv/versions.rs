@@ -98,7 +98,7 @@ fn a_repeat_names_the_write_that_has_changed_the_value() {
         after: None,
         limit: 1,
         with_values: true,
-        hidden_until: Index(0),
+        hidden_until: vec![(String::new(), Index(0))],
     };
     let page = state.store.changes_page(&query);
     let Some(Before::Kept(item)) = &page.changes[0].before else { panic!("{page:?}") };
@@ -254,7 +254,7 @@ fn a_page_may_be_empty_before_the_end() {
         after: None,
         limit: 10,
         with_values: false,
-        hidden_until: Index(0),
+        hidden_until: vec![(String::new(), Index(0))],
     };
     let first = state.store.changes_page(&query);
     assert!(first.changes.is_empty() && first.next.is_some());

@@ -3,6 +3,7 @@
 mod erasure;
 mod filters;
 mod if_changed;
+mod past;
 mod rewind;
 #[cfg(feature = "tls")]
 mod tokens;

@@ -283,7 +283,7 @@ fn a_change_whose_version_goes_between_two_pages_is_listed_once() {
             after,
             limit: 1,
             with_values: false,
-            hidden_until: Index(0),
+            hidden_until: vec![(String::new(), Index(0))],
         });
         let outcome = cluster.ask(leader, Request::History { query, consistency: Consistency::Linearizable });
         let Outcome::History(page) = outcome else { panic!("{outcome:?}") };

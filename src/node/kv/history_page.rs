@@ -43,8 +43,10 @@ pub struct HistoryQuery {
     pub limit: usize,
     /// Whether the replaced values are sent too. They then count towards the size of the page.
     pub with_values: bool,
-    /// Values that were replaced or deleted up to this revision count as not kept. Their changes are still listed.
-    pub hidden_until: Index,
+    /// Prefixes, each with a revision. Values that were replaced or deleted up to it count as not kept, and their
+    /// changes are still listed. For each key, the lowest revision of its prefixes counts. A key with none shows no old
+    /// value.
+    pub hidden_until: Vec<(String, Index)>,
 }
 
 /// Changes, newest first.
@@ -79,6 +81,12 @@ pub struct ListedChange {
 }
 
 impl HistoryQuery {
+    /// The revision up to which the old values of this key are hidden.
+    fn hidden_until_of(&self, key: &[u8]) -> Index {
+        let prefixes = self.hidden_until.iter().filter(|(prefix, _)| key.starts_with(prefix.as_bytes()));
+        prefixes.map(|(_, revision)| *revision).fold(Index(u64::MAX), Index::min)
+    }
+
     /// The range of version positions that the query covers. `None` if it is empty.
     fn positions(&self) -> Option<(Bound<Position>, Bound<Position>)> {
         let oldest = Position::first_of(self.revision.unwrap_or(Index(0)));
@@ -148,8 +156,8 @@ impl HistoryPage {
 
 impl Store {
     /// The item that the key had at a revision, if that is known and kept. If the same value was written several times
-    /// in a row, the item may show the revision and the attribution of the first of those writes. For `hidden_until`, see
-    /// [`HistoryQuery::hidden_until`].
+    /// in a row, the item may show the revision and the attribution of the first of those writes. A value that was
+    /// replaced or deleted up to `hidden_until` counts as not kept.
     #[must_use]
     pub fn item_at(&self, key: &str, revision: Index, hidden_until: Index) -> Option<Item> {
         if revision > self.applied_index {
@@ -181,10 +189,11 @@ impl Store {
     #[must_use]
     pub fn changes_page(&self, query: &HistoryQuery) -> HistoryPage {
         let Some(positions) = query.positions() else { return HistoryPage::default() };
-        let listed = |version| self.listed_change(version, query.hidden_until);
+        let listed =
+            |version: StoredVersion<'_>| self.listed_change(version, query.hidden_until_of(version.key()));
         let mut page = match &query.scope {
             HistoryScope::Key(key) => {
-                let mut changes = self.changes_of(key, query.hidden_until);
+                let mut changes = self.changes_of(key, query.hidden_until_of(key.as_bytes()));
                 changes.retain(|change| positions.contains(&change.position));
                 HistoryPage::of(changes.into_iter().map(|change| (change.position, Some(change))), query)
             }

@@ -25,6 +25,8 @@ pub struct Listed<'a> {
     pub lease: Option<&'a Lease>,
     /// Who wrote the key, and when: see [`Item::attribution`].
     pub attribution: Option<&'a Attribution>,
+    /// The content type that the writer gave, if the value was requested.
+    pub content_type: Option<&'a str>,
     /// The value or its beginning, if that was requested.
     pub value: Option<&'a [u8]>,
 }
@@ -40,6 +42,7 @@ impl<'a> Listed<'a> {
             expires_at: item.expires_at,
             lease: item.lease.as_deref(),
             attribution: item.attribution.as_ref(),
+            content_type: if with_value { item.content_type.as_deref() } else { None },
             value: if with_value { Some(&item.value) } else { None },
         }
     }
@@ -73,6 +76,7 @@ struct PageEntry {
     expires_at: Option<LogicalTime>,
     lease: Option<Arc<Lease>>,
     attribution: Option<Attribution>,
+    content_type: Option<Arc<str>>,
     value: Option<Arc<[u8]>>,
 }
 
@@ -86,7 +90,7 @@ impl Page {
     ) -> Page {
         let mut page = Page::default();
         for (key, item) in items {
-            let value_len = if with_values { item.value.len() } else { 0 };
+            let value_len = if with_values { item.bytes() } else { 0 };
             let bytes = page.bytes + LISTED_OVERHEAD_BYTES + key.len() + value_len;
             let fits = page.len() < keys_max && bytes <= bytes_max;
             if !fits && !page.is_empty() {
@@ -103,6 +107,8 @@ impl Page {
     /// Adds a key after the last one. `value` is what the page shows of its value.
     pub(super) fn push(&mut self, key: &str, item: Item, value: Option<Arc<[u8]>>) {
         self.bytes += LISTED_OVERHEAD_BYTES + key.len() + value.as_deref().map_or(0, <[u8]>::len);
+        let content_type = if value.is_some() { item.content_type } else { None };
+        self.bytes += content_type.as_deref().map_or(0, str::len);
         self.keys.push_str(key);
         self.entries.push(PageEntry {
             end: self.keys.len(),
@@ -111,6 +117,7 @@ impl Page {
             expires_at: item.expires_at,
             lease: item.lease,
             attribution: item.attribution,
+            content_type,
             value,
         });
     }
@@ -127,7 +134,7 @@ impl Page {
         self.entries.is_empty()
     }
 
-    /// The size that counts towards limits, in bytes: the keys, the requested values, and
+    /// The size that counts towards limits, in bytes: the keys, the requested values with their types, and
     /// `LISTED_OVERHEAD_BYTES` per key.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -147,6 +154,7 @@ impl Page {
                 expires_at: entry.expires_at,
                 lease: entry.lease.as_deref(),
                 attribution: entry.attribution.as_ref(),
+                content_type: entry.content_type.as_deref(),
                 value: entry.value.as_deref(),
             }
         })

@@ -169,7 +169,7 @@ impl<'a> Builder<'a> {
     /// Adds a key to the page if it fits, and returns whether it did.
     fn add_key(&mut self, key: &str) -> bool {
         let item = self.items.get(key).expect("the key was just seen");
-        let value_bytes = if self.selection.values == Values::Whole { item.value.len() } else { 0 };
+        let value_bytes = if self.selection.values == Values::Whole { item.bytes() } else { 0 };
         let bytes = LISTED_OVERHEAD_BYTES + key.len() + value_bytes;
         if !self.has_room(bytes) {
             return false;

@@ -68,7 +68,7 @@ pub enum Request {
         key: String,
         /// The revision.
         revision: Index,
-        /// See [`HistoryQuery::hidden_until`].
+        /// A value that was replaced or deleted up to this revision counts as not kept.
         hidden_until: Index,
         /// How fresh the answer must be.
         consistency: Consistency,

@@ -2223,8 +2223,8 @@ function parameterText(name, value) {
 
 /** @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @returns {Call} */
 function transactionCall(conditions, then, otherwise = []) {
-  for (const { key, ...tests } of conditions) {
-    if (key === undefined) {
+  for (const { key, prefix, ...tests } of conditions) {
+    if (key === undefined && prefix === undefined) {
       throw parameterError("key", key);
     }
     // JSON.stringify omits an undefined test, so another one must remain.
@@ -2253,7 +2253,7 @@ function encodeSteps(steps) {
   });
   // JSON.stringify has no form for a bigint, so it gets one as text, and the quotes are removed.
   const text = JSON.stringify(encoded, (_, value) => (typeof value === "bigint" ? String(value) : value));
-  return text.replace(/"(by|rev)":"(-?\d+)"/g, '"$1":$2');
+  return text.replace(/"(by|rev|count)":"(-?\d+)"/g, '"$1":$2');
 }
 
 /** @param {Record<string, any>} fields */

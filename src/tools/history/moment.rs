@@ -1,4 +1,4 @@
-//! The times of `keva undo --to` and `keva history --since`. Only revisions order writes, so an undo accepts a
+//! The times of `keva undo --to`, `keva get --at` and `keva history --since`. Only revisions order writes, so an undo accepts a
 //! time only if the clocks agree with each other and with the revisions.
 
 use std::collections::BTreeMap;
@@ -18,11 +18,11 @@ use crate::tools::failure::Failure;
 const CLOCK_DIFFERENCE_S_MAX: u64 = 5;
 /// How long to wait for the leader's time. The wait is short, because the leader may be unreachable from this host.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-const USE_REVISION: &str = "find the last good revision with keva history, and use --to-rev";
+const USE_REVISION: &str = "find the revision with keva history, and give that instead (to undo: --to-rev)";
 
 /// A point in time from the command line: relative to now, or absolute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Moment {
+pub(crate) enum Moment {
     Ago(Duration),
     At(Timestamp),
 }

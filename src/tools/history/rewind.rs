@@ -1,4 +1,4 @@
-//! `keva undo --to` and `--to-rev`: merges each key's changes after a revision into one.
+//! Merges each key's changes after a revision into one, for `keva undo --to` and `keva get --at`.
 //!
 //! The history has holes, so a key's state at that revision needs a proof. A value that was replaced after the revision
 //! is a proof if it was written no later than the revision. A later creation of the key does not prove that the key was
@@ -18,11 +18,24 @@ use crate::tools::history::next_command;
 use crate::tools::history::undo_plan::Selection;
 use crate::tools::terminal::output::warn;
 
-/// The time or revision to which an undo goes back.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Target {
+/// The time or revision to which a command goes back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Target {
     Time(Moment),
     Revision(u64),
+}
+
+impl Target {
+    /// Parses the value of `--at`, where a bare number is a revision.
+    pub(crate) fn parse(text: &str) -> Result<Target, String> {
+        if text.trim().parse::<f64>().is_err() {
+            return Moment::parse(text).map(Target::Time);
+        }
+        match text.parse() {
+            Ok(revision @ 1..) => Ok(Target::Revision(revision)),
+            _ => Err(String::from("a revision is a whole number, from 1")),
+        }
+    }
 }
 
 /// All changes of one key after the revision to which the undo goes back, merged into one.
@@ -34,7 +47,36 @@ struct Merged {
     doubtful_creation: Option<u64>,
 }
 
+/// What the history knows of the changes of some keys after a revision.
+pub(super) struct Rewound {
+    pub(super) revision: u64,
+    /// Whether the history reaches back to the revision. Otherwise it may lack keys that were deleted since.
+    pub(super) is_covered: bool,
+    /// The last change of each key. Its `previous` field holds the state of the key at the revision.
+    pub(super) changes: BTreeMap<String, HistoryChange>,
+}
+
 pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> Result<Selection, Failure> {
+    let Rewound { revision, is_covered, mut changes } = rewind(client, scope, target)?;
+    let mut gap = None;
+    if let Scope::Prefix(prefix) = scope {
+        add_unrecorded(client, prefix, revision, &mut changes)?;
+        if !is_covered {
+            let text = format!("the history does not reach back to revision {revision}");
+            warn(&format!("{text}, so it may lack keys that were deleted since; see keva status"));
+            gap = Some(text);
+        }
+    }
+
+    Ok(Selection {
+        changes: changes.into_values().rev().collect(),
+        subject: format!("the writes after revision {revision}"),
+        command: next_command::undo_to(revision, scope),
+        gap,
+    })
+}
+
+pub(super) fn rewind(client: &mut Client, scope: Scope<'_>, target: Target) -> Result<Rewound, Failure> {
     let (name, watched) = match scope {
         Scope::Key(key) => (key, Watched::Key(key)),
         Scope::Prefix(prefix) => (prefix, Watched::Prefix(prefix)),
@@ -65,27 +107,13 @@ pub(super) fn select(client: &mut Client, scope: Scope<'_>, target: Target) -> R
     let is_covered = reaches_back(client, &changes, revision)?;
     let mut keys = merge_by_key(changes, revision, is_covered);
     confirm_creations(client, watched, revision, &mut keys)?;
-    let mut gap = None;
-    if let Scope::Prefix(prefix) = scope {
-        add_unrecorded(client, prefix, revision, &mut keys)?;
-        if !is_covered {
-            let text = format!("the history does not reach back to revision {revision}");
-            warn(&format!("{text}, so it may lack keys that were deleted since; see keva status"));
-            gap = Some(text);
-        }
-    }
-
-    Ok(Selection {
-        changes: keys.into_values().rev().map(Merged::into_change).collect(),
-        subject: format!("the writes after revision {revision}"),
-        command: next_command::undo_to(revision, scope),
-        gap,
-    })
+    let changes = keys.into_iter().map(|(key, merged)| (key, merged.into_change())).collect();
+    Ok(Rewound { revision, is_covered, changes })
 }
 
 /// Whether the history has a change at or before `revision`. If so, it also has each key's last replacement or deletion
 /// after that revision, because such a change is dropped only when it is the oldest of all.
-fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -> Result<bool, Failure> {
+pub(super) fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -> Result<bool, Failure> {
     if changes.iter().any(|change| change.is_recorded() && change.revision <= revision) {
         return Ok(true);
     }
@@ -155,7 +183,7 @@ fn add_unrecorded(
     client: &mut Client,
     prefix: &str,
     after: u64,
-    keys: &mut BTreeMap<String, Merged>,
+    keys: &mut BTreeMap<String, HistoryChange>,
 ) -> Result<(), Failure> {
     client.call().each_key(Listing::of(prefix), |listed| {
         let ListedKey { key, revision, size, ttl, writer, written, .. } = listed;
@@ -171,7 +199,7 @@ fn add_unrecorded(
                 latest: true,
                 previous: Previous::Unknown,
             };
-            keys.insert(key, Merged { change, doubtful_creation: None });
+            keys.insert(key, change);
         }
         Ok(())
     })

@@ -36,7 +36,7 @@ second run only does what is left to do. The undone value stays in the history: 
 see keva help history.
 
 It leaves alone, and names:
-  - keys that were changed again, and keys whose old value is no longer kept, or was gone before your token was added
+  - keys that were changed again, and keys whose old value is no longer kept, or was gone before your token got its right
   - keys that have a time to live now, {tool_keys}
   - a state of Terraform whose lock is held
 

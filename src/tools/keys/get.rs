@@ -3,7 +3,7 @@
 use std::io::{IsTerminal as _, stdout};
 use std::time::Duration;
 
-use clap::{Args, value_parser};
+use clap::Args;
 use serde_json::json;
 
 use crate::client::Client;
@@ -12,6 +12,8 @@ use crate::common::config::pattern_hint;
 use crate::common::util::text::for_terminal;
 use crate::tools::duration::duration;
 use crate::tools::failure::Failure;
+use crate::tools::history::past::{PastFolder, folder_at, key_at};
+use crate::tools::history::rewind::Target;
 use crate::tools::keys::listing::{Format, print_listing};
 use crate::tools::mistakes::folders::{folder_hint, warn_of_awaited_folder};
 use crate::tools::mistakes::force::Force;
@@ -49,10 +51,10 @@ pub struct Get {
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "stale")]
     wait: Option<Duration>,
 
-    /// Print the value that the key had at this revision; keva history shows the revisions
-    #[arg(long, value_name = "REVISION", value_parser = value_parser!(u64).range(1..))]
-    #[arg(conflicts_with_all = ["prefix", "default", "wait"])]
-    at: Option<u64>,
+    /// Print the key or the prefix as it was at this revision or time: 12, 10m for ten minutes ago, or
+    /// 2026-12-26T08:00:00Z
+    #[arg(long, value_name = "WHEN", value_parser = Target::parse, conflicts_with_all = ["default", "wait"])]
+    at: Option<Target>,
 
     #[command(flatten)]
     force: Force,
@@ -72,12 +74,11 @@ impl Get {
             warn_of_awaited_folder(client, "get", key);
         }
 
-        let mut call = client.call();
         let found = match (self.at, self.wait) {
-            (Some(revision), _) => Some(call.get_at(key, revision, self.stale)?),
-            (None, Some(wait)) => call.wait_for(key, wait)?,
-            (None, None) if self.stale => call.get_stale(key)?,
-            (None, None) => call.get(key)?,
+            (Some(target), _) => Some(key_at(client, key, target, self.stale)?),
+            (None, Some(wait)) => client.call().wait_for(key, wait)?,
+            (None, None) if self.stale => client.call().get_stale(key)?,
+            (None, None) => client.call().get(key)?,
         };
 
         match (found, &self.default) {
@@ -95,9 +96,13 @@ impl Get {
     fn print_all(&self, client: &mut Client) -> Result<(), Failure> {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         self.force.refuse(pattern_hint(prefix))?;
-        let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
         let mut lines = JsonLines::default();
-        print_listing(client, listing, &mut lines)?;
+        if let Some(target) = self.at {
+            lines.print_past(folder_at(client, prefix, target)?)?;
+        } else {
+            let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
+            print_listing(client, listing, &mut lines)?;
+        }
         if self.with_count {
             lines.print_closing_count(prefix)?;
         }
@@ -113,6 +118,17 @@ struct JsonLines {
 }
 
 impl JsonLines {
+    fn print_past(&mut self, folder: PastFolder) -> Result<(), Failure> {
+        self.revision = folder.revision;
+        let mut out = Vec::new();
+        for key in folder.keys {
+            serde_json::to_writer(&mut out, &key).expect("writing to memory cannot fail");
+            out.push(b'\n');
+            self.count += 1;
+        }
+        print_json(&out)
+    }
+
     /// Prints the last line of an export. It proves that no key with this prefix was cut off or filtered out.
     fn print_closing_count(&self, prefix: &str) -> Result<(), Failure> {
         let closing = json!({"count": self.count, "prefix": prefix, "revision": self.revision});

@@ -40,6 +40,11 @@ pub struct Keys {
     #[arg(long)]
     writers: bool,
 
+    /// Show one level: for each folder and key, the number of keys, the bytes of their names and values, and its
+    /// name, separated by tabs
+    #[arg(long, conflicts_with_all = ["count", "long", "writers", "json"])]
+    folders: bool,
+
     /// Print the JSON from GET /v1/storage/keys, with all pages joined into one
     #[arg(long, conflicts_with_all = ["null", "long", "writers"])]
     json: bool,
@@ -56,6 +61,22 @@ struct Lines<'a> {
     is_terminal: bool,
     /// The number of keys that contain the separator. A script would read each of them as two keys.
     left_out: u64,
+}
+
+/// The output format that prints a line for each folder and key of one level. A listing is sorted, so the keys of a
+/// folder follow one another.
+struct Level<'a> {
+    prefix: &'a str,
+    lines: Lines<'a>,
+    /// The folder or key whose line is not printed yet.
+    current: Option<Total>,
+}
+
+/// A folder or a key, with its number of keys and their bytes.
+struct Total {
+    name: String,
+    keys: u64,
+    bytes: u64,
 }
 
 /// The output format that prints all keys as one JSON object. It has the revision of the first keys, so a watch from
@@ -80,7 +101,16 @@ impl Keys {
         }
 
         let mut lines = Lines { options: self, is_terminal: stdout().is_terminal(), left_out: 0 };
-        print_listing(&mut client, Listing::of(prefix), &mut lines)?;
+        if self.folders {
+            let mut level = Level { prefix, lines, current: None };
+            print_listing(&mut client, Listing::of(prefix), &mut level)?;
+            let mut last_line = Vec::new();
+            level.end_total(&mut last_line);
+            print(&last_line)?;
+            lines = level.lines;
+        } else {
+            print_listing(&mut client, Listing::of(prefix), &mut lines)?;
+        }
         let left_out = lines.left_out;
         if left_out == 0 {
             return Ok(());
@@ -95,11 +125,26 @@ impl Keys {
     }
 }
 
+impl Lines<'_> {
+    fn end(&self) -> char {
+        if self.options.null { '\0' } else { '\n' }
+    }
+
+    /// Ends a line with the name of a key or a folder.
+    fn write_name(&self, name: &str, out: &mut Vec<u8>) {
+        if self.is_terminal {
+            out.extend_from_slice(name.replace(char::is_control, "?").as_bytes());
+        } else {
+            out.extend_from_slice(name.as_bytes());
+        }
+        out.push(self.end() as u8);
+    }
+}
+
 impl Format for Lines<'_> {
     fn key(&mut self, fields: &ListedKey, _: &str, out: &mut Vec<u8>) {
         let ListedKey { key, revision, size, ttl, writer, written, .. } = fields;
-        let end = if self.options.null { '\0' } else { '\n' };
-        if key.contains(end) {
+        if key.contains(self.end()) {
             self.left_out += 1;
             return;
         }
@@ -117,12 +162,41 @@ impl Format for Lines<'_> {
                 write!(out, "{cell}\t").expect("writing to memory cannot fail");
             }
         }
-        if self.is_terminal {
-            out.extend_from_slice(key.replace(char::is_control, "?").as_bytes());
-        } else {
-            out.extend_from_slice(key.as_bytes());
+        self.write_name(key, out);
+    }
+
+    fn print(&mut self, out: &[u8]) -> Result<(), Failure> {
+        print(out)
+    }
+}
+
+impl Level<'_> {
+    /// Appends the line of the current folder or key.
+    fn end_total(&mut self, out: &mut Vec<u8>) {
+        let Some(Total { name, keys, bytes }) = self.current.take() else { return };
+        if name.contains(self.lines.end()) {
+            self.lines.left_out += keys;
+            return;
         }
-        out.push(end as u8);
+        write!(out, "{keys}\t{bytes}\t").expect("writing to memory cannot fail");
+        self.lines.write_name(&name, out);
+    }
+}
+
+impl Format for Level<'_> {
+    fn key(&mut self, fields: &ListedKey, _: &str, out: &mut Vec<u8>) {
+        let key = fields.key.as_str();
+        let name = match key[self.prefix.len()..].find('/') {
+            Some(slash) => &key[..=self.prefix.len() + slash],
+            None => key,
+        };
+        if self.current.as_ref().is_some_and(|total| total.name != name) {
+            self.end_total(out);
+        }
+
+        let total = self.current.get_or_insert_with(|| Total { name: name.to_owned(), keys: 0, bytes: 0 });
+        total.keys += 1;
+        total.bytes += key.len() as u64 + fields.size;
     }
 
     fn print(&mut self, out: &[u8]) -> Result<(), Failure> {

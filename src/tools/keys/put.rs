@@ -52,9 +52,14 @@ pub struct Put {
     #[arg(conflicts_with_all = ["value", "file", "append"])]
     add: Option<i64>,
 
-    /// Time to live: the key expires after this time [default: never, even if it had a time to live]
+    /// Time to live: the key expires after this time [default: never, even if it had a time to live; --add and
+    /// --append keep it]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
     ttl: Option<Duration>,
+
+    /// Keep the key's time to live; a new key never expires
+    #[arg(long, conflicts_with_all = ["ttl", "if_absent", "if_changed", "slots", "wait"])]
+    keep_ttl: bool,
 
     /// Write only if the key still has this revision
     #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
@@ -102,6 +107,7 @@ impl Put {
             value,
             content_type: None,
             ttl: self.ttl,
+            keeps_ttl: self.keep_ttl,
             if_revision: self.if_rev,
             if_absent: self.if_absent,
             slots: self.slots,

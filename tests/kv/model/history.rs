@@ -166,7 +166,7 @@ fn check_reads(run: &Run, past: &[Keys], limit: usize) {
         after: None,
         limit,
         with_values: true,
-        hidden_until: Index(0),
+        hidden_until: vec![(String::new(), Index(0))],
     };
 
     let names: BTreeSet<&String> = past.iter().flat_map(Keys::keys).collect();

@@ -1,4 +1,4 @@
-//! `keva get` and `keva watch` with a folder instead of a key.
+//! `keva get` and `keva watch` with a folder instead of a key, and `keva ls --folders`.
 
 use std::io::{BufRead as _, BufReader, Read};
 
@@ -40,4 +40,16 @@ fn a_forced_watch_of_a_folder_warns_and_goes_on() {
 
     assert!(warning.ends_with("use keva watch --prefix flags/\n"), "{warning}");
     assert_eq!(value, "a key\n");
+}
+
+#[test]
+fn one_level_is_listed_with_keys_and_bytes() {
+    let (_cluster, shell) = start();
+    for key in ["app/a", "app/db/host", "app/db/x/port", "app/db0", "app/web/name"] {
+        shell.run(&["put", key, "12345"]);
+    }
+    let level = shell.run(&["ls", "--folders", "app/"]);
+    assert_eq!(level, "1\t10\tapp/a\n2\t34\tapp/db/\n1\t12\tapp/db0\n1\t17\tapp/web/\n");
+    assert_eq!(shell.run(&["ls", "--folders"]), "5\t73\tapp/\n1\t15\tflags/\n");
+    assert_eq!(shell.run(&["ls", "--folders", "none/"]), "");
 }

@@ -177,3 +177,13 @@ fn a_new_cluster_needs_no_upgrade() {
     let (code, status, _) = caller.start(&["status", "--strict"]).end();
     assert!(code == Some(0) && !status.contains("upgrade"), "{status}");
 }
+
+#[test]
+fn a_put_can_keep_the_time_to_live() {
+    let cluster = Cluster::start(1);
+    let shell = Shell::new(&[cluster.client_address(0)]);
+    shell.run(&["put", "k", "1", "--ttl", "1h"]);
+    shell.run(&["put", "k", "2", "--keep-ttl"]);
+    let answer = cluster.client(0).ask("GET", "/v1/storage/key/k", &[], b"");
+    assert!(answer.text() == "2" && answer.header("Keva-TTL").is_some(), "{answer:?}");
+}

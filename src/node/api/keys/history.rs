@@ -69,7 +69,7 @@ fn list(request: &HttpRequest<'_>, scope: HistoryScope, query: &Query<'_>) -> Re
         is_of_one_write: revision.is_some(),
         is_paged: query.is_paged(),
     };
-    let hidden_until = hidden_until(request, &scope);
+    let hidden_until = hidden_until(request);
     let wanted = HistoryQuery {
         scope,
         revision,
@@ -82,13 +82,12 @@ fn list(request: &HttpRequest<'_>, scope: HistoryScope, query: &Query<'_>) -> Re
     Ok(Action::once(request, query.timeout_ms()?, responder))
 }
 
-/// The revision up to which old values are hidden from the client. With several prefixes, the strictest one counts.
-fn hidden_until(request: &HttpRequest<'_>, scope: &HistoryScope) -> Index {
-    let of_prefix = |prefix: &String| request.access.hidden_until(request.client_rights, prefix);
-    match scope {
-        HistoryScope::Key(key) => of_prefix(key),
-        HistoryScope::Prefixes(prefixes) => prefixes.iter().map(of_prefix).max().unwrap_or_default(),
-    }
+/// For each of the client's rights to write, the revision up to which old values are hidden.
+fn hidden_until(request: &HttpRequest<'_>) -> Vec<(String, Index)> {
+    let prefixes = request.client_rights.write_prefixes().iter();
+    prefixes
+        .map(|prefix| (prefix.clone(), request.access.hidden_until(request.client_rights, prefix)))
+        .collect()
 }
 
 fn revision(query: &Query<'_>) -> Result<Option<Index>, Problem> {
@@ -274,7 +273,7 @@ impl Responder for PastValueResponder {
         } else {
             format!(
                 "no value of key \"{}\" at revision {wanted} is kept: the key did not exist then, or its value \
-                 was dropped or forgotten, or was gone before this token was added; ?history or keva history shows what is kept",
+                 was dropped or forgotten, or was gone before this token got its right; ?history or keva history shows what is kept",
                 self.value.key
             )
         };

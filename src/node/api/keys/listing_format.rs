@@ -166,6 +166,10 @@ pub(super) fn write_key(
     out: &mut Vec<u8>,
 ) {
     begin_key(listed, time, client_rights, out);
+    if let Some(content_type) = listed.content_type {
+        out.extend_from_slice(b",\"content_type\":");
+        write_string(content_type, out);
+    }
     if let Some(value) = listed.value {
         write_value(value, out);
     }

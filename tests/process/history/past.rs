@@ -1,0 +1,78 @@
+//! `keva get --at`, for a folder and with a time.
+
+use serde_json::{Value, json};
+
+use super::{delete_prefix, keep_history, send, set, start, transact};
+use crate::keys::commands::Shell;
+
+/// The key, the content type and the value of each line of `get --prefix app/ --at`.
+fn folder_at(shell: &Shell, when: &str) -> Value {
+    let output = shell.run(&["get", "--prefix", "app/", "--at", when]);
+    let lines = output.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    lines.map(|line| json!([line["key"], line["content_type"], line["value"]])).collect()
+}
+
+#[test]
+fn a_folder_is_printed_as_it_was() {
+    let (cluster, shell) = start();
+    send(&cluster, "PUT", "key/app/typed", &[("Content-Type", "text/csv")], b"old");
+    let [.., then] = ["app/changed", "app/deleted", "app/same"].map(|key| set(&cluster, key, "old"));
+    for value in ["1", "2"] {
+        transact(&cluster, ["app/changed", "app/new", "app/typed"].map(|key| json!({"put": key, "value": value})));
+    }
+    transact(&cluster, [json!({"delete": "app/deleted"})]);
+
+    let expected = json!([
+        ["app/changed", null, "old"],
+        ["app/deleted", null, "old"],
+        ["app/same", null, "old"],
+        ["app/typed", "text/csv", "old"]
+    ]);
+    assert_eq!(folder_at(&shell, &then.to_string()), expected);
+    delete_prefix(&cluster, "app/");
+    assert_eq!(folder_at(&shell, &then.to_string()), expected);
+}
+
+#[test]
+fn a_folder_with_a_forgotten_value_is_not_printed() {
+    let (cluster, shell) = start();
+    let [_, then] = ["app/a", "app/b"].map(|key| set(&cluster, key, "old").to_string());
+    shell.run(&["rm", "app/b", "--forget"]);
+    assert_eq!(shell.fail(&["get", "--prefix", "app/", "--at", &then], 1, "does not know what app/b was"), "");
+}
+
+#[test]
+fn a_folder_from_before_the_history_is_not_printed() {
+    let (cluster, shell) = start();
+    let [_, then] = ["app/a", "app/b"].map(|key| set(&cluster, key, "old").to_string());
+    shell.run(&["rm", "app/b"]);
+    keep_history(&cluster, &shell, "0");
+    keep_history(&cluster, &shell, "1MiB");
+    set(&cluster, "other", "v");
+    assert_eq!(shell.fail(&["get", "--prefix", "app/", "--at", &then], 1, "does not reach back"), "");
+}
+
+#[test]
+fn a_key_that_did_not_exist_differs_from_one_that_is_not_kept() {
+    let (cluster, shell) = start();
+    let then = set(&cluster, "secret", "old").to_string();
+    set(&cluster, "later", "v");
+    shell.run(&["rm", "secret", "--forget"]);
+    for (key, code, message) in
+        [("later", 115, "there was no"), ("never", 115, "there was no"), ("secret", 1, "does not know")]
+    {
+        shell.fail(&["get", key, "--at", &then, "--detailed-exit-codes"], code, message);
+    }
+}
+
+#[test]
+fn a_time_selects_the_last_write_up_to_then() {
+    let (cluster, shell) = start();
+    set(&cluster, "app/a", "v");
+    let written = shell.run(&["keys", "--writers"]);
+    let (time, _) = written.split_once('\t').expect("the time is the first column");
+    assert_eq!(shell.run(&["get", "app/a", "--at", time]), "v");
+    assert_eq!(folder_at(&shell, time), json!([["app/a", null, "v"]]));
+    shell.fail(&["get", "app/a", "--at", "1d"], 1, "knows of no write up to");
+    shell.fail(&["get", "app/a", "--at", "1.5"], 2, "a revision is a whole number");
+}
