@@ -149,7 +149,7 @@ fn command_of_level_5(rng: &mut Rng) -> Command {
 
 /// The expiry of keys or of stored outcomes. The log tells them apart by an offset in the revisions.
 fn expiry(rng: &mut Rng, key: String) -> Command {
-    let logged = number(rng);
+    let logged = number(rng).min(COUNTER_MAX);
     let count = 1 + below(rng, 4);
     match logged.checked_sub(1 << 62) {
         Some(revision) => Command::ExpireOutcomes { outcomes: vec![(key, Index(revision)); count] },

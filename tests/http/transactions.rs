@@ -138,7 +138,7 @@ fn what_is_wrong_is_named() {
         (r#"{"get":"\udc00"}"#, "then[0]: lone leading surrogate"),
     ];
     let conditions = [
-        (r#"{"rev":1}"#, "if[0]: missing field `key`"),
+        (r#"{"rev":1}"#, "if[0]: a condition has exactly one of \"key\" and \"prefix\""),
         (r#"{"key":"a"}"#, "if[0]: a condition has exactly one of"),
         (r#"{"key":"a","rev":1,"exists":true}"#, "if[0]: a condition has exactly one of"),
         (r#"{"key":"a","rev":0}"#, "if[0]: rev is a revision, from 1"),

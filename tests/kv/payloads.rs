@@ -297,7 +297,8 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
         (2, PayloadError::Header),
         (3, PayloadError::Header),
         (4, PayloadError::Header),
-        (5, PayloadError::Version(5)),
+        (5, PayloadError::Header),
+        (6, PayloadError::Version(6)),
     ] {
         newer[32] = version;
         assert_eq!(Payload::decode(&newer), Err(error));

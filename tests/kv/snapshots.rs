@@ -369,7 +369,7 @@ fn broken_leases_are_refused() {
     for (at, number, rule) in [
         (lease, 0, "has an invalid lease"),
         (lease, TTL_MS_MAX + 1, "has an invalid lease"),
-        (lease + 8, 1, "has an invalid lease"),
+        (lease + 8, 0, "has an invalid lease"),
         (lease + 8, 3, "has an invalid lease"),
         (item + 8, 0, "has an invalid expiry time"),
         (item + 8, 9 + LEASE_HORIZON_MS + 1, "has an invalid expiry time"),

@@ -25,7 +25,7 @@
 //! | `safety`, `members`, `leadership` | Raft's safety properties, and the rules for membership changes and transfers |
 //! | `promises`, `durable` | a vote or an acknowledgement is on the disk before it is sent |
 //! | `record`, `model`, `stream`, `backup` | responses, watches and backups match a second state machine |
-//! | `leases`, `lines` | the part of that state machine that renews keys and hands them over |
+//! | `transactions`, `leases`, `queues` | the parts of that state machine that run transactions, renew keys and hand them over |
 //! | `versions` | the part that keeps versions; those of the nodes are true, the same everywhere, and within the budget |
 //! | `record` | the revision of a reply is committed when the node sends it |
 //! | `writers` | a write names its client and its leader's time; a client sees only writers of keys that it may write |

@@ -113,7 +113,11 @@ pub(super) fn rewind(client: &mut Client, scope: Scope<'_>, target: Target) -> R
 
 /// Whether the history has a change at or before `revision`. If so, it also has each key's last replacement or deletion
 /// after that revision, because such a change is dropped only when it is the oldest of all.
-pub(super) fn reaches_back(client: &mut Client, changes: &[HistoryChange], revision: u64) -> Result<bool, Failure> {
+pub(super) fn reaches_back(
+    client: &mut Client,
+    changes: &[HistoryChange],
+    revision: u64,
+) -> Result<bool, Failure> {
     if changes.iter().any(|change| change.is_recorded() && change.revision <= revision) {
         return Ok(true);
     }

@@ -18,7 +18,10 @@ fn a_folder_is_printed_as_it_was() {
     send(&cluster, "PUT", "key/app/typed", &[("Content-Type", "text/csv")], b"old");
     let [.., then] = ["app/changed", "app/deleted", "app/same"].map(|key| set(&cluster, key, "old"));
     for value in ["1", "2"] {
-        transact(&cluster, ["app/changed", "app/new", "app/typed"].map(|key| json!({"put": key, "value": value})));
+        transact(
+            &cluster,
+            ["app/changed", "app/new", "app/typed"].map(|key| json!({"put": key, "value": value})),
+        );
     }
     transact(&cluster, [json!({"delete": "app/deleted"})]);
 
@@ -38,7 +41,10 @@ fn a_folder_with_a_forgotten_value_is_not_printed() {
     let (cluster, shell) = start();
     let [_, then] = ["app/a", "app/b"].map(|key| set(&cluster, key, "old").to_string());
     shell.run(&["rm", "app/b", "--forget"]);
-    assert_eq!(shell.fail(&["get", "--prefix", "app/", "--at", &then], 1, "does not know what app/b was"), "");
+    assert_eq!(
+        shell.fail(&["get", "--prefix", "app/", "--at", &then], 1, "does not know what app/b was"),
+        ""
+    );
 }
 
 #[test]

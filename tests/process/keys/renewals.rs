@@ -180,10 +180,9 @@ fn a_new_cluster_needs_no_upgrade() {
 
 #[test]
 fn a_put_can_keep_the_time_to_live() {
-    let cluster = Cluster::start(1);
-    let shell = Shell::new(&[cluster.client_address(0)]);
-    shell.run(&["put", "k", "1", "--ttl", "1h"]);
-    shell.run(&["put", "k", "2", "--keep-ttl"]);
+    let (cluster, caller) = start();
+    caller.check(&["put", "k", "1", "--ttl", "1h"], 0, "", "");
+    caller.check(&["put", "k", "2", "--keep-ttl"], 0, "", "");
     let answer = cluster.client(0).ask("GET", "/v1/storage/key/k", &[], b"");
     assert!(answer.text() == "2" && answer.header("Keva-TTL").is_some(), "{answer:?}");
 }

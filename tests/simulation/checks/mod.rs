@@ -21,6 +21,7 @@ mod safety;
 mod snapshots;
 pub(crate) mod stream;
 mod survivable;
+mod transactions;
 mod ttl;
 pub(crate) mod versions;
 pub(crate) mod waits;

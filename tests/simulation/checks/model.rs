@@ -9,9 +9,9 @@ use std::rc::Rc;
 
 use keva::common::limits::IDEMPOTENCY_MS_MIN;
 use keva::node::kv::attribution::Attribution;
-use keva::node::kv::command::{Command, Condition, Matcher, Operation, Requirement, Transaction, Ttl, Write};
+use keva::node::kv::command::{Command, Condition, Matcher, Requirement, Ttl, Write};
 use keva::node::kv::session::WriteId;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::dropped_outcomes::DroppedOutcomes;
 use super::queues::{Lines, fingerprint};
@@ -350,7 +350,7 @@ impl Model {
     }
 
     /// Returns the number of keys that it has deleted.
-    fn delete_prefix(&self, staged: &mut Staged, prefix: &str) -> u64 {
+    pub(super) fn delete_prefix(&self, staged: &mut Staged, prefix: &str) -> u64 {
         let mut keys: BTreeSet<String> =
             self.range(prefix, u64::MAX).map(|(key, _)| key.to_string()).collect();
         keys.extend(staged.keys().filter(|key| key.starts_with(prefix)).cloned());
@@ -384,14 +384,6 @@ impl Model {
     /// The TTL of an add or an append.
     fn update_ttl(&self, ttl: Ttl) -> Ttl {
         if ttl == Ttl::Unset && self.versions.level >= 5 { Ttl::Keep } else { ttl }
-    }
-
-    fn meets(&self, name: &str, requirement: &Requirement) -> bool {
-        let Requirement::PrefixUnchanged { revision, count } = requirement else {
-            return meets(requirement, self.at(name, u64::MAX));
-        };
-        let revisions: Vec<u64> = self.range(name, u64::MAX).map(|(_, content)| content.revision).collect();
-        revisions.len() as u64 == *count && revisions.iter().all(|written| *written <= revision.0)
     }
 
     pub(super) fn expire(&mut self, staged: &mut Staged, revision: u64, key: &str) {
@@ -433,7 +425,7 @@ impl Model {
         staged.insert(key.to_owned(), (Some(content), Kind::Put));
     }
 
-    fn add(
+    pub(super) fn add(
         &self,
         staged: &mut Staged,
         revision: u64,
@@ -460,60 +452,6 @@ impl Model {
             self.update_ttl(ttl),
         );
         Ok(sum)
-    }
-
-    fn transact(
-        &self,
-        staged: &mut Staged,
-        revision: u64,
-        transaction: &Transaction,
-    ) -> Result<Decision, Decision> {
-        let failed =
-            transaction.conditions.iter().position(|(name, requirement)| !self.meets(name, requirement));
-        let operations = match (failed, &transaction.otherwise) {
-            (None, _) => &transaction.then,
-            (Some(_), Some(otherwise)) => otherwise,
-            (Some(position), None) => return Err(Decision::RequirementFailed(position)),
-        };
-        let mut results = Vec::new();
-        for operation in operations {
-            let result = self.operate(staged, revision, operation).map_err(Decision::Refused)?;
-            results.push(result);
-        }
-        Ok(Decision::Transaction(failed.is_none(), results))
-    }
-
-    fn operate(
-        &self,
-        staged: &mut Staged,
-        revision: u64,
-        operation: &Operation,
-    ) -> Result<Value, &'static str> {
-        Ok(match operation {
-            Operation::Put { key, value, content_type, ttl } => {
-                let content_type = content_type.as_deref().map(Rc::from);
-                self.put(staged, revision, key, value.as_slice().into(), content_type, *ttl);
-                json!({"put": key, "revision": revision})
-            }
-            Operation::Add { key, by, ttl } => {
-                json!({"add": key, "value": self.add(staged, revision, key, *by, *ttl)?})
-            }
-            Operation::Delete { key } => {
-                let existed = self.current(staged, key).is_some();
-                staged.insert(key.clone(), (None, Kind::Delete));
-                json!({"delete": key, "existed": existed})
-            }
-            Operation::DeletePrefix { prefix } => {
-                json!({"delete_prefix": prefix, "deleted": self.delete_prefix(staged, prefix)})
-            }
-            Operation::Get { key } => match self.current(staged, key) {
-                None => json!({"get": key, "missing": true}),
-                Some(content) => {
-                    let value = String::from_utf8_lossy(&content.value);
-                    json!({"get": key, "revision": content.revision, "value": value})
-                }
-            },
-        })
     }
 
     /// Applies the staged changes.

@@ -23,5 +23,6 @@ pub(crate) mod requests;
 pub(crate) mod response;
 pub(crate) mod retries;
 pub(crate) mod script;
+mod transaction_json;
 pub(crate) mod users;
 pub(crate) mod watchers;

@@ -16,6 +16,7 @@ use crate::checks::writers::{Caller, Shown};
 use crate::runner::plan::{Class, Plan};
 use crate::workloads::listings::List;
 use crate::workloads::response::{Answer, encode_percent};
+use crate::workloads::transaction_json::transaction_json;
 
 /// A TTL that is longer than any run.
 const LONG_TTL_MS: u64 = 48 * 3600 * 1000;
@@ -496,52 +497,6 @@ fn duration(rng: &mut Rng, ms: u64) -> String {
         Some((unit, name)) => format!("{}{name}", ms / unit),
         None => format!("{ms}ms"),
     }
-}
-
-fn transaction_json(transaction: &Transaction) -> Value {
-    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("users write text");
-    let conditions: Vec<Value> = transaction
-        .conditions
-        .iter()
-        .map(|(key, requirement)| match requirement {
-            Requirement::Revision(revision) => json!({"key": key, "rev": revision.0}),
-            Requirement::Absent => json!({"key": key, "absent": true}),
-            Requirement::Exists => json!({"key": key, "exists": true}),
-            Requirement::Value(value) => json!({"key": key, "value": text(value)}),
-            Requirement::PrefixUnchanged { revision, count } => {
-                json!({"prefix": key, "rev": revision.0, "count": count})
-            }
-        })
-        .collect();
-    let with_ttl = |mut operation: Value, ttl: Ttl| {
-        match ttl {
-            Ttl::Unset => {}
-            Ttl::Ms(ms) => operation["ttl"] = format!("{ms}ms").into(),
-            Ttl::Keep => operation["ttl"] = "keep".into(),
-        }
-        operation
-    };
-    let operations = |list: &[Operation]| -> Value {
-        list.iter()
-            .map(|operation| match operation {
-                Operation::Put { key, value, ttl, .. } => {
-                    with_ttl(json!({"put": key, "value": text(value)}), *ttl)
-                }
-                Operation::Add { key, by, ttl } => with_ttl(json!({"add": key, "by": by}), *ttl),
-                Operation::Delete { key } => json!({"delete": key}),
-                Operation::DeletePrefix { prefix } => json!({"delete_prefix": prefix}),
-                Operation::Get { key } => json!({"get": key}),
-            })
-            .collect()
-    };
-    let mut body = json!({"then": operations(&transaction.then)});
-    if !conditions.is_empty() {
-        body["if"] = conditions.into();
-    }
-    if let Some(otherwise) = &transaction.otherwise {
-        body["else"] = operations(otherwise);
-    }
-    body
 }
 
 /// A node that checks tokens logs a hash of the idempotency key.

@@ -31,14 +31,9 @@ pub(in crate::node::kv) fn decode_outcomes(logged: &[(String, Index)]) -> Option
     Some(outcomes)
 }
 
-/// Whether the encoding has room for this revision of a key.
-pub(super) fn is_key_revision(revision: Index) -> bool {
+/// Whether the encoding has room for this revision of a key or a stored outcome.
+pub(super) fn is_encodable(revision: Index) -> bool {
     revision.0 < OUTCOME_OFFSET
-}
-
-/// Whether the encoding has room for this revision of a stored outcome.
-pub(super) fn is_outcome_revision(revision: Index) -> bool {
-    revision.0.checked_add(OUTCOME_OFFSET).is_some()
 }
 
 #[cfg(test)]
