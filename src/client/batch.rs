@@ -6,7 +6,7 @@
 use serde_json::Value;
 
 use crate::client::call::Call;
-use crate::client::error::{Error, Refusal};
+use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::keys::{Put, Written};
 use crate::client::transaction::{Condition, Operation, PutFields, transaction};
 use crate::client::transport::request::Request;
@@ -58,12 +58,34 @@ impl Size {
 /// than `BATCH_BYTES`, the usual size of a batch.
 pub(crate) fn fit_one_transaction(sizes: impl Iterator<Item = Size>) -> bool {
     let mut bytes = transaction(Vec::new(), &[]).body.len();
-    let mut elements = 0;
-    for size in sizes {
+    for (position, size) in sizes.enumerate() {
         bytes += size.bytes + ",".len();
-        elements += size.elements;
+        if position >= TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BODY_BYTES_MIN {
+            return false;
+        }
     }
-    elements <= TRANSACTION_OPERATIONS_MAX && bytes <= TRANSACTION_BODY_BYTES_MIN
+    true
+}
+
+/// The first of `conditions` that fit into one transaction with these operations, and whether those are all.
+pub(crate) fn fitting_conditions(
+    operations: &[Operation],
+    conditions: impl Iterator<Item = Value>,
+) -> (Vec<Value>, bool) {
+    let mut bytes = transaction(Vec::new(), &[]).body.len();
+    for operation in operations {
+        bytes += operation.json().len() + ",".len();
+    }
+
+    let mut fitting = Vec::new();
+    for condition in conditions {
+        bytes += condition.to_string().len() + ",".len();
+        if fitting.len() == TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BODY_BYTES_MIN {
+            return (fitting, false);
+        }
+        fitting.push(condition);
+    }
+    (fitting, true)
 }
 
 /// Groups writes into batches. A large value gets a batch of its own.
@@ -99,11 +121,6 @@ impl<T> Batcher<T> {
 }
 
 impl Write {
-    /// A write without conditions.
-    pub(crate) fn new(operation: Operation) -> Write {
-        Write { operation, condition: None, lock: None }
-    }
-
     pub(crate) fn size(&self) -> Size {
         let mut size = Size::of(&self.operation);
         let conditions = self.conditions();
@@ -150,30 +167,48 @@ impl Write {
 }
 
 impl Call<'_> {
+    /// Runs one transaction. Returns its revision, or `None` if the reply was lost and the cluster no longer stores the
+    /// outcome.
+    pub(crate) fn write_transaction(
+        &mut self,
+        conditions: Vec<Value>,
+        operations: &[Operation],
+    ) -> Result<Option<u64>, Error> {
+        let operations: Vec<&Operation> = operations.iter().collect();
+        self.apply_for_revision(transaction(conditions, &operations))
+    }
+
+    /// Writes a batch at a single revision, and returns that like [`Call::write_transaction`]. Fails with
+    /// `ConditionFailed` if any condition is false, or any lock is held.
+    pub(crate) fn write_all_or_none(&mut self, batch: &[Write]) -> Result<Option<u64>, Error> {
+        if let [write] = batch
+            && write.size().bytes > WRITE_BYTES_MAX
+        {
+            let request = write.to_put()?;
+            // A PUT has no condition on another key, so the lock is read just before it.
+            if let Some(lock) = self.held_lock(write)? {
+                let kind = ErrorKind::Refused(Refusal::ConditionFailed);
+                return Err(Error::new(kind, format!("the lock {lock:?} is held")));
+            }
+            return self.apply_for_revision(request);
+        }
+        let operations: Vec<&Operation> = batch.iter().map(|write| &write.operation).collect();
+        self.apply_for_revision(transaction(batch.iter().flat_map(Write::conditions).collect(), &operations))
+    }
+
+    fn apply_for_revision(&mut self, write: Request) -> Result<Option<u64>, Error> {
+        Ok(self.apply(write)?.map(|reply| Written::of(reply).revision))
+    }
+
     /// Writes a batch, and appends the outcome of each write to `outcomes`, in order. After an error, the remaining
     /// writes have no outcome. A batch without conditions is applied at a single revision.
     pub(crate) fn write_batch(&mut self, batch: &[Write], outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
-        let request = match batch {
-            [] => return Ok(()),
-            [write] if write.size().bytes > WRITE_BYTES_MAX => {
-                let request = write.to_put()?;
-                // A PUT has no condition on another key, so the lock is read just before it.
-                if let Some(lock) = self.held_lock(write)? {
-                    outcomes.push(Outcome::Locked(lock));
-                    return Ok(());
-                }
-                request
-            }
-            _ => {
-                let operations: Vec<&Operation> = batch.iter().map(|write| &write.operation).collect();
-                transaction(batch.iter().flat_map(Write::conditions).collect(), &operations)
-            }
-        };
-
+        if batch.is_empty() {
+            return Ok(());
+        }
         let is_conditional = batch.iter().any(Write::is_conditional);
-        match self.apply(request) {
-            Ok(reply) => {
-                let revision = reply.map(|reply| Written::of(reply).revision);
+        match self.write_all_or_none(batch) {
+            Ok(revision) => {
                 outcomes.resize(outcomes.len() + batch.len(), Outcome::Written { revision });
                 Ok(())
             }
@@ -244,6 +279,15 @@ mod tests {
         assert_eq!(outcomes, [written, Outcome::ConditionFailed, Outcome::Locked("lock".into())]);
         // Without an idempotency key, a delayed duplicate would overwrite newer writes.
         assert!(node.requests()[0].contains("Idempotency-Key"));
+    }
+
+    #[test]
+    fn conditions_fill_only_the_room_that_the_operations_leave() {
+        let operations = [Operation::put("a", &vec![b'v'; TRANSACTION_BODY_BYTES_MIN - 200], None, None)];
+        let conditions = std::iter::repeat_n(Condition::Absent.to_json("key"), 20);
+        let (fitting, is_complete) = fitting_conditions(&operations, conditions);
+        assert_eq!((fitting.len(), is_complete), (5, false));
+        assert!(transaction(fitting, &[&operations[0]]).body.len() <= TRANSACTION_BODY_BYTES_MIN);
     }
 
     #[test]

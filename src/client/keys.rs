@@ -17,7 +17,7 @@ use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis,
 /// before each confirmation, and be written again and again.
 const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
 /// No key ever has this revision.
-const UNREACHED_REVISION: u64 = i64::MAX as u64;
+pub(super) const UNREACHED_REVISION: u64 = i64::MAX as u64;
 
 /// The value and metadata of a key, as a read returns them.
 #[derive(Clone, PartialEq, Eq, Debug)]

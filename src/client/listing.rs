@@ -8,7 +8,6 @@ use serde::de::DeserializeOwned;
 use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::transport::request::{KEYS_PATH, Request};
-use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 
 /// Which keys to list.
 #[derive(Clone, Default, Debug)]
@@ -54,6 +53,15 @@ pub(crate) struct Preview {
     pub(crate) is_awaited: bool,
 }
 
+impl Preview {
+    /// Sets `is_awaited`, given the names of all lock queues.
+    pub(super) fn note_queues(&mut self, queues: &BTreeSet<String>) {
+        let key = &self.listed.key;
+        let folder = key.trim_end_matches(|character| character != '/');
+        self.is_awaited = queues.contains(key) || queues.contains(folder);
+    }
+}
+
 /// The result of checking whether any key has a given prefix.
 pub(crate) struct Probe {
     pub(crate) has_keys: bool,
@@ -67,7 +75,7 @@ pub(crate) struct PageJson<K> {
     pub(super) revision: u64,
     pub(crate) keys: Vec<K>,
     /// The last key of this page, if more pages follow.
-    next: Option<String>,
+    pub(super) next: Option<String>,
 }
 
 /// One page of the list of lock queues below a prefix.
@@ -92,19 +100,6 @@ impl<'a> Listing<'a> {
 
     pub(crate) fn limited(prefix: &'a str, limit: usize) -> Listing<'a> {
         Listing { limit: Some(limit), ..Listing::of(prefix) }
-    }
-
-    /// Creates a listing of the range from the first of `keys` to the last, inclusive. `None` if `keys` is empty.
-    pub(crate) fn spanning(prefix: &'a str, keys: &BTreeSet<&str>) -> Option<Listing<'a>> {
-        let first = *keys.first()?;
-        let last = *keys.last()?;
-        let mut listing =
-            Listing { start: Some(first.to_owned()), ..Listing::limited(prefix, PAGE_KEYS_MAX) };
-        // The `end` parameter must not be longer than the longest allowed key.
-        if last.len() < KEY_BYTES_MAX {
-            listing.end = Some(format!("{last} "));
-        }
-        Some(listing)
     }
 
     /// Builds the listing's request, without the parameter `after`, which changes from page to page.
@@ -145,9 +140,7 @@ impl Call<'_> {
         let request = listing.request().flag("preview");
         self.each_page(&request, listing.after, |page: PageJson<Preview>| {
             for mut preview in page.keys {
-                let key = &preview.listed.key;
-                let folder = key.trim_end_matches(|character| character != '/');
-                preview.is_awaited = queues.contains(key) || queues.contains(folder);
+                preview.note_queues(&queues);
                 take(preview);
             }
             Ok(())
@@ -196,7 +189,7 @@ impl Call<'_> {
         }
     }
 
-    fn page<K: DeserializeOwned>(
+    pub(super) fn page<K: DeserializeOwned>(
         &mut self,
         request: Request,
         after: Option<String>,
@@ -204,7 +197,7 @@ impl Call<'_> {
         self.execute(request.maybe_parameter("after", after).header("Accept", "application/json"))?.parse()
     }
 
-    fn queue_names(&mut self, prefix: &str) -> Result<BTreeSet<String>, Error> {
+    pub(super) fn queue_names(&mut self, prefix: &str) -> Result<BTreeSet<String>, Error> {
         let mut names = BTreeSet::new();
         let mut after = None;
         loop {

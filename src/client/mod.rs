@@ -15,6 +15,7 @@
 //! | `transport` | requests, retries and failover |
 //! | `keys` | the calls for single keys and prefixes |
 //! | `listing`, `listing_stream` | the keys of a range, in pages or as a stream |
+//! | `scan` | chosen keys, without the ranges between them |
 //! | `transaction`, `batch` | writes of many keys |
 //! | `history` | earlier changes and values |
 //! | `cluster`, `access` | status, members and snapshots; tokens and rights |
@@ -34,6 +35,7 @@ pub mod listing;
 pub mod listing_stream;
 pub mod lock;
 pub(crate) mod observer;
+pub(crate) mod scan;
 mod services;
 pub mod system;
 pub(crate) mod transaction;

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
+use crate::client::keys::UNREACHED_REVISION;
 use crate::client::transport::request::{Request, TXN_PATH, in_millis};
 use crate::client::value_json::{decode_value, with_value};
 
@@ -98,6 +99,27 @@ impl Condition {
             Condition::Absent => json!({"key": key, "absent": true}),
             Condition::Revision(revision) => json!({"key": key, "rev": revision}),
         }
+    }
+}
+
+/// What a listing has shown of a prefix. A condition on it needs format level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PrefixState {
+    /// The revision at which the listing has begun.
+    pub(crate) revision: u64,
+    /// The number of listed keys.
+    pub(crate) count: usize,
+}
+
+impl PrefixState {
+    /// The condition that no key with the prefix was written or deleted since the listing.
+    pub(crate) fn to_json(self, prefix: &str) -> Value {
+        json!({"prefix": prefix, "rev": self.revision, "count": self.count})
+    }
+
+    /// The condition that the prefix still has the same number of keys.
+    pub(crate) fn count_to_json(self, prefix: &str) -> Value {
+        PrefixState { revision: UNREACHED_REVISION, ..self }.to_json(prefix)
     }
 }
 

@@ -3,6 +3,7 @@
 mod admin;
 mod backup;
 mod basic;
+mod bulk;
 mod checkers;
 mod command_line;
 mod deliver;

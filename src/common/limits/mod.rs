@@ -94,6 +94,9 @@ pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
 /// The maximum number of operations in a transaction (`then` and `else` together), and also of its conditions. A
 /// transaction is applied in one step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
+/// The maximum number of keys that the prefixes in a transaction's conditions may have together, and also the prefixes
+/// that it deletes.
+pub const TRANSACTION_PREFIX_KEYS_MAX: usize = 10_000;
 /// The maximum number of bytes of values that one transaction may read. The largest value fits.
 pub const TRANSACTION_READ_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of bytes that a command adds to its key, value and content type: numbers, field names,

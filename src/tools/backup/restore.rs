@@ -19,10 +19,12 @@ use crate::tools::backup::restore_services::{SkippedJobs, is_restored};
 use crate::tools::backup::restore_tokens::SavedTokens;
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
-use crate::tools::bulk::in_use::{InUse, probe, skipped_tool_keys};
+use crate::tools::bulk::in_use::{Folders, InUse, probe, skipped_tool_keys};
 use crate::tools::bulk::origin::Origin;
-use crate::tools::bulk::report::{RestoredPings, Task};
-use crate::tools::bulk::writer::write_keys;
+use crate::tools::bulk::plan::Planner;
+use crate::tools::bulk::report::RestoredPings;
+use crate::tools::bulk::stream::plan_and_write_lines;
+use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::duration;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::dry_run::WriteCheck;
@@ -31,26 +33,16 @@ use crate::tools::mistakes::held::GuardedKeys;
 use crate::tools::terminal::output::{print_line, warn};
 use crate::tools::terminal::progress::ProgressMeter;
 
-const RESTORE: Task = Task {
-    name: "restore",
-    unfinished: "not everything was restored",
-    continuation: "--merge",
-    may_have_old_locks: true,
-    may_have_old_pings: true,
-    may_overwrite: true,
-    shows_diff: false,
-};
-
 fn help() -> String {
     let tool_keys = skipped_tool_keys();
     format!(
         "\
 Get some keys back, after a look at what would change:
-  keva restore --merge --prefix app/ --dry-run FILE
+  keva restore --merge --prefix app/ --dry-run --diff FILE
   keva restore --merge --prefix app/ FILE
   keva restore --merge --key app/config FILE
 
-A cluster without keys gets all keys of the backup. In any other cluster, these are skipped and named: \
+A cluster without keys gets all keys of the backup. In any other cluster, equal keys are not written again, and these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
 overwritten and named. Missing ones, such as released locks, are created again and named. What wrappers \
 have reported below _services/ is never restored, and a ping only if it is absent. Neither needs --merge.
@@ -88,9 +80,13 @@ pub struct Restore {
     #[command(flatten)]
     selection: Selection,
 
-    /// Write nothing; print create, overwrite or skip for each key
+    /// Write nothing; print create, overwrite or skip for each key that differs
     #[arg(long, conflicts_with = "working_directory")]
     dry_run: bool,
+
+    /// With --dry-run, also show the lines that each key would lose and gain
+    #[arg(long, requires = "dry_run", conflicts_with = "working_directory")]
+    diff: bool,
 
     /// Also restore the tokens of keva access, even those that were removed since (--working-directory always
     /// does)
@@ -119,6 +115,7 @@ struct Contents {
     selected: u64,
     skipped_jobs: SkippedJobs,
     guarded: GuardedKeys,
+    folders: Folders,
     /// Why the selection may be a mistake.
     suspicion: Option<String>,
 }
@@ -130,8 +127,11 @@ impl Contents {
         if reached < self.revision {
             return false;
         }
-        let is_own_cluster = running.is_some() && running == self.cluster.as_deref();
-        is_own_cluster || reached >= leap_from(self.revision)
+        self.is_from(running) || reached >= leap_from(self.revision)
+    }
+
+    fn is_from(&self, running: Option<&str>) -> bool {
+        running.is_some() && running == self.cluster.as_deref()
     }
 }
 
@@ -166,34 +166,33 @@ impl Restore {
         }
         self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
+        let is_own_past = contents.is_from(running.as_deref()) && reached >= contents.revision;
+        let task = Task::Restore { own_revision: if is_own_past { contents.revision } else { 0 } };
+        let prefix = self.selection.beginning();
         // Raising the revision may have taken seconds, in which programs may have begun to use a new cluster.
-        let in_use = InUse::find(&mut client, self.selection.beginning())
-            .map_err(|reason| RESTORE.interrupted_by(&reason))?;
+        let in_use = InUse::find(&mut client, prefix, &contents.folders)
+            .map_err(|reason| task.interrupted_by(&reason))?;
         let mut may_lack_tokens = true;
         if in_use.is_some() {
             may_lack_tokens = warn_of_other_cluster(running.as_deref(), contents.cluster.as_deref());
         }
 
-        let written = write_keys(&mut client, self.key_lines(), in_use.as_ref(), self.dry_run, RESTORE)?;
+        let planner =
+            Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
+        let report = plan_and_write_lines(&mut client, planner, self.key_lines())?;
 
         if self.dry_run {
-            warn(&format!(
-                "dry run: would restore {written} of {} keys; nothing was written",
-                contents.selected
-            ));
             if self.tokens {
                 saved.report_dry_run();
             }
-            return Ok(());
-        }
-        if self.tokens {
+        } else if self.tokens {
             saved.store(&mut client)?;
             saved.report_restored();
         } else if may_lack_tokens && self.selection.is_everything() {
             // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
             saved.report_not_restored();
         }
-        print_count(written)
+        report.print_summary()
     }
 
     /// Creates the first node of a new cluster in `directory`.
@@ -210,7 +209,9 @@ impl Restore {
         let lines = self.key_lines();
         let mut keys = lines.map(|line| {
             let line = line?;
-            pings.add(&line);
+            if Origin::of_line(&line) == Origin::Ping {
+                pings.add(&line.key);
+            }
             saved_key(&line).map_err(|reason| self.refusal(reason))
         });
         let identity = self.node_identity.as_deref();
@@ -255,6 +256,7 @@ impl Restore {
         let mut selected = 0;
         let mut skipped_jobs = SkippedJobs::default();
         let mut guarded = GuardedKeys::default();
+        let mut folders = Folders::none();
         let mut check = SelectionCheck::new(&self.selection);
         while let Some(line) = snapshot.next_key().map_err(|reason| self.refusal(reason))? {
             check.add(&line.key);
@@ -266,6 +268,7 @@ impl Restore {
             if is_restored(origin) {
                 selected += 1;
                 guarded.add(&line.key);
+                folders.add_key(&line.key);
             }
         }
 
@@ -276,6 +279,7 @@ impl Restore {
             selected,
             skipped_jobs,
             guarded,
+            folders,
             suspicion: check.suspicion(),
         };
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
@@ -371,7 +375,9 @@ impl Restore {
     fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
         let Probe { has_keys, revision } = match probe(client, self.selection.beginning()) {
             Ok(found) => found,
-            Err(reason) if self.merge => return Err(RESTORE.interrupted_by(&reason)),
+            Err(reason) if self.merge => {
+                return Err(Task::Restore { own_revision: 0 }.interrupted_by(&reason));
+            }
             Err(reason) => return Err(reason),
         };
 

@@ -5,22 +5,27 @@
 //! particular tools, such as Terraform and Patroni.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::client::Client;
-use crate::client::listing::{ListedKey, Listing, Probe};
-use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::client::listing::{ListedKey, Probe};
+use crate::client::scan::Targets;
+use crate::common::limits::KEY_BYTES_MAX;
 use crate::common::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
-use crate::tools::bulk::usage::{Usage, find_usage};
+use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
 use crate::tools::founding::read_after_founding;
+use crate::tools::terminal::table::quoted;
 
 /// The longest time to live with which any key counts as a possible lock, such as one that was taken with curl.
 pub(super) const LOCK_TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+/// The maximum number of folders in which running tools are looked for. With more, the whole prefix is searched.
+const FOLDERS_MAX: usize = 10_000;
 
-/// Why a key of the backup is not written.
+/// Why a key is neither written nor deleted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Skip {
     /// The key is a lock of another tool, such as Terraform.
@@ -37,6 +42,46 @@ pub(crate) enum Skip {
     NewerPing,
 }
 
+impl fmt::Display for Skip {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Skip::Lock { reason } | Skip::LiveDirectory { reason, .. } => f.write_str(reason),
+            Skip::Guarded { lock } => write!(f, "a run of Terraform holds {}", quoted(lock)),
+            Skip::Held(usage) => usage.fmt(f),
+            Skip::Exists => {
+                f.write_str("it exists, and its copy in the file has a time to live, as locks do")
+            }
+            Skip::NewerPing => f.write_str("it exists, and may be a newer ping"),
+        }
+    }
+}
+
+/// The folders that contain the keys of a command, at any depth. Only a tool that runs there can use those keys.
+pub(crate) enum Folders {
+    These(BTreeSet<String>),
+    /// All folders with the command's prefix.
+    All,
+}
+
+impl Folders {
+    pub(crate) fn none() -> Folders {
+        Folders::These(BTreeSet::new())
+    }
+
+    /// Adds the folders that contain this key.
+    pub(crate) fn add_key(&mut self, key: &str) {
+        let Folders::These(folders) = self else { return };
+        for folder in directories_of(key) {
+            if !folders.contains(folder) {
+                folders.insert(folder.to_owned());
+            }
+        }
+        if folders.len() > FOLDERS_MAX {
+            *self = Folders::All;
+        }
+    }
+}
+
 /// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
 pub(crate) struct InUse {
     prefix: String,
@@ -46,21 +91,29 @@ pub(crate) struct InUse {
 }
 
 impl InUse {
-    /// Asks the cluster what is in use below `prefix`. Returns `None` if the cluster has no keys at all.
-    pub(crate) fn find(client: &mut Client, prefix: &str) -> Result<Option<InUse>, Failure> {
+    /// Asks the cluster what is in use in these folders below `prefix`. Returns `None` if the cluster has no keys at all.
+    pub(crate) fn find(
+        client: &mut Client,
+        prefix: &str,
+        folders: &Folders,
+    ) -> Result<Option<InUse>, Failure> {
         // A token that may not read all keys cannot show that the cluster is empty.
         if client.call().may_list("")? && !probe(client, "")?.has_keys {
             return Ok(None);
         }
-        InUse::below(client, prefix).map(Some)
+        InUse::within(client, prefix, folders).map(Some)
     }
 
     /// Asks the cluster what is in use below `prefix`. Unlike `find`, it makes no exception for an empty cluster.
     pub(crate) fn below(client: &mut Client, prefix: &str) -> Result<InUse, Failure> {
+        InUse::within(client, prefix, &Folders::All)
+    }
+
+    fn within(client: &mut Client, prefix: &str, folders: &Folders) -> Result<InUse, Failure> {
         let mut live_directories = BTreeMap::new();
         for tool in &LIVE_KEYS {
             if let ToolKeys::Directories(directories) = &tool.keys {
-                for directory in directories.find_live(client, prefix)? {
+                for directory in directories.find_live(client, prefix, folders)? {
                     live_directories.insert(directory, tool.reason);
                 }
             }
@@ -75,23 +128,13 @@ impl InUse {
         keys: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, ListedKey>, Failure> {
         let mut existing = BTreeMap::new();
-        let Some(listing) = Listing::spanning(&self.prefix, keys) else { return Ok(existing) };
-        client.call().each_key::<Failure>(listing, |listed| {
+        let names: Vec<&str> = keys.iter().copied().collect();
+        client.call().scan_keys(&self.prefix, Targets::Keys(&names), |listed| {
             if keys.contains(listed.key.as_str()) {
                 existing.insert(listed.key.clone(), listed);
             }
-            Ok(())
         })?;
         Ok(existing)
-    }
-
-    /// Finds out how each of the `keys` is used. Keys that do not exist are left out.
-    pub(crate) fn usage(
-        &self,
-        client: &mut Client,
-        keys: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, Usage>, Failure> {
-        find_usage(client, &self.prefix, keys)
     }
 
     /// A directory in which a tool such as Patroni has a running member.
@@ -173,9 +216,21 @@ pub(crate) fn lock_state(client: &mut Client, lock: &str) -> Result<LockState, F
 }
 
 impl Directories {
-    /// The directories of this tool that have a live member, and may have keys with this prefix.
-    fn find_live(&self, client: &mut Client, prefix: &str) -> Result<Vec<String>, Failure> {
-        let mut members = self.live_members(client, prefix)?;
+    /// The directories of this tool that have a live member, and may have keys with this prefix in these folders.
+    fn find_live(
+        &self,
+        client: &mut Client,
+        prefix: &str,
+        folders: &Folders,
+    ) -> Result<Vec<String>, Failure> {
+        let mut members = match folders {
+            Folders::All => self.live_members(client, prefix, Targets::All)?,
+            Folders::These(folders) => {
+                let names = self.member_folders(prefix, folders);
+                let names: Vec<&str> = names.iter().map(String::as_str).collect();
+                self.live_members(client, prefix, Targets::Folders(&names))?
+            }
+        };
         // The prefix may be a part of a directory that does not include the members.
         for directory in directories_of(prefix) {
             let beside = format!("{directory}{}", self.members);
@@ -184,7 +239,7 @@ impl Directories {
             }
             let is_readable = client.call().may_list(&beside)?;
             if is_readable {
-                members.extend(self.live_members(client, &beside)?);
+                members.extend(self.live_members(client, &beside, Targets::All)?);
             }
         }
 
@@ -202,12 +257,27 @@ impl Directories {
         Ok(directories)
     }
 
-    /// Finds the tool's directories that have a live member below `prefix`, and maps each to the key of one such
+    /// The folders below `prefix` that would hold the members, if the tool ran in one of `folders`. They are sorted, and
+    /// none contains another.
+    fn member_folders(&self, prefix: &str, folders: &BTreeSet<String>) -> Vec<String> {
+        let mut names: Vec<String> =
+            folders.iter().map(|folder| format!("{folder}{}", self.members)).collect();
+        names.retain(|name| name.starts_with(prefix) && name.len() <= KEY_BYTES_MAX);
+        names.sort_unstable();
+        names.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
+        names
+    }
+
+    /// Finds the tool's directories that have a live member among the targets, and maps each to the key of one such
     /// member. A member is live if its key has a time to live.
-    fn live_members(&self, client: &mut Client, prefix: &str) -> Result<BTreeMap<String, String>, Failure> {
+    fn live_members(
+        &self,
+        client: &mut Client,
+        prefix: &str,
+        targets: Targets<'_>,
+    ) -> Result<BTreeMap<String, String>, Failure> {
         let mut members = BTreeMap::new();
-        let listing = Listing::limited(prefix, PAGE_KEYS_MAX);
-        client.call().each_key::<Failure>(listing, |ListedKey { key, ttl, .. }| {
+        client.call().scan_keys(prefix, targets, |ListedKey { key, ttl, .. }| {
             let parent = key.trim_end_matches(|character| character != '/');
             if let Some(directory) = parent.strip_suffix(self.members)
                 && directory.ends_with('/')
@@ -215,7 +285,6 @@ impl Directories {
             {
                 members.insert(directory.to_owned(), key.clone());
             }
-            Ok(())
         })?;
         Ok(members)
     }

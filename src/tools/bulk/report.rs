@@ -1,15 +1,20 @@
-//! Counts the keys that a restore or an import has written, and names those that need attention.
+//! The preview, the warnings and the summary of a push, an import or a restore.
+//!
+//! Scripts read the standard output. A push prints a line for each change, and a summary. An import or a restore
+//! prints a number, or in a dry run a line for each key that differs.
 
 use std::collections::BTreeSet;
+use std::io::{IsTerminal as _, stdout};
 
-use crate::client::Client;
-use crate::client::transaction::Operation;
-use crate::tools::bulk::batch::Decision;
+use crate::tools::bulk::existing::ExistingKeys;
 use crate::tools::bulk::in_use::Skip;
-use crate::tools::bulk::origin::Origin;
+use crate::tools::bulk::plan::{Decision, Planner, Step};
+use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
+use crate::tools::terminal::changes::{Action, ChangeCounts};
 use crate::tools::terminal::diff;
-use crate::tools::terminal::output::{has_colours, print, warn};
+use crate::tools::terminal::output::{has_colours, print, print_line, warn};
+use crate::tools::terminal::table::quoted;
 
 /// The maximum number of warnings that name skipped keys. The same limit applies separately to restored pings.
 const WARNINGS_MAX: u64 = 100;
@@ -17,53 +22,60 @@ const WARNINGS_MAX: u64 = 100;
 /// overwritten keys that had one.
 const EXPIRING_NAMES_MAX: u64 = 100;
 
-/// The wording and the rules in which `keva restore` and `keva import` differ when they write keys.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Task {
-    /// The name of the command, as a verb and as a noun.
-    pub(crate) name: &'static str,
-    /// The beginning of the error message for a run that may have written only some keys.
-    pub(crate) unfinished: &'static str,
-    /// The option with which a second run finishes the work.
-    pub(crate) continuation: &'static str,
-    /// Whether a key with a time to live in the file may be a lock that was released since. If so, a warning names such
-    /// a key when it is created, and it overwrites no key if it looks like a lock.
-    pub(crate) may_have_old_locks: bool,
-    /// Whether the file may have old pings, the keys with which jobs report that they have run. Those overwrite no key,
-    /// because that could hide a failure.
-    pub(crate) may_have_old_pings: bool,
-    /// Whether existing keys may be overwritten. If not, a key that another client creates meanwhile keeps its value.
-    pub(crate) may_overwrite: bool,
-    /// Whether a dry run prints a diff below each key that it would write.
-    pub(crate) shows_diff: bool,
+/// What a report says about one key.
+pub(super) struct KeyReport {
+    key: String,
+    pub(super) decision: Decision,
+    /// Whether the directory or the file has the key.
+    is_wanted: bool,
+    has_ttl: bool,
+    pub(super) may_be_old_ping: bool,
+    /// The lines that the key loses and gains. It is empty without `--diff`.
+    diff: String,
 }
 
-impl Task {
-    /// The error for a run that has stopped after it may have written some keys. It says how to continue.
-    pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
-        let Task { unfinished, continuation, .. } = self;
-        Failure::caused_by(
-            reason.clone(),
-            format!("{unfinished}: {reason}; fix that, then run the same command with {continuation}"),
-        )
+impl KeyReport {
+    pub(super) fn without_diff(step: &Step<'_>, planner: Planner<'_>) -> KeyReport {
+        KeyReport {
+            key: step.key.to_string(),
+            decision: step.decision.clone(),
+            is_wanted: step.wanted.is_some(),
+            has_ttl: step.wanted.is_some_and(|wanted| wanted.ttl.is_some()),
+            may_be_old_ping: step.wanted.is_some_and(|wanted| planner.may_be_old_ping(wanted)),
+            diff: String::new(),
+        }
     }
-}
 
-/// The diff between a key's current value and the one in this line of the file. It is empty for a key that is skipped.
-/// Each existing key costs a request of its own.
-pub(super) fn diff_of(client: &mut Client, line: &Operation, decision: &Decision) -> Result<String, Failure> {
-    let old = match decision {
-        Decision::Skip(_) => return Ok(String::new()),
-        Decision::Create => None,
-        Decision::Overwrite | Decision::OverwriteExpiring => client.call().get(&line.key)?,
-    };
-    let new = line.decode_put().map_err(Failure::failed)?.value;
+    pub(super) fn of(step: &Step<'_>, found: &ExistingKeys, planner: Planner<'_>) -> KeyReport {
+        let mut report = KeyReport::without_diff(step, planner);
+        if planner.mode != Mode::Diff || !step.decision.is_change() {
+            return report;
+        }
 
-    match old {
-        // Also for two empty values, which `compare` cannot tell from a new key.
-        Some(old) if old.value == new => Ok(String::from(diff::SAME_VALUE)),
-        Some(old) => Ok(diff::compare(&old.value, &new, has_colours())),
-        None => Ok(diff::compare(b"", &new, has_colours())),
+        let existing = found.keys.get(&*step.key);
+        if existing.is_some_and(|existing| existing.has_wanted_value) {
+            report.diff =
+                String::from("(the value is the same; the time to live or the content type may differ)\n");
+        } else {
+            let old = existing.and_then(|existing| existing.old_value.as_deref()).unwrap_or_default();
+            let new = step.wanted.map(|wanted| wanted.value).unwrap_or_default();
+            report.diff = diff::compare(old, new, has_colours());
+        }
+        report
+    }
+
+    fn action(&self) -> Option<Action> {
+        match self.decision {
+            Decision::Create => Some(Action::Create),
+            Decision::Overwrite | Decision::OverwriteExpiring => Some(Action::Change),
+            Decision::Delete => Some(Action::Delete),
+            Decision::Equal | Decision::Skip(_) => None,
+        }
+    }
+
+    /// The key without the characters that could control a terminal.
+    fn shown_key(&self) -> String {
+        self.key.replace(char::is_control, "?")
     }
 }
 
@@ -74,16 +86,12 @@ pub(crate) struct RestoredPings {
 }
 
 impl RestoredPings {
-    /// Counts the key if it is a ping, and warns of it.
-    pub(crate) fn add(&mut self, line: &Operation) {
-        if Origin::of_line(line) != Origin::Ping {
-            return;
-        }
+    /// Counts a ping, and warns of it.
+    pub(crate) fn add(&mut self, key: &str) {
         self.count += 1;
         if self.count <= WARNINGS_MAX {
             warn(&format!(
-                "if {} is the ping of a job, its time counts from now; check whether that job is overdue",
-                line.key
+                "if {key} is the ping of a job, its time counts from now; check whether that job is overdue"
             ));
         }
     }
@@ -99,16 +107,15 @@ impl RestoredPings {
     }
 }
 
-/// What one restore or import has done so far.
-#[derive(Default)]
-pub(super) struct WriteTally {
-    pub(super) task: Task,
+/// What one command has done so far.
+pub(crate) struct Report {
+    task: Task,
+    is_dry_run: bool,
     /// Whether the cluster had keys before this run.
     is_in_use: bool,
-    /// Print what would happen to each key.
-    is_dry_run: bool,
-    written: u64,
-    skipped: u64,
+    counts: ChangeCounts,
+    /// The revision of the last write, if it is known.
+    pub(super) revision: Option<u64>,
     warnings: u64,
     /// The number of keys with a time to live that were created in a cluster that is in use.
     revived: u64,
@@ -119,36 +126,67 @@ pub(super) struct WriteTally {
     named_directories: BTreeSet<String>,
 }
 
-impl WriteTally {
-    pub(super) fn new(task: Task, is_in_use: bool, is_dry_run: bool) -> WriteTally {
-        WriteTally { task, is_in_use, is_dry_run, ..WriteTally::default() }
+impl Report {
+    pub(super) fn new(planner: Planner<'_>) -> Report {
+        Report {
+            task: planner.task,
+            is_dry_run: planner.mode.is_dry_run(),
+            is_in_use: planner.in_use.is_some(),
+            counts: ChangeCounts::default(),
+            revision: None,
+            warnings: 0,
+            revived: 0,
+            overwritten_expiring: 0,
+            pings: RestoredPings::default(),
+            named_directories: BTreeSet::new(),
+        }
     }
 
-    /// Counts one key, and warns of it if necessary. A dry run prints the decision, and `diff` below it.
-    pub(super) fn add(&mut self, line: &Operation, decision: Decision, diff: &str) -> Result<(), Failure> {
-        if self.is_dry_run {
-            let action = match decision {
-                Decision::Create => "create",
-                Decision::Overwrite | Decision::OverwriteExpiring => "overwrite",
-                Decision::Skip(_) => "skip",
-            };
-            let key = line.key.replace(char::is_control, "?");
-            print(format!("{action} {key}\n{diff}").as_bytes())?;
+    /// Prints the line and the diff of one key, if it has any, and counts the key.
+    pub(super) fn add(&mut self, key: &KeyReport) -> Result<(), Failure> {
+        if let Some(line) = self.line(key) {
+            print((line + &key.diff).as_bytes())?;
         }
-
-        match decision {
-            Decision::Create => self.count_created(line),
-            Decision::Overwrite => self.written += 1,
-            Decision::OverwriteExpiring => self.count_overwritten_expiring(line),
-            Decision::Skip(reason) => self.skip(&line.key, reason),
-        }
+        self.count(key);
         Ok(())
     }
 
-    /// Prints totals for the warnings that were left out, and returns the number of keys that were written.
-    pub(super) fn finish(self) -> u64 {
+    fn line(&self, key: &KeyReport) -> Option<String> {
+        if self.task == Task::Push {
+            return Some(key.action()?.line(&key.key, self.is_dry_run));
+        }
+        if !self.is_dry_run {
+            return None;
+        }
+        let verb = match key.decision {
+            Decision::Create => "create",
+            Decision::Overwrite | Decision::OverwriteExpiring => "overwrite",
+            Decision::Delete => "delete",
+            Decision::Skip(_) => "skip",
+            Decision::Equal => return None,
+        };
+        Some(format!("{verb} {}\n", key.shown_key()))
+    }
+
+    /// Counts one key, and warns of it if necessary.
+    pub(super) fn count(&mut self, key: &KeyReport) {
+        if let Some(action) = key.action() {
+            self.counts.add(action);
+        }
+        match &key.decision {
+            Decision::Create => self.warn_of_created(key),
+            Decision::OverwriteExpiring if self.task != Task::Push => self.warn_of_overwritten_expiring(key),
+            Decision::Equal => self.counts.unchanged += 1,
+            Decision::Skip(reason) => self.skip(key, reason),
+            Decision::Overwrite | Decision::OverwriteExpiring | Decision::Delete => {}
+        }
+    }
+
+    /// Prints totals for the warnings that were left out.
+    pub(super) fn warn_of_totals(&self) {
         if self.warnings > WARNINGS_MAX {
-            warn(&format!("skipped {} keys in total; --dry-run lists them all", self.skipped));
+            let advice = if self.task == Task::Push { "" } else { "; --dry-run lists them all" };
+            warn(&format!("skipped {} keys in total{advice}", self.counts.skipped));
         }
         let unnamed = self.revived.saturating_sub(EXPIRING_NAMES_MAX)
             + self.overwritten_expiring.saturating_sub(EXPIRING_NAMES_MAX);
@@ -156,76 +194,85 @@ impl WriteTally {
             warn(&format!("{unnamed} more keys with a time to live are affected in the same way"));
         }
         self.pings.finish();
-        self.written
     }
 
-    /// Counts the key, and names it if it may be a lock that its holder has released since the backup.
-    fn count_created(&mut self, line: &Operation) {
-        self.written += 1;
-        if self.task.may_have_old_pings {
-            self.pings.add(line);
+    /// Whether any key was written or deleted.
+    pub(crate) fn has_written(&self) -> bool {
+        !self.is_dry_run && self.counts.created + self.counts.changed + self.counts.deleted > 0
+    }
+
+    /// Prints the last line. A script gets only a number from an import or a restore: that of the file's keys which the
+    /// cluster has now. It includes the equal keys, so that it does not depend on what the cluster had before.
+    pub(crate) fn print_summary(mut self) -> Result<(), Failure> {
+        if self.task == Task::Push {
+            self.counts.unchanged += std::mem::take(&mut self.counts.skipped);
+            if self.has_written() && self.revision.is_none() {
+                warn("the keys were written, but the cluster no longer knows the revision; see keva history");
+            }
         }
-        if !self.task.may_have_old_locks || !self.is_in_use || !line.has_ttl {
+        let mut summary = self.counts.summary("key", self.is_dry_run);
+        if let Some(revision) = self.revision {
+            summary += &format!("; revision {revision}");
+        }
+
+        if self.task != Task::Push && self.is_dry_run {
+            warn(&format!("dry run: {summary}; nothing was written"));
+            Ok(())
+        } else if self.task == Task::Push || stdout().is_terminal() {
+            print_line(summary)
+        } else {
+            print_line(self.counts.created + self.counts.changed + self.counts.unchanged)
+        }
+    }
+
+    /// Names a created key if it may be an old ping, or a lock that its holder has released since the backup.
+    fn warn_of_created(&mut self, key: &KeyReport) {
+        if key.may_be_old_ping {
+            self.pings.add(&key.key);
+        }
+        if !self.task.may_have_old_locks() || !self.is_in_use || !key.has_ttl {
             return;
         }
 
         self.revived += 1;
         if self.revived <= EXPIRING_NAMES_MAX {
             let verb = if self.is_dry_run { "would create" } else { "created" };
-            let key = line.key.replace(char::is_control, "?");
             warn(&format!(
-                "{verb} {key} again, with a time to live. If it is a released lock, let it expire: a later \
-                 deletion could hit its next holder"
+                "{verb} {} again, with a time to live. If it is a released lock, let it expire: a later \
+                 deletion could hit its next holder",
+                key.shown_key()
             ));
         }
     }
 
-    /// Counts an overwritten key that had a time to live. A warning names it, because a client may have claimed the key
-    /// and still rely on it.
-    fn count_overwritten_expiring(&mut self, line: &Operation) {
-        self.written += 1;
+    /// Names an overwritten key that had a time to live. A client may have claimed the key, and still rely on it.
+    fn warn_of_overwritten_expiring(&mut self, key: &KeyReport) {
         self.overwritten_expiring += 1;
         if self.overwritten_expiring <= EXPIRING_NAMES_MAX {
             let verb = if self.is_dry_run { "would overwrite" } else { "overwrote" };
-            let key = line.key.replace(char::is_control, "?");
             warn(&format!(
-                "{verb} {key}, which had a time to live. If a client had claimed it, write that client's \
+                "{verb} {}, which had a time to live. If a client had claimed it, write that client's \
                  value again after the {}",
-                self.task.name
+                key.shown_key(),
+                self.task.name()
             ));
         }
     }
 
-    fn skip(&mut self, key: &str, reason: Skip) {
-        self.skipped += 1;
-        if let Skip::LiveDirectory { directory, .. } = &reason {
+    fn skip(&mut self, key: &KeyReport, reason: &Skip) {
+        self.counts.skipped += 1;
+        let warning = if let Skip::LiveDirectory { directory, .. } = reason {
             let is_first = self.named_directories.insert(directory.clone());
             if !is_first {
                 return;
             }
-        }
-
-        let warning = match reason {
-            Skip::Lock { reason } => format!("skipping {key}: {reason}"),
-            Skip::Guarded { lock } => format!("skipping {key}: a run of Terraform holds {lock}"),
-            Skip::Held(usage) => {
-                format!("skipping {key}: {usage}. To {} it, delete it first", self.task.name)
-            }
-            Skip::NewerPing => format!(
-                "skipping {key}: it exists, and may be a newer ping. To {} it, delete it first",
-                self.task.name
-            ),
-            Skip::Exists if self.task.may_overwrite => format!(
-                "skipping {key}: it exists, and its copy in the file has a time to live, as locks do. To {} \
-                 it, delete it first",
-                self.task.name
-            ),
-            Skip::Exists => {
-                format!("skipping {key}: another client has created it during the {}", self.task.name)
-            }
-            Skip::LiveDirectory { directory, reason } => {
-                format!("skipping the keys in {directory}: {reason}")
-            }
+            format!("skipping the keys in {directory}: {reason}")
+        } else if self.task == Task::Push || !key.is_wanted {
+            format!("leaving {} as it is: {reason}; keva rm deletes it", quoted(&key.key))
+        } else if matches!(reason, Skip::Lock { .. } | Skip::Guarded { .. }) {
+            format!("skipping {}: {reason}", key.shown_key())
+        } else {
+            format!("skipping {}: {reason}. To {} it, delete it first", key.shown_key(), self.task.name())
         };
 
         self.warnings += 1;

@@ -1,14 +1,11 @@
 //! Distinguishes keys that clients hold, such as locks, from plain values. A time to live alone proves nothing: a
 //! certificate may have one too.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use crate::client::Client;
-use crate::client::listing::{Listing, Preview};
+use crate::client::listing::Preview;
 use crate::common::util::holder_name::is_holder_name;
-use crate::tools::failure::Failure;
 
 /// How clients use an existing key, as far as a listing shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,23 +40,6 @@ impl fmt::Display for Usage {
             Usage::Permanent => f.write_str("it never expires"),
         }
     }
-}
-
-/// Finds out how each of the `keys` is used, and leaves out those that do not exist. All must begin with `prefix`.
-pub(crate) fn find_usage(
-    client: &mut Client,
-    prefix: &str,
-    keys: &BTreeSet<&str>,
-) -> Result<BTreeMap<String, Usage>, Failure> {
-    let mut found = BTreeMap::new();
-    let Some(listing) = Listing::spanning(prefix, keys) else { return Ok(found) };
-    client.call().each_preview(listing, |preview| {
-        if keys.contains(preview.listed.key.as_str()) {
-            let usage = usage_of(&preview);
-            found.insert(preview.listed.key, usage);
-        }
-    })?;
-    Ok(found)
 }
 
 pub(crate) fn usage_of(preview: &Preview) -> Usage {

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::client::watch::{KeySet, SET_BYTES_MAX};
+use crate::client::watch::SET_BYTES_MAX;
 use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::node::storage::names::is_node_file;
+use crate::tools::bulk::existing::ExistingKeys;
 use crate::tools::deliver::directory::{Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary};
 use crate::tools::deliver::exclude::{Exclude, without_root};
 use crate::tools::deliver::prefix::Prefix;
@@ -198,11 +199,11 @@ impl FileSelection {
 
     /// Describes the `--exclude` patterns that match nothing, and look like a mistake. Such a pattern publishes the file
     /// that it should have left out. Any other pattern that matches nothing is a precaution.
-    pub(super) fn mistyped_patterns(&self, files: &Files, set: &KeySet) -> Vec<String> {
+    pub(super) fn mistyped_patterns(&self, files: &Files, existing: &ExistingKeys) -> Vec<String> {
         let mut suspicions = Vec::new();
         for exclude in &self.exclude {
             let matches_file = files.excluded.iter().any(|path| exclude.matches(path));
-            let matches_key = set.values.keys().any(|key| exclude.matches(Path::new(self.name_of(key))));
+            let matches_key = existing.keys.keys().any(|key| exclude.matches(Path::new(self.name_of(key))));
             if matches_file || matches_key {
                 continue;
             }
@@ -254,9 +255,9 @@ fn recognize(finder: &CredentialFinder, path: &Path, source: &SourceFile) -> Opt
 impl Files {
     /// Warns of keys with confidential content, which every reader of the prefix gets. A private file is named only at
     /// its first push, so that the renewal of a certificate is silent.
-    pub(super) fn warn_of_readers(&self, set: &KeySet) {
+    pub(super) fn warn_of_readers(&self, existing: &ExistingKeys) {
         for key in &self.withheld {
-            if set.values.contains_key(key) {
+            if existing.keys.contains_key(key) {
                 let key = quoted(key);
                 warn(&format!(
                     "the key {key} exists already, and stays; to delete it: keva rm {key} --forget"
@@ -266,7 +267,7 @@ impl Files {
 
         let mut created = NameList::default();
         for key in &self.private {
-            if !set.values.contains_key(key) {
+            if !existing.keys.contains_key(key) {
                 created.add(key);
             }
         }

@@ -11,6 +11,17 @@ pub(super) fn check_count(count: usize) -> Result<(), String> {
     Ok(())
 }
 
+/// Whether a file shows that none of its keys were cut off.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Completeness {
+    /// A closing bracket or a closing count follows all keys. The field has the prefixes that the closing counts name.
+    Proven(Vec<String>),
+    /// It is a file of settings in a format that has no mark at its end, such as `.env`.
+    Unmarked,
+    /// It is an export whose keys no closing count confirms.
+    Unproven,
+}
+
 /// One key of the imported file, with its value.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub(super) struct Entry {

@@ -7,7 +7,7 @@ use std::path::Path;
 use clap::{Args, ValueEnum};
 
 use crate::common::util::text::{TextDefect, TextError, check_zero_bytes, decode, has_byte_order_mark};
-use crate::tools::import::entry::Entry;
+use crate::tools::import::entry::{Completeness, Entry};
 use crate::tools::import::json::Source;
 use crate::tools::import::{dotenv, etcd_v2, json, json_object, properties};
 use crate::tools::terminal::output::warn;
@@ -51,37 +51,40 @@ pub(super) struct ReadOptions {
 }
 
 impl ReadOptions {
-    /// Parses the file in the given or detected format, and returns its keys in order. Signs that the file lacks
-    /// keys, or has another encoding, are added to `suspicions`.
+    /// Parses the file in the given or detected format, and returns its keys in order, and whether they are
+    /// complete. Signs that the file lacks keys, or has another encoding, are added to `suspicions`.
     pub(super) fn read(
         &self,
         path: &Path,
         bytes: &[u8],
         overwrites: bool,
         suspicions: &mut Vec<String>,
-    ) -> Result<Vec<Entry>, String> {
+    ) -> Result<(Vec<Entry>, Completeness), String> {
         let text = self.decode(bytes).map_err(describe_text_error)?;
         if self.encoding == Encoding::Latin1 && !has_byte_order_mark(bytes) {
             suspicions.extend(why_not_latin_1(bytes).map(String::from));
         }
         let name = path.to_string_lossy().to_ascii_lowercase();
 
+        let closed = |entries| (entries, Completeness::Proven(Vec::new()));
+        let unmarked = |entries| (entries, Completeness::Unmarked);
+
         match self.format {
             Some(Format::Keva) => json::read(&text, Some(Source::Keva)),
             Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
-            Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions),
+            Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions).map(closed),
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
-            Some(Format::Env) => self.read_env(&text, overwrites),
-            Some(Format::Properties) => properties::read(&text, self.expand),
-            Some(Format::Json) => json_object::read(&text),
-            None if name.ends_with(".env") => self.read_env(&text, overwrites),
+            Some(Format::Env) => self.read_env(&text, overwrites).map(unmarked),
+            Some(Format::Properties) => properties::read(&text, self.expand).map(unmarked),
+            Some(Format::Json) => json_object::read(&text).map(closed),
+            None if name.ends_with(".env") => self.read_env(&text, overwrites).map(unmarked),
             None if name.ends_with(".properties") => {
-                properties::read(&properties::trim_line_ends(&text), self.expand)
+                properties::read(&properties::trim_line_ends(&text), self.expand).map(unmarked)
             }
-            None if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions),
-            None if json_object::is_settings(&text) => json_object::read(&text),
+            None if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions).map(closed),
+            None if json_object::is_settings(&text) => json_object::read(&text).map(closed),
             None if text.trim_start().starts_with(['{', '[']) => json::read(&text, None),
-            None => self.read_env(&text, overwrites),
+            None => self.read_env(&text, overwrites).map(unmarked),
         }
     }
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::client::value_json::decode_value;
 use crate::common::util::json_syntax::syntax_advice;
-use crate::tools::import::entry::{ENTRIES_MAX, Entry, Expiry, check_count};
+use crate::tools::import::entry::{Completeness, ENTRIES_MAX, Entry, Expiry, check_count};
 use crate::tools::terminal::table::{counted, quoted};
 
 /// The flags by which `consul lock` and Consul's client library mark a lock and a semaphore. An export does
@@ -68,6 +68,7 @@ struct ObjectJson {
     keys: Option<serde_json::Value>,
     next: Option<IgnoredAny>,
     count: Option<serde_json::Value>,
+    prefix: Option<serde_json::Value>,
     keva_snapshot: Option<IgnoredAny>,
     // A line of `keva watch`.
     event: Option<IgnoredAny>,
@@ -114,18 +115,54 @@ impl<'de> Visitor<'de> for DocumentVisitor {
     }
 }
 
-/// Parses a JSON export, and returns its keys in order. `source` is the program that `--format` names, if any. An error
-/// names the line or the key.
-pub(super) fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
+/// Finds out whether an export is complete. An array of Consul and a reply of etcd end with a bracket. Keys in lines of
+/// their own need a closing count, and so do all keys of Keva, because `jq` puts even a part of them into an array.
+#[derive(Default)]
+struct CompletenessCheck {
+    /// The number of keys since the last closing count that need one.
+    unconfirmed: u64,
+    has_wrong_count: bool,
+    prefixes: Vec<String>,
+}
+
+impl CompletenessCheck {
+    fn add(&mut self, object: &ObjectJson, source: Option<Source>, is_in_array: bool) {
+        if object.key.is_some() {
+            if !is_in_array || source.or(object.source()) == Some(Source::Keva) {
+                self.unconfirmed += 1;
+            }
+        } else if let Some(count) = object.closing_count() {
+            self.has_wrong_count |= count != self.unconfirmed;
+            self.unconfirmed = 0;
+            self.prefixes.extend(object.prefix.as_ref().and_then(|prefix| prefix.as_str()).map(String::from));
+        }
+    }
+
+    fn finish(self) -> Completeness {
+        if self.unconfirmed > 0 || self.has_wrong_count {
+            return Completeness::Unproven;
+        }
+        Completeness::Proven(self.prefixes)
+    }
+}
+
+/// Parses a JSON export, and returns its keys in order, and whether they are complete. `source` is the program that
+/// `--format` names, if any. An error names the line or the key.
+pub(super) fn read(text: &str, source: Option<Source>) -> Result<(Vec<Entry>, Completeness), String> {
+    if text.trim().is_empty() {
+        return Ok((Vec::new(), Completeness::Unproven));
+    }
     let mut entries = Vec::new();
+    let mut check = CompletenessCheck::default();
     let mut documents = serde_json::Deserializer::from_str(text).into_iter::<Document>();
     loop {
         let start = documents.byte_offset();
-        let Some(document) = documents.next() else { return Ok(entries) };
+        let Some(document) = documents.next() else { return Ok((entries, check.finish())) };
         let objects = document.map_err(|error| describe_syntax(text, &error))?.into_objects()?;
 
         let is_one_object = text[start..].trim_start().starts_with('{');
         for object in objects {
+            check.add(&object, source, !is_one_object);
             let added = object.add_to(&mut entries, source);
             added.map_err(|problem| if is_one_object { at_line(text, start, &problem) } else { problem })?;
         }
@@ -177,6 +214,12 @@ impl ObjectJson {
 
         let (objects, source) = self.into_listing(entries.len())?;
         objects.into_iter().try_for_each(|object| object.add_to(entries, Some(source)))
+    }
+
+    /// The number of keys that this object confirms, if it is the last line of an export from Keva.
+    fn closing_count(&self) -> Option<u64> {
+        self.revision.as_ref()?;
+        self.count.as_ref()?.as_u64()
     }
 
     fn source(&self) -> Option<Source> {
@@ -284,6 +327,10 @@ fn not_base64(key: &str) -> String {
 mod tests {
     use super::*;
 
+    fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
+        super::read(text, source).map(|(entries, _)| entries)
+    }
+
     fn entry(key: &str, value: &[u8]) -> Entry {
         Entry { key: key.into(), value: value.into(), ..Entry::default() }
     }
@@ -307,6 +354,28 @@ mod tests {
         }
         for text in texts {
             assert_eq!(read(&text, None), Ok(vec![entry("a/", b""), entry("b", b"\xff\0")]), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_closing_count_or_a_bracket_proves_that_an_export_is_complete() {
+        let keva = r#"{"key":"a/b","revision":1,"value":"1"}"#;
+        let count = r#"{"count":1,"prefix":"a/","revision":3}"#;
+        let consul = r#"{"key":"a","flags":0,"value":""}"#;
+        let rows = [
+            (format!("{keva}{count}"), Completeness::Proven(vec!["a/".into()])),
+            (format!("[{consul}]"), Completeness::Proven(Vec::new())),
+            (r#"{"header":{},"kvs":[{"key":"YQ=="}],"count":1}"#.into(), Completeness::Proven(Vec::new())),
+            (String::new(), Completeness::Unproven),
+            (keva.into(), Completeness::Unproven),
+            (consul.into(), Completeness::Unproven),
+            (format!("[{keva}]"), Completeness::Unproven),
+            (format!("{keva}{count}{keva}"), Completeness::Unproven),
+            (format!("{keva}{keva}{count}"), Completeness::Unproven),
+            (format!("{keva}{count}{count}"), Completeness::Unproven),
+        ];
+        for (text, expected) in rows {
+            assert_eq!(super::read(&text, None).expect("an export").1, expected, "{text}");
         }
     }
 

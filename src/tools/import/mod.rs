@@ -1,8 +1,9 @@
 //! `keva import`: writes the keys of a file from Keva, Consul or etcd, or of a file of settings.
 //!
-//! `format` parses the whole file, and `plan` checks all its keys. Then the cluster is asked whether it takes them.
-//! Only then are they written, by the batches of `keva restore`.
+//! `format` parses the whole file, and `keys` names and checks its keys. Then the cluster is asked whether it takes
+//! them. Only then are they planned and written, like the files of `keva push`.
 
+mod deletion;
 mod dotenv;
 mod entry;
 mod etcd_v2;
@@ -10,32 +11,34 @@ mod expand;
 mod format;
 mod json;
 mod json_object;
-mod plan;
+mod keys;
 mod properties;
 
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 
 use crate::client::keys::Put;
-use crate::client::transaction::Operation;
+use crate::client::transaction::Condition;
 use crate::client::{Client, Refusal};
 use crate::common::config::units::show_bytes;
-use crate::tools::bulk::in_use::{InUse, probe, skipped_tool_keys};
-use crate::tools::bulk::report::Task;
-use crate::tools::bulk::writer::write_keys;
+use crate::tools::bulk::commit::plan_and_write;
+use crate::tools::bulk::existing::Reach;
+use crate::tools::bulk::in_use::{Folders, InUse, Skip, probe, skipped_tool_keys};
+use crate::tools::bulk::plan::{Decision, Plan, Planner};
+use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
-use crate::tools::import::entry::Entry;
+use crate::tools::import::entry::{Completeness, Entry};
 use crate::tools::import::format::ReadOptions;
-use crate::tools::import::plan::{Plan, PlanOptions};
+use crate::tools::import::keys::{FileKeys, KeyOptions};
+use crate::tools::mistakes::dry_run::WriteCheck;
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::held::GuardedKeys;
-use crate::tools::terminal::output::{print_line, warn};
-use crate::tools::terminal::progress::ProgressMeter;
-use crate::tools::terminal::table::{NameList, counted, quoted};
+use crate::tools::mistakes::held::locked_state;
+use crate::tools::terminal::output::warn;
+use crate::tools::terminal::table::{NameList, quoted};
 
 /// The maximum size of an imported file. All its keys are in memory, because a pipe cannot be read a second time.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -50,6 +53,7 @@ Examples:
   etcdctl get --prefix /app/ -w json | keva import - --strip-prefix /
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
+Only keys that differ are written. Up to 1,000 changes with 1 MiB are one transaction. \
 The whole file is checked before the first write. A value that may be misread, such as one with $NAME, needs \
 --force. Even with --overwrite, these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
@@ -68,13 +72,17 @@ pub struct Import {
     file: PathBuf,
 
     #[command(flatten)]
-    plan: PlanOptions,
+    naming: KeyOptions,
 
     /// Import even if some of the keys exist; they get the values of the file
     #[arg(long)]
     overwrite: bool,
 
-    /// Write nothing; print create, overwrite or skip for each key
+    /// Delete all keys below --prefix that the file lacks; an export of Keva needs keva get --with-count
+    #[arg(long, requires = "prefix")]
+    delete: bool,
+
+    /// Write nothing; print create, overwrite, delete or skip for each key that differs
     #[arg(long)]
     dry_run: bool,
 
@@ -96,46 +104,45 @@ pub struct Import {
 impl Import {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let mut suspicions = Vec::new();
-        let entries = self.read_entries(&mut suspicions)?;
-        self.refuse_empty(&entries)?;
-        let plan = Plan::new(entries, &self.plan).map_err(|problem| self.refusal(problem))?;
-        let total = plan.writes.len() as u64;
+        let keys = self.read_keys(&mut suspicions)?;
+        suspicions.extend(keys.suspicions(&self.naming));
+        let mut notices = keys.notices(&self.naming);
 
-        let in_use = self.check_cluster(&mut client, &plan)?;
-        suspicions.extend(plan.suspicions(&self.plan));
-        suspicions.extend(locked_state(&mut client, &plan)?);
-        self.force.refuse(suspicions)?;
-        for notice in plan.notices(&self.plan) {
-            warn(&notice);
+        let prefix = if self.delete { self.naming.prefix() } else { keys.common_prefix() };
+        let is_surplus = |key: &str| !keys.left_out.contains(key);
+        let mut in_use = None;
+        let mut reach = Reach::Nothing;
+        if self.delete || !keys.writes.is_empty() {
+            in_use = self.check_cluster(&mut client, prefix, &keys)?;
+            reach = if self.delete { Reach::FolderWithDeletion(&is_surplus) } else { Reach::WantedKeys };
         }
 
-        let task = Task {
-            name: "import",
-            unfinished: "not everything was imported",
-            continuation: "--overwrite",
-            may_have_old_locks: plan.has_exported_ttl,
-            may_have_old_pings: false,
-            may_overwrite: self.overwrite,
-            shows_diff: self.diff,
-        };
-        let mut progress = ProgressMeter::start("importing keys");
-        let lines = (0..).zip(plan.writes).map(|(done, (key, write))| {
-            progress.report(done, total);
-            Ok(Operation::put(&key, &write.value, None, write.ttl))
-        });
-        let written = write_keys(&mut client, lines, in_use.as_ref(), self.dry_run, task)?;
-
-        if self.dry_run {
-            warn(&format!(
-                "dry run: would import {written} of {}; nothing was written",
-                counted(total, "key")
-            ));
+        let task = Task::Import { may_overwrite: self.overwrite, has_exported_ttl: keys.has_exported_ttl };
+        let planner =
+            Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
+        let report = plan_and_write(&mut client, planner, &keys.wanted(), reach, |client, plan, _| {
+            self.check_plan(client, plan, &suspicions)?;
+            for notice in notices.drain(..) {
+                warn(&notice);
+            }
             Ok(())
-        } else if io::stdout().is_terminal() {
-            print_line(format!("imported {}", counted(written, "key")))
-        } else {
-            print_line(written)
+        })?;
+        report.print_summary()
+    }
+
+    /// Reads the file, and refuses it unless all its keys can be imported.
+    fn read_keys(&self, suspicions: &mut Vec<String>) -> Result<FileKeys, Failure> {
+        if self.delete {
+            deletion::check_prefix(self.naming.prefix()).map_err(Failure::usage)?;
         }
+        let (entries, completeness) = self.read_entries(suspicions)?;
+        self.refuse_empty(&entries)?;
+        if self.delete {
+            let is_regular_file = !self.is_standard_input() && self.file.is_file();
+            deletion::check_complete(&completeness, is_regular_file, &self.naming)
+                .map_err(|problem| self.refusal(problem))?;
+        }
+        FileKeys::new(entries, &self.naming).map_err(|problem| self.refusal(problem))
     }
 
     fn is_standard_input(&self) -> bool {
@@ -152,7 +159,7 @@ impl Import {
         Ok(bytes)
     }
 
-    fn read_entries(&self, suspicions: &mut Vec<String>) -> Result<Vec<Entry>, Failure> {
+    fn read_entries(&self, suspicions: &mut Vec<String>) -> Result<(Vec<Entry>, Completeness), Failure> {
         let bytes = self.read_bytes().map_err(|error| self.refusal(error))?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
             let limit = show_bytes(FILE_BYTES_MAX);
@@ -187,60 +194,76 @@ impl Import {
     }
 
     /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there, or `None` if
-    /// the cluster or the plan has no keys.
-    fn check_cluster(&self, client: &mut Client, plan: &Plan) -> Result<Option<InUse>, Failure> {
-        let Some((key, largest)) = plan.writes.iter().max_by_key(|(_, write)| write.value.len()) else {
-            return Ok(None);
-        };
-        let prefix = plan.common_prefix();
-        let found = probe(client, prefix).map_err(|reason| {
+    /// the cluster has no keys.
+    fn check_cluster(
+        &self,
+        client: &mut Client,
+        prefix: &str,
+        keys: &FileKeys,
+    ) -> Result<Option<InUse>, Failure> {
+        probe(client, prefix).map_err(|reason| {
             Failure::caused_by(
                 reason.clone(),
                 format!("nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"),
             )
         })?;
-        check_write(client, key, largest.value.len())?;
+        if let Some((key, largest)) = keys.writes.iter().max_by_key(|(_, write)| write.value.len()) {
+            check_write(client, key, largest.value.len())?;
+        }
         // Rights are prefixes. One that covers the first key and the last covers all. A token with several
-        // prefixes may still lack a key between them: the import stops there, and a dry run does not show it.
-        let mut keys = plan.writes.keys();
-        for outer_key in [keys.next(), keys.next_back()].into_iter().flatten() {
+        // prefixes may still lack a key between them: a large import stops there.
+        let mut names = keys.writes.keys();
+        for outer_key in [names.next(), names.next_back()].into_iter().flatten() {
             check_write(client, outer_key, 0)?;
         }
 
-        let in_use = InUse::find(client, prefix)?;
-        if let Some(in_use) = &in_use
-            && found.has_keys
-            && !self.overwrite
-        {
-            self.refuse_existing(client, in_use, plan)?;
+        let mut folders = if self.delete { Folders::All } else { Folders::none() };
+        for key in keys.writes.keys() {
+            folders.add_key(key);
         }
-        Ok(in_use)
+        InUse::find(client, prefix, &folders)
     }
 
-    fn refuse_existing(&self, client: &mut Client, in_use: &InUse, plan: &Plan) -> Result<(), Failure> {
-        let keys = plan.writes.keys().map(String::as_str).collect();
-        let mut existing = NameList::default();
-        let found = in_use.existing(client, &keys)?;
-        for key in found.keys() {
-            existing.add(key);
+    /// Refuses a plan that is probably a mistake, or if the file has `suspicions`. A dry run also fails if the nodes
+    /// would refuse a deletion.
+    fn check_plan(&self, client: &mut Client, plan: &Plan<'_>, suspicions: &[String]) -> Result<(), Failure> {
+        if !self.overwrite {
+            self.refuse_existing(plan)?;
         }
-        let verb = if found.len() == 1 { "exists" } else { "exist" };
+
+        let mut suspicions = suspicions.to_vec();
+        suspicions.extend(deletion::unrelated_folder(plan, self.naming.prefix()));
+        suspicions.extend(plan.steps.iter().find_map(|step| match &step.decision {
+            Decision::Skip(Skip::Guarded { lock }) => Some(locked_state(lock)),
+            _ => None,
+        }));
+        self.force.refuse(suspicions)?;
+
+        if !self.dry_run || !self.delete {
+            return Ok(());
+        }
+        let mut check = WriteCheck::new(client);
+        check.add_plan(plan);
+        check.conclude(client, self.force)
+    }
+
+    fn refuse_existing(&self, plan: &Plan<'_>) -> Result<(), Failure> {
+        let mut existing = NameList::default();
+        let mut count = 0;
+        for step in &plan.steps {
+            if step.wanted.is_some() && step.found != Condition::Absent {
+                existing.add(&step.key);
+                count += 1;
+            }
+        }
         let Some(existing) = existing.describe("key") else { return Ok(()) };
 
-        let alternative = if self.plan.prefix().is_empty() { ", or use --prefix" } else { "" };
+        let verb = if count == 1 { "exists" } else { "exist" };
+        let alternative = if self.naming.prefix().is_empty() { ", or use --prefix" } else { "" };
         Err(Failure::no(format!(
             "nothing was imported: {existing} {verb} already; add --overwrite{alternative}"
         )))
     }
-}
-
-/// Describes a state of Terraform that the import would replace while its lock is held.
-fn locked_state(client: &mut Client, plan: &Plan) -> Result<Option<String>, Failure> {
-    let mut guarded = GuardedKeys::default();
-    for key in plan.writes.keys() {
-        guarded.add(key);
-    }
-    guarded.suspicion(client)
 }
 
 /// Asks whether a value of this size may be written to the key.

@@ -2,6 +2,8 @@
 
 use crate::client::Client;
 use crate::common::config::Rights;
+use crate::tools::bulk::commit::too_large;
+use crate::tools::bulk::plan::Plan;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
 use crate::tools::terminal::table::quoted;
@@ -34,6 +36,12 @@ impl WriteCheck {
         }
     }
 
+    pub(crate) fn add_plan(&mut self, plan: &Plan<'_>) {
+        for step in plan.changes() {
+            self.add(&step.key, step.value_bytes());
+        }
+    }
+
     /// Fails as a real run would. `--force` overrules a missing right, so that a token that may only read can show what
     /// another one would change.
     pub(crate) fn conclude(self, client: &mut Client, force: Force) -> Result<(), Failure> {
@@ -50,8 +58,4 @@ impl WriteCheck {
         }
         Ok(())
     }
-}
-
-pub(crate) fn too_large(key: &str) -> String {
-    format!("the value of {} is too large; raise max_value_size of the nodes", quoted(key))
 }

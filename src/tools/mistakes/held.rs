@@ -27,14 +27,19 @@ impl GuardedKeys {
     pub(crate) fn suspicion(&self, client: &mut Client) -> Result<Option<String>, Failure> {
         for lock in &self.locks {
             if lock_state(client, lock)? == LockState::Held {
-                return Ok(Some(format!(
-                    "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
-                    quoted(lock)
-                )));
+                return Ok(Some(locked_state(lock)));
             }
         }
         Ok(None)
     }
+}
+
+/// Describes the mistake of changing a Terraform state while this lock is held.
+pub(crate) fn locked_state(lock: &str) -> String {
+    format!(
+        "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
+        quoted(lock)
+    )
 }
 
 /// Describes a key in use that the deletion of `prefix` would remove. A second holder could then start beside the first.

@@ -1,4 +1,4 @@
-//! `--diff` of `keva history`, `push` and `import`: what a change does to a value, as a unified diff.
+//! `--diff` of `keva history`, `push`, `import` and `restore`: what a change does to a value, as a unified diff.
 
 use std::time::{Duration, Instant};
 

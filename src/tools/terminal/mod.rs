@@ -1,5 +1,6 @@
 //! What a command reads from its user, and prints.
 
+pub(crate) mod changes;
 pub(crate) mod diff;
 pub(crate) mod input;
 pub(crate) mod log_file;

@@ -48,7 +48,7 @@ to delete  p/old
 }
 
 #[test]
-fn an_import_tells_changed_keys_from_unchanged_ones() {
+fn an_import_shows_only_the_keys_that_differ() {
     let (_cluster, caller) = start(&[("p/CHANGED", "1"), ("p/SAME", "1"), ("p/HELD", "holder")]);
     assert_eq!(outcome(&mut caller.keva(&["put", "p/HELD", "holder", "--ttl", "1h"])).0, 0);
     write(caller.directory.join("file"), "CHANGED=2\nHELD=2\nNEW=2\nSAME=1\n");
@@ -62,8 +62,6 @@ skip p/HELD
 create p/NEW
 @@ -0,0 +1 @@
 +2
-overwrite p/SAME
-(the value is the same)
 ";
     let words = ["import", "file", "--prefix", "p/", "--overwrite", "--dry-run", "--diff"];
     let (code, output, errors) = outcome(&mut caller.keva(&words));

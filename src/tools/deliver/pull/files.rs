@@ -16,7 +16,7 @@ use crate::tools::deliver::pull::plan::{PullError, PullPlan};
 use crate::tools::deliver::pull::privacy::{announce_restriction, restrict_new_files};
 use crate::tools::deliver::pull::revision::{Notes, note_readers, pulled_revision};
 use crate::tools::deliver::pull::{undo, writer};
-use crate::tools::deliver::report::{ChangeSummary, Warnings};
+use crate::tools::deliver::report::Warnings;
 use crate::tools::deliver::rules::Fault;
 use crate::tools::deliver::target::{Activity, Setback, Target, Variables};
 use crate::tools::failure::Failure;
@@ -24,6 +24,7 @@ use crate::tools::mistakes::files::CredentialFinder;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::job::Job;
 use crate::tools::process::signals::{Deferral, Signals};
+use crate::tools::terminal::changes::ChangeSummary;
 use crate::tools::terminal::output::{print_line, print_line_unless_stalled, warn};
 use crate::tools::terminal::table::{NameList, quoted};
 

@@ -8,8 +8,8 @@ use crate::tools::deliver::directory::{
 };
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::readers::Readers;
-use crate::tools::deliver::report::{Action, ChangeSummary};
 use crate::tools::failure::Failure;
+use crate::tools::terminal::changes::{Action, ChangeSummary};
 
 /// The writes and deletions that make a directory match the keys.
 #[derive(Default)]

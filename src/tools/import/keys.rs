@@ -1,13 +1,14 @@
-//! Decides what an import writes: gives each key its name in the cluster, checks it against Keva's limits,
+//! Gives each key of a file its name in the cluster, checks it against Keva's limits,
 //! and collects what the user should know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
 
 use crate::common::config::pattern_hint;
 use crate::common::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use crate::tools::bulk::existing::Wanted;
 use crate::tools::duration::ttl;
 use crate::tools::import::entry::{Doubt, Entry, Expiry};
 use crate::tools::mistakes::names::{empty_prefix, ends_in_word};
@@ -18,14 +19,14 @@ const SHOWN_KEY_CHARS: usize = 60;
 
 /// The options that change what is written.
 #[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct PlanOptions {
+pub(super) struct KeyOptions {
     /// Put this before each key, for example app/
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
 
     /// First remove this from the beginning of each key; all keys must have it
     #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
-    strip_prefix: String,
+    pub(super) strip_prefix: String,
 
     /// Give this time to live to keys that had a lease in etcd, or were locks in Consul
     #[arg(long, value_name = "TIME", value_parser = ttl)]
@@ -36,7 +37,7 @@ pub(super) struct PlanOptions {
     skip_leased: bool,
 }
 
-impl PlanOptions {
+impl KeyOptions {
     pub(super) fn prefix(&self) -> &str {
         self.prefix.as_deref().unwrap_or_default()
     }
@@ -49,10 +50,12 @@ pub(super) struct Write {
     pub(super) ttl: Option<Duration>,
 }
 
-/// All writes of an import.
+/// All keys of a file, with their names in the cluster.
 #[derive(Default, Debug)]
-pub(super) struct Plan {
+pub(super) struct FileKeys {
     pub(super) writes: BTreeMap<String, Write>,
+    /// The keys that the file has, but that are left out. `--delete` keeps them.
+    pub(super) left_out: BTreeSet<String>,
     /// Whether any key had a time to live in the export, and so may be a lock.
     pub(super) has_exported_ttl: bool,
     leased: NameList,
@@ -64,17 +67,17 @@ pub(super) struct Plan {
     doubtful: BTreeMap<Doubt, NameList>,
 }
 
-impl Plan {
-    /// Plans the writes for the entries of a file. An error names the first key that cannot be written.
-    pub(super) fn new(entries: Vec<Entry>, options: &PlanOptions) -> Result<Plan, String> {
-        let mut plan = Plan::default();
+impl FileKeys {
+    /// Names and checks the entries of a file. An error names the first key that cannot be written.
+    pub(super) fn new(entries: Vec<Entry>, options: &KeyOptions) -> Result<FileKeys, String> {
+        let mut keys = FileKeys::default();
         for entry in entries {
-            plan.add(entry, options)?;
+            keys.add(entry, options)?;
         }
-        Ok(plan)
+        Ok(keys)
     }
 
-    fn add(&mut self, entry: Entry, options: &PlanOptions) -> Result<(), String> {
+    fn add(&mut self, entry: Entry, options: &KeyOptions) -> Result<(), String> {
         let Some(name) = entry.key.strip_prefix(&options.strip_prefix) else {
             let prefix = quoted(&options.strip_prefix);
             return Err(format!(
@@ -92,6 +95,7 @@ impl Plan {
         if entry.expiry == Expiry::Leased {
             self.leased.add(&key);
             if options.skip_leased {
+                self.left_out.insert(key);
                 return Ok(());
             }
         }
@@ -122,7 +126,7 @@ impl Plan {
     }
 
     /// Notes a missing or surplus slash where the prefix meets `name`, the rest of the key.
-    fn check_joint(&mut self, key: &str, name: &str, options: &PlanOptions) {
+    fn check_joint(&mut self, key: &str, name: &str, options: &KeyOptions) {
         let strips_word = ends_in_word(&options.strip_prefix);
         if name.starts_with('/') {
             let is_copy = options.strip_prefix.ends_with('/');
@@ -135,7 +139,7 @@ impl Plan {
     }
 
     /// Describes what the import would lose or may have misread, one line for each kind.
-    pub(super) fn suspicions(&self, options: &PlanOptions) -> Vec<String> {
+    pub(super) fn suspicions(&self, options: &KeyOptions) -> Vec<String> {
         let mut kinds = vec![
             (&self.with_flags, "had flags in Consul: Keva has none, so only the value would be imported"),
             (
@@ -187,7 +191,7 @@ impl Plan {
     }
 
     /// Names the keys that an option or a rule of the file's format has affected, one line for each kind.
-    pub(super) fn notices(&self, options: &PlanOptions) -> Vec<String> {
+    pub(super) fn notices(&self, options: &KeyOptions) -> Vec<String> {
         let mut kinds = vec![(&self.duplicates, "had different values in the file: the last one counts")];
         if options.skip_leased {
             kinds.push((&self.leased, "had a lease or a session: left out"));
@@ -203,6 +207,14 @@ impl Plan {
             }
         }
         describe(kinds)
+    }
+
+    pub(super) fn wanted(&self) -> Vec<Wanted<'_>> {
+        let mut wanted = Vec::with_capacity(self.writes.len());
+        for (key, write) in &self.writes {
+            wanted.push(Wanted { key, value: &write.value, content_type: None, ttl: write.ttl });
+        }
+        wanted
     }
 
     /// The longest common prefix of all keys to write.
@@ -258,20 +270,16 @@ mod tests {
         Entry { key: key.into(), value: value.into(), ..Entry::default() }
     }
 
-    fn moved(strip_prefix: &str, prefix: &str) -> PlanOptions {
-        PlanOptions {
-            strip_prefix: strip_prefix.into(),
-            prefix: Some(prefix.into()),
-            ..PlanOptions::default()
-        }
+    fn moved(strip_prefix: &str, prefix: &str) -> KeyOptions {
+        KeyOptions { strip_prefix: strip_prefix.into(), prefix: Some(prefix.into()), ..KeyOptions::default() }
     }
 
     #[test]
     fn keys_move_to_another_prefix() {
         let entries = vec![entry("old/", ""), entry("old/\u{e4}/", ""), entry("old/\u{f6}", "1")];
-        let plan = Plan::new(entries, &moved("old/", "new/")).expect("all have the prefix");
-        assert_eq!(plan.writes.keys().collect::<Vec<_>>(), ["new/\u{e4}/", "new/\u{f6}"]);
-        assert_eq!(plan.common_prefix(), "new/", "the next characters have the same first byte");
+        let keys = FileKeys::new(entries, &moved("old/", "new/")).expect("all have the prefix");
+        assert_eq!(keys.writes.keys().collect::<Vec<_>>(), ["new/\u{e4}/", "new/\u{f6}"]);
+        assert_eq!(keys.common_prefix(), "new/", "the next characters have the same first byte");
     }
 
     #[test]
@@ -287,7 +295,7 @@ mod tests {
             ),
         ];
         for (entry, options, reason) in rows {
-            let problem = Plan::new(vec![entry], &options).expect_err(reason);
+            let problem = FileKeys::new(vec![entry], &options).expect_err(reason);
             assert!(problem.contains(reason), "{problem}");
         }
     }
@@ -295,10 +303,10 @@ mod tests {
     #[test]
     fn the_last_value_of_a_key_counts() {
         let entries = vec![entry("a", "1"), entry("b", "1"), entry("a", "2"), entry("b", "1")];
-        let plan = Plan::new(entries, &PlanOptions::default()).expect("short keys");
-        assert_eq!(plan.writes["a"].value, b"2");
+        let keys = FileKeys::new(entries, &KeyOptions::default()).expect("short keys");
+        assert_eq!(keys.writes["a"].value, b"2");
         let warning = "1 key (a) had different values in the file: the last one counts";
-        assert_eq!(plan.notices(&PlanOptions::default()), [warning]);
+        assert_eq!(keys.notices(&KeyOptions::default()), [warning]);
     }
 
     #[test]

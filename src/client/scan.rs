@@ -1,0 +1,250 @@
+//! Reads chosen keys with listings, and jumps over the long ranges of other keys between them.
+//!
+//! So the cost depends on the number of chosen keys, and not on the size of the store. A transaction could read them
+//! in one request, but it raises the revision, fails on a full disk, and does not show times to live.
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::client::call::Call;
+use crate::client::error::Error;
+use crate::client::listing::{ListedKey, Listing, PageJson, Preview};
+use crate::client::listing_stream::ListingSink;
+use crate::client::transaction::PrefixState;
+use crate::client::value_json::decode_value;
+use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TRANSACTION_PREFIX_KEYS_MAX};
+
+/// The size of a page for each target that is still to be read. It weighs needless keys against round trips.
+const PAGE_KEYS_PER_TARGET: usize = 100;
+/// The maximum number of bytes of values that are read in pages. More are read as a stream, which takes one round
+/// trip, but also a new connection.
+const PAGED_BYTES_MAX: u64 = 512 << 10;
+
+/// What a scan reads. The names are sorted.
+#[derive(Clone, Copy)]
+pub(crate) enum Targets<'a> {
+    Keys(&'a [&'a str]),
+    /// All keys in these folders. Each ends with a slash, and none contains another.
+    Folders(&'a [&'a str]),
+    /// All keys with the prefix of the scan.
+    All,
+}
+
+/// A range of keys whose values are read with one listing.
+pub(crate) struct ValueRange {
+    pub(crate) first: String,
+    pub(crate) last: String,
+    /// The size of all keys and values in the range.
+    pub(crate) bytes: u64,
+}
+
+/// A key of a listing with its value.
+#[derive(Deserialize)]
+struct ValueJson {
+    key: String,
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+impl<'a> Targets<'a> {
+    /// The listing from the first target to the last. `None` if no target is left.
+    fn listing(self, prefix: &'a str) -> Option<Listing<'a>> {
+        match self {
+            Targets::Keys(keys) => {
+                let limit = keys.len().saturating_mul(PAGE_KEYS_PER_TARGET).min(PAGE_KEYS_MAX);
+                Some(Listing { limit: Some(limit), ..key_range(prefix, keys.first()?, keys.last()?) })
+            }
+            Targets::Folders(folders) => {
+                let limit = folders.len().saturating_mul(PAGE_KEYS_PER_TARGET).min(PAGE_KEYS_MAX);
+                let start = Some((*folders.first()?).to_owned());
+                // `0` is the character after the slash.
+                let end = Some(format!("{}0", folders.last()?.strip_suffix('/')?));
+                Some(Listing { start, end, ..Listing::limited(prefix, limit) })
+            }
+            Targets::All => Some(Listing::limited(prefix, PAGE_KEYS_MAX)),
+        }
+    }
+
+    /// The targets that may have keys after `key`.
+    fn after(self, key: &str) -> Targets<'a> {
+        match self {
+            Targets::Keys(keys) => Targets::Keys(&keys[keys.partition_point(|target| *target <= key)..]),
+            Targets::Folders(folders) => {
+                let passed = folders.partition_point(|folder| *folder < key && !key.starts_with(folder));
+                Targets::Folders(&folders[passed..])
+            }
+            Targets::All => Targets::All,
+        }
+    }
+}
+
+/// The listing of the keys from `first` to `last`, inclusive.
+fn key_range<'a>(prefix: &'a str, first: &str, last: &str) -> Listing<'a> {
+    let mut listing = Listing { start: Some(first.to_owned()), ..Listing::limited(prefix, PAGE_KEYS_MAX) };
+    // The `end` parameter must not be longer than the longest allowed key.
+    if last.len() < KEY_BYTES_MAX {
+        listing.end = Some(format!("{last} "));
+    }
+    listing
+}
+
+impl Call<'_> {
+    /// Calls `take` with the existing keys among the targets, and with some other keys between them.
+    pub(crate) fn scan_keys(
+        &mut self,
+        prefix: &str,
+        targets: Targets<'_>,
+        mut take: impl FnMut(ListedKey),
+    ) -> Result<(), Error> {
+        self.scan(prefix, targets, false, |page: PageJson<ListedKey>| {
+            page.keys.into_iter().for_each(&mut take);
+            Ok(())
+        })
+    }
+
+    /// Like [`Call::scan_keys`], but calls `take` with each page of previews, and the revision of that page. Any number
+    /// of keys may lie between two pages, unless the targets are [`Targets::All`].
+    pub(crate) fn scan_previews(
+        &mut self,
+        prefix: &str,
+        targets: Targets<'_>,
+        mut take: impl FnMut(Vec<Preview>, u64) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let queues = self.queue_names(prefix)?;
+        self.scan(prefix, targets, true, |mut page: PageJson<Preview>| {
+            for preview in &mut page.keys {
+                preview.note_queues(&queues);
+            }
+            take(page.keys, page.revision)
+        })
+    }
+
+    fn scan<K: DeserializeOwned>(
+        &mut self,
+        prefix: &str,
+        mut targets: Targets<'_>,
+        with_previews: bool,
+        mut take: impl FnMut(PageJson<K>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut after: Option<String> = None;
+        while let Some(mut listing) = targets.listing(prefix) {
+            if after >= listing.start {
+                // The last page has ended within a target, so that target is large.
+                listing.limit = Some(PAGE_KEYS_MAX);
+            } else {
+                after = None;
+            }
+
+            let mut page = self.page(listing.request().flag_if("preview", with_previews), after)?;
+            after = page.next.take();
+            take(page)?;
+            let Some(last) = &after else { break };
+            targets = targets.after(last);
+        }
+        Ok(())
+    }
+
+    /// The present state of a prefix. `None` if it has too many keys for the condition of a transaction.
+    pub(crate) fn prefix_state(&mut self, prefix: &str) -> Result<Option<PrefixState>, Error> {
+        let request = Listing::limited(prefix, PAGE_KEYS_MAX).request();
+        let mut page: PageJson<ListedKey> = self.page(request.clone(), None)?;
+        let mut state = PrefixState { revision: page.revision, count: page.keys.len() };
+        while state.count <= TRANSACTION_PREFIX_KEYS_MAX {
+            if page.next.is_none() {
+                return Ok(Some(state));
+            }
+            page = self.page(request.clone(), page.next)?;
+            state.count += page.keys.len();
+        }
+        Ok(None)
+    }
+
+    /// Calls `take` with each key of the range, and its value.
+    pub(crate) fn each_value(
+        &mut self,
+        prefix: &str,
+        range: &ValueRange,
+        take: impl FnMut(&str, Vec<u8>),
+    ) -> Result<(), Error> {
+        let listing = Listing { with_values: true, ..key_range(prefix, &range.first, &range.last) };
+        let mut sink = ValueSink { take, error: None };
+        if range.bytes > PAGED_BYTES_MAX {
+            return self.stream_keys(listing, &mut sink);
+        }
+        self.each_page(&listing.request(), None, |page: PageJson<ValueJson>| {
+            page.keys.into_iter().try_for_each(|json| sink.add(json))
+        })
+    }
+}
+
+/// Decodes the values of a listing.
+struct ValueSink<F> {
+    take: F,
+    /// The first error since the last flush.
+    error: Option<Error>,
+}
+
+impl<F: FnMut(&str, Vec<u8>)> ValueSink<F> {
+    fn add(&mut self, json: ValueJson) -> Result<(), Error> {
+        let Ok(Some(value)) = decode_value(json.value, json.value_base64) else {
+            return Err(Error::bad_reply(format!("the reply has no valid value for {:?}", json.key)));
+        };
+        (self.take)(&json.key, value);
+        Ok(())
+    }
+}
+
+impl<F: FnMut(&str, Vec<u8>)> ListingSink for ValueSink<F> {
+    type Error = Error;
+
+    fn begin(&mut self, _: u64) {}
+
+    fn key(&mut self, _: &ListedKey, json: &str) {
+        let parsed = serde_json::from_str(json).map_err(Error::bad_reply);
+        if let Err(error) = parsed.and_then(|json| self.add(json)) {
+            self.error.get_or_insert(error);
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), Error> {
+        self.error.take().map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::transport::fake_node::{FakeNode, client_of};
+
+    /// Scans a node whose pages end at these keys. Returns the query of each request without its prefix and timeout.
+    fn queries(targets: Targets<'_>, page_ends: &[&str]) -> Vec<String> {
+        let page = |next: &&str| {
+            format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{{\"revision\":9,\"keys\":[],\"next\":{next}}}")
+        };
+        let replies: Vec<String> = page_ends.iter().map(page).collect();
+        let node = FakeNode::start(&replies.iter().map(String::as_str).collect::<Vec<&str>>());
+        let mut client = client_of(&[node.address().to_owned()], 60_000);
+        client.call().scan_keys("", targets, |_| {}).expect("the node answers");
+
+        let start = "GET /v1/storage/keys?prefix=&".len();
+        let query = |head: &String| head[start..head.find("&timeout").expect("it is sent")].to_owned();
+        node.requests().iter().map(query).collect()
+    }
+
+    #[test]
+    fn a_scan_jumps_to_the_next_key_that_is_not_read_yet() {
+        let queries = queries(Targets::Keys(&["a", "b", "z"]), &["\"m\"", "null"]);
+        assert_eq!(queries, ["limit=300&start=a&end=z%20", "limit=100&start=z&end=z%20"]);
+    }
+
+    #[test]
+    fn a_scan_finishes_a_folder_before_it_jumps() {
+        let queries = queries(Targets::Folders(&["a/", "z/"]), &["\"a/7\"", "\"m\"", "null"]);
+        let expected = [
+            "limit=200&start=a/&end=z0",
+            "limit=10000&start=a/&end=z0&after=a/7",
+            "limit=100&start=z/&end=z0",
+        ];
+        assert_eq!(queries, expected);
+    }
+}

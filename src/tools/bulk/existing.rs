@@ -1,0 +1,243 @@
+//! Reads the cluster's keys for a plan, and compares their values with the wanted ones.
+//!
+//! A first listing has the size and the beginning of each value, which decide most comparisons. Only the other values
+//! are read in full, and each is dropped once it is compared, unless a diff needs it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::client::listing::Preview;
+use crate::client::scan::{Targets, ValueRange};
+use crate::client::watch::SET_BYTES_MAX;
+use crate::client::{Client, Error};
+use crate::common::content_type::guessed_content_type;
+use crate::tools::bulk::usage::{Usage, usage_of};
+use crate::tools::failure::Failure;
+
+/// The maximum number of bytes of needless keys and values that are read to save a round trip.
+const GAP_BYTES_MAX: u64 = 1 << 20;
+/// The maximum number of content types that are read for one plan. No listing has them, so each costs a round trip.
+const CONTENT_TYPE_READS_MAX: usize = 16;
+
+/// A key as a directory or a file has it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted<'a> {
+    pub(crate) key: &'a str,
+    pub(crate) value: &'a [u8],
+    pub(crate) content_type: Option<&'a str>,
+    pub(crate) ttl: Option<Duration>,
+}
+
+/// A key as the cluster has it.
+#[derive(Debug)]
+pub(crate) struct Existing {
+    pub(crate) size: u64,
+    pub(super) revision: u64,
+    pub(super) usage: Usage,
+    pub(super) has_ttl: bool,
+    pub(super) has_wanted_value: bool,
+    /// Whether the key has the wanted content type. A type that was not read counts as absent.
+    pub(super) has_wanted_type: bool,
+    /// The value, if a diff will show it.
+    pub(super) old_value: Option<Vec<u8>>,
+}
+
+/// Which keys of the cluster a plan reads.
+#[derive(Clone, Copy)]
+pub(crate) enum Reach<'a> {
+    /// None, because the cluster was empty.
+    Nothing,
+    /// The wanted keys.
+    WantedKeys,
+    /// All keys with the prefix.
+    Folder,
+    /// All keys with the prefix. Those that are not wanted are deleted if the function returns true for them.
+    FolderWithDeletion(&'a dyn Fn(&str) -> bool),
+}
+
+impl Reach<'_> {
+    pub(super) fn is_folder(self) -> bool {
+        matches!(self, Reach::Folder | Reach::FolderWithDeletion(_))
+    }
+
+    /// Whether a key that is not wanted is to be deleted.
+    pub(super) fn deletes(self, key: &str) -> bool {
+        matches!(self, Reach::FolderWithDeletion(deletes) if deletes(key))
+    }
+}
+
+/// The keys that a plan has read.
+#[derive(Default)]
+pub(crate) struct ExistingKeys {
+    pub(crate) keys: BTreeMap<String, Existing>,
+    /// The revision at which the reading has begun.
+    pub(crate) revision: u64,
+}
+
+/// Reads existing keys, and compares them with the wanted ones.
+pub(super) struct Comparison<'a> {
+    wanted: BTreeMap<&'a str, &'a Wanted<'a>>,
+    reach: Reach<'a>,
+    keeps_old_values: bool,
+    found: ExistingKeys,
+    /// The memory that `found` takes, without values.
+    found_bytes: usize,
+    /// The ranges whose values must still be read.
+    ranges: Vec<ValueRange>,
+    /// The size of the keys and values since the end of the last range. `None` if it is unknown.
+    gap_bytes: Option<u64>,
+}
+
+impl<'a> Comparison<'a> {
+    pub(super) fn new(wanted: &'a [Wanted<'a>], reach: Reach<'a>, keeps_old_values: bool) -> Comparison<'a> {
+        Comparison {
+            wanted: wanted.iter().map(|wanted| (wanted.key, wanted)).collect(),
+            reach,
+            keeps_old_values,
+            found: ExistingKeys::default(),
+            found_bytes: 0,
+            ranges: Vec::new(),
+            gap_bytes: None,
+        }
+    }
+
+    /// Reads the keys within the reach, and also `locks`. All must begin with `prefix`.
+    pub(super) fn read(
+        mut self,
+        client: &mut Client,
+        prefix: &str,
+        locks: &BTreeSet<String>,
+    ) -> Result<ExistingKeys, Failure> {
+        if matches!(self.reach, Reach::Nothing) {
+            return Ok(self.found);
+        }
+        let mut names: Vec<&str> = self.wanted.keys().copied().collect();
+        names.extend(locks.iter().map(String::as_str));
+        names.sort_unstable();
+        names.dedup();
+
+        let is_folder = self.reach.is_folder();
+        let targets = if is_folder { Targets::All } else { Targets::Keys(&names) };
+        let mut first_revision = None;
+        client.call().scan_previews(prefix, targets, |previews, revision| {
+            first_revision.get_or_insert(revision);
+            if !is_folder {
+                self.gap_bytes = None;
+            }
+            for preview in previews {
+                let is_target = is_folder || names.binary_search(&preview.listed.key.as_str()).is_ok();
+                self.add(preview, is_target);
+            }
+            self.check_size()
+        })?;
+        self.found.revision = first_revision.unwrap_or_default();
+
+        for range in std::mem::take(&mut self.ranges) {
+            client.call().each_value(prefix, &range, |key, value| self.compare(key, value))?;
+        }
+        Ok(self.found)
+    }
+
+    fn check_size(&self) -> Result<(), Error> {
+        if self.found_bytes > SET_BYTES_MAX {
+            let size = SET_BYTES_MAX >> 30;
+            return Err(Error::invalid(format!("the keys have more than {size} GiB; use a longer prefix")));
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, preview: Preview, is_target: bool) {
+        let usage = usage_of(&preview);
+        let Preview { listed, text, .. } = preview;
+        let whole_value = text.map(String::into_bytes).filter(|text| text.len() as u64 == listed.size);
+        let is_value_missing = whole_value.is_none() && self.needs_value(&listed.key, listed.size);
+        self.extend_ranges(&listed.key, listed.size, is_value_missing);
+        if !is_target {
+            return;
+        }
+
+        let wanted = self.wanted.get(listed.key.as_str());
+        let existing = Existing {
+            size: listed.size,
+            revision: listed.revision,
+            usage,
+            has_ttl: listed.ttl.is_some(),
+            has_wanted_value: false,
+            has_wanted_type: wanted.is_some_and(|wanted| wanted.content_type.is_none()),
+            old_value: None,
+        };
+        self.found_bytes += listed.key.len() + size_of::<(String, Existing)>();
+        self.found.keys.insert(listed.key.clone(), existing);
+        if let Some(value) = whole_value {
+            self.compare(&listed.key, value);
+        }
+    }
+
+    /// Whether the plan or its diff depends on the value of this key.
+    fn needs_value(&self, key: &str, size: u64) -> bool {
+        match self.wanted.get(key) {
+            Some(wanted) => self.keeps_old_values || wanted.value.len() as u64 == size,
+            None => self.keeps_old_values && self.reach.deletes(key),
+        }
+    }
+
+    /// Adds a key whose value is missing to the last range, or begins a new range. Any other key widens the gap.
+    fn extend_ranges(&mut self, key: &str, size: u64, is_value_missing: bool) {
+        let bytes = key.len() as u64 + size;
+        if !is_value_missing {
+            self.gap_bytes = self.gap_bytes.map(|gap_bytes| gap_bytes + bytes);
+            return;
+        }
+
+        if let Some(range) = self.ranges.last_mut()
+            && let Some(gap_bytes) = self.gap_bytes
+            && gap_bytes <= GAP_BYTES_MAX
+        {
+            key.clone_into(&mut range.last);
+            range.bytes += gap_bytes + bytes;
+        } else {
+            self.ranges.push(ValueRange { first: key.to_owned(), last: key.to_owned(), bytes });
+        }
+        self.gap_bytes = Some(0);
+    }
+
+    fn compare(&mut self, key: &str, value: Vec<u8>) {
+        let is_shown = self.keeps_old_values && self.needs_value(key, value.len() as u64);
+        let Some(existing) = self.found.keys.get_mut(key) else { return };
+        existing.has_wanted_value = self.wanted.get(key).is_some_and(|wanted| wanted.value == value);
+        if is_shown && !existing.has_wanted_value {
+            existing.old_value = Some(value);
+        }
+    }
+}
+
+impl ExistingKeys {
+    /// Reads the content types of the keys that were written after `revision`, and are equal in all else. If there are
+    /// too many, it reads only some of those that are wanted with a type.
+    pub(super) fn compare_content_types(
+        &mut self,
+        client: &mut Client,
+        wanted: &[Wanted<'_>],
+        revision: u64,
+    ) -> Result<(), Failure> {
+        let is_undecided = |wanted: &&Wanted<'_>| {
+            let Some(existing) = self.keys.get(wanted.key) else { return false };
+            let is_permanent = !existing.has_ttl && wanted.ttl.is_none();
+            existing.has_wanted_value && is_permanent && existing.revision > revision
+        };
+        let mut undecided: Vec<&Wanted<'_>> = wanted.iter().filter(is_undecided).collect();
+        if undecided.len() > CONTENT_TYPE_READS_MAX {
+            undecided.retain(|wanted| wanted.content_type.is_some());
+            undecided.truncate(CONTENT_TYPE_READS_MAX);
+        }
+
+        for wanted in undecided {
+            let content_type = client.call().get(wanted.key)?.and_then(|item| item.content_type);
+            let wanted_type = wanted.content_type.unwrap_or_else(|| guessed_content_type(wanted.value));
+            if let Some(existing) = self.keys.get_mut(wanted.key) {
+                existing.has_wanted_type = content_type.as_deref() == Some(wanted_type);
+            }
+        }
+        Ok(())
+    }
+}

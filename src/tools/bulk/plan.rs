@@ -1,0 +1,250 @@
+//! Decides what a push, an import or a restore does with each key.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::time::Duration;
+
+use crate::client::Client;
+use crate::client::transaction::{Condition, Operation};
+use crate::common::util::holder_name::is_holder_name;
+use crate::tools::bulk::existing::{Comparison, Existing, ExistingKeys, Reach, Wanted};
+use crate::tools::bulk::in_use::{
+    InUse, LOCK_TTL_MAX, LockState, Skip, guarding_lock, lock_reason, lock_state,
+};
+use crate::tools::bulk::origin::Origin;
+use crate::tools::bulk::task::{Mode, Task};
+use crate::tools::bulk::usage::Usage;
+use crate::tools::failure::Failure;
+
+/// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
+/// otherwise it goes by itself.
+const EXPIRES_SOON: Duration = Duration::from_secs(10 * 60);
+
+/// What happens to a key.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Decision {
+    Create,
+    Overwrite,
+    /// Overwrite an existing key that has a long time to live. It may be a certificate, or a key that another client
+    /// has claimed.
+    OverwriteExpiring,
+    Delete,
+    /// The key is as it is wanted already.
+    Equal,
+    Skip(Skip),
+}
+
+impl Decision {
+    /// Whether the key is written or deleted.
+    pub(crate) fn is_change(&self) -> bool {
+        !matches!(self, Decision::Equal | Decision::Skip(_))
+    }
+}
+
+/// The decision about one key, and what it relies on.
+#[derive(Debug)]
+pub(crate) struct Step<'a> {
+    pub(crate) key: Cow<'a, str>,
+    /// `None` if the key is to be deleted.
+    pub(crate) wanted: Option<&'a Wanted<'a>>,
+    pub(crate) decision: Decision,
+    /// The state in which the plan has found the key.
+    pub(crate) found: Condition,
+    /// The lock that must be free while the key is changed, such as that of a Terraform state.
+    pub(super) lock: Option<String>,
+}
+
+impl Step<'_> {
+    pub(super) fn operation(&self) -> Operation {
+        match self.wanted {
+            Some(wanted) => Operation::put(wanted.key, wanted.value, wanted.content_type, wanted.ttl),
+            None => Operation::delete(&self.key),
+        }
+    }
+
+    /// The size of the new value. It is 0 for a deletion.
+    pub(crate) fn value_bytes(&self) -> usize {
+        self.wanted.map_or(0, |wanted| wanted.value.len())
+    }
+}
+
+/// The decisions about all keys.
+pub(crate) struct Plan<'a> {
+    /// One step for each wanted key in their order, and then one for each key to delete.
+    pub(crate) steps: Vec<Step<'a>>,
+    pub(crate) existing: ExistingKeys,
+}
+
+impl<'a> Plan<'a> {
+    /// The steps that write or delete a key.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = &Step<'a>> {
+        self.steps.iter().filter(|step| step.decision.is_change())
+    }
+}
+
+/// Makes plans. Several threads can share it, each with its own client.
+#[derive(Clone, Copy)]
+pub(crate) struct Planner<'a> {
+    pub(crate) task: Task,
+    pub(crate) mode: Mode,
+    /// All keys begin with this prefix, and the client may read it.
+    pub(crate) prefix: &'a str,
+    /// The keys of tools that are not even created. `None` for a push, and if the cluster had no keys.
+    pub(crate) in_use: Option<&'a InUse>,
+}
+
+impl Planner<'_> {
+    /// Compares the wanted keys with the cluster, and decides about each. No key may be wanted twice.
+    pub(super) fn plan<'a>(
+        self,
+        client: &mut Client,
+        wanted: &'a [Wanted<'a>],
+        reach: Reach<'_>,
+    ) -> Result<Plan<'a>, Failure> {
+        let mut locks: BTreeSet<String> =
+            wanted.iter().filter_map(|wanted| guarding_lock(wanted.key)).collect();
+        locks.retain(|lock| lock.starts_with(self.prefix));
+        let comparison = Comparison::new(wanted, reach, self.mode == Mode::Diff);
+        let mut existing = comparison.read(client, self.prefix, &locks)?;
+        if let Task::Restore { own_revision } = self.task {
+            existing.compare_content_types(client, wanted, own_revision)?;
+        }
+
+        let mut steps = Vec::with_capacity(wanted.len());
+        for wanted in wanted {
+            let existing = existing.keys.get(wanted.key);
+            let found = existing.map_or(Condition::Absent, |existing| Condition::Revision(existing.revision));
+            let decision = self.decide_write(wanted, existing);
+            steps.push(Step { key: wanted.key.into(), wanted: Some(wanted), decision, found, lock: None });
+        }
+        if matches!(reach, Reach::FolderWithDeletion(_)) {
+            steps.extend(self.deletions(wanted, &existing, reach));
+        }
+
+        let mut plan = Plan { steps, existing };
+        if !matches!(reach, Reach::Nothing) {
+            self.respect_locks(client, &mut plan)?;
+        }
+        Ok(plan)
+    }
+
+    /// The steps for the existing keys that are not wanted.
+    fn deletions<'a>(self, wanted: &[Wanted<'_>], found: &ExistingKeys, reach: Reach<'_>) -> Vec<Step<'a>> {
+        let wanted_keys: BTreeSet<&str> = wanted.iter().map(|wanted| wanted.key).collect();
+        let mut steps = Vec::new();
+        for (key, existing) in &found.keys {
+            if !wanted_keys.contains(key.as_str()) && reach.deletes(key) {
+                steps.push(Step {
+                    key: key.clone().into(),
+                    wanted: None,
+                    decision: self.decide_deletion(key, existing),
+                    found: Condition::Revision(existing.revision),
+                    lock: None,
+                });
+            }
+        }
+        steps
+    }
+
+    fn decide_write(self, wanted: &Wanted<'_>, existing: Option<&Existing>) -> Decision {
+        if existing.is_some_and(|existing| self.is_equal(wanted, existing)) {
+            return Decision::Equal;
+        }
+        if let Some(reason) = self.use_by_tool(wanted.key, existing.is_some()) {
+            return Decision::Skip(reason);
+        }
+
+        let Some(Existing { usage, .. }) = existing else { return Decision::Create };
+        if usage.may_be_held(self.task.lock_ttl_max()) {
+            Decision::Skip(Skip::Held(*usage))
+        } else if self.may_be_old_ping(wanted) {
+            Decision::Skip(Skip::NewerPing)
+        } else if self.task.may_have_old_locks() && may_be_lock(wanted) {
+            Decision::Skip(Skip::Exists)
+        } else if *usage == Usage::Permanent {
+            Decision::Overwrite
+        } else {
+            Decision::OverwriteExpiring
+        }
+    }
+
+    fn decide_deletion(self, key: &str, existing: &Existing) -> Decision {
+        if let Some(reason) = self.use_by_tool(key, true) {
+            Decision::Skip(reason)
+        } else if existing.usage.may_be_held(EXPIRES_SOON) {
+            Decision::Skip(Skip::Held(existing.usage))
+        } else {
+            Decision::Delete
+        }
+    }
+
+    /// Whether a write would change nothing that the source says about the key. A file of a push has only a value. A
+    /// time to live is never equal, because a write starts it again.
+    fn is_equal(self, wanted: &Wanted<'_>, existing: &Existing) -> bool {
+        if !existing.has_wanted_value {
+            return false;
+        }
+        match self.task {
+            Task::Push => true,
+            Task::Restore { own_revision } if existing.revision <= own_revision => true,
+            Task::Import { .. } | Task::Restore { .. } => {
+                existing.has_wanted_type && !existing.has_ttl && wanted.ttl.is_none()
+            }
+        }
+    }
+
+    /// The reason to leave this key to a tool such as Terraform or Patroni, if there is one.
+    fn use_by_tool(self, key: &str, exists: bool) -> Option<Skip> {
+        if let Some(in_use) = self.in_use {
+            return in_use.reason_to_skip(key);
+        }
+        if exists { lock_reason(key).map(|reason| Skip::Lock { reason }) } else { None }
+    }
+
+    pub(super) fn may_be_old_ping(self, wanted: &Wanted<'_>) -> bool {
+        if !self.task.may_have_old_pings() {
+            return false;
+        }
+        let read_value = || Ok::<_, Infallible>(wanted.value.to_vec());
+        Origin::of(wanted.key, wanted.ttl.is_some(), read_value) == Ok(Origin::Ping)
+    }
+
+    /// Skips each change that a held lock guards. For a free lock, notes in the step that it must stay free.
+    fn respect_locks(self, client: &mut Client, plan: &mut Plan<'_>) -> Result<(), Failure> {
+        // A lock that the plan itself creates would fail the conditions of later batches.
+        let created_locks = plan.changes().filter(|step| lock_reason(&step.key).is_some());
+        let created_locks: BTreeSet<String> = created_locks.map(|step| step.key.to_string()).collect();
+        let mut outside_states = BTreeMap::new();
+
+        for step in &mut plan.steps {
+            if !step.decision.is_change() {
+                continue;
+            }
+            let Some(lock) = guarding_lock(&step.key) else { continue };
+            let state = if plan.existing.keys.contains_key(&lock) {
+                LockState::Held
+            } else if lock.starts_with(self.prefix) {
+                LockState::Free
+            } else if let Some(state) = outside_states.get(&lock) {
+                *state
+            } else {
+                let state = lock_state(client, &lock)?;
+                outside_states.insert(lock.clone(), state);
+                state
+            };
+            match state {
+                LockState::Held => step.decision = Decision::Skip(Skip::Guarded { lock }),
+                LockState::Free if !created_locks.contains(&lock) => step.lock = Some(lock),
+                LockState::Free | LockState::Hidden => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the key may have been a lock when the file was written.
+fn may_be_lock(wanted: &Wanted<'_>) -> bool {
+    let Some(ttl) = wanted.ttl else { return false };
+    ttl <= LOCK_TTL_MAX || str::from_utf8(wanted.value).is_ok_and(is_holder_name)
+}

@@ -1,0 +1,173 @@
+//! Plans and writes the keys of a backup batch by batch, so that the backup need not fit in memory.
+//!
+//! A restore overwrites a key even if another client has just changed it, because it must also finish beside clients
+//! that write all the time. Only locks and pings are written under a condition.
+
+use std::collections::BTreeSet;
+
+use crate::client::Client;
+use crate::client::batch::{Batcher, Outcome, Size, Write};
+use crate::client::transaction::{Condition, Operation, PutFields};
+use crate::tools::bulk::existing::{Reach, Wanted};
+use crate::tools::bulk::in_use::Skip;
+use crate::tools::bulk::pipeline::{Batch, run_batches};
+use crate::tools::bulk::plan::{Decision, Planner, Step};
+use crate::tools::bulk::report::{KeyReport, Report};
+use crate::tools::duration;
+use crate::tools::failure::Failure;
+
+/// Writes the lines of a backup that differ from the cluster's keys, or shows them in a dry run.
+pub(crate) fn plan_and_write_lines(
+    client: &mut Client,
+    planner: Planner<'_>,
+    lines: impl Iterator<Item = Result<Operation, Failure>>,
+) -> Result<Report, Failure> {
+    let mut report = Report::new(planner);
+    let work = |client: &mut Client, lines| {
+        let mut done = Vec::new();
+        let result = restore_batch(client, planner, lines, &mut done);
+        (done, result)
+    };
+    run_batches(client, into_batches(lines), &work, |(done, result)| {
+        for key in &done {
+            report.add(key)?;
+        }
+        result.map_err(|reason| planner.task.interrupted_by(&reason))
+    })?;
+    report.warn_of_totals();
+    Ok(report)
+}
+
+/// Groups the lines into batches, in their order.
+fn into_batches(
+    mut lines: impl Iterator<Item = Result<Operation, Failure>>,
+) -> impl Iterator<Item = Result<Batch<Vec<Operation>>, Failure>> {
+    let mut batcher = Batcher::new();
+    let mut highest_key = String::new();
+    std::iter::from_fn(move || {
+        let batch = loop {
+            let line = match lines.next() {
+                Some(Ok(line)) => line,
+                Some(Err(failure)) => return Some(Err(failure)),
+                None => break std::mem::replace(&mut batcher, Batcher::new()).finish(),
+            };
+            let size = Size::of(&line);
+            if let Some(full) = batcher.push(line, size) {
+                break full;
+            }
+        };
+
+        // Batches may overtake each other. If an unsorted file repeats a key, its last line must win.
+        let keys = batch.iter().map(|line| &line.key);
+        let may_have_duplicate = *keys.clone().min()? <= highest_key;
+        highest_key = keys.max()?.max(&highest_key).clone();
+        Some(Ok(Batch { value_bytes: batch[0].json().len(), must_wait: may_have_duplicate, job: batch }))
+    })
+}
+
+/// Plans and writes one batch. Each key whose outcome is known is added to `done`, even if the batch fails later.
+fn restore_batch(
+    client: &mut Client,
+    planner: Planner<'_>,
+    lines: Vec<Operation>,
+    done: &mut Vec<KeyReport>,
+) -> Result<(), Failure> {
+    let lines = last_of_each_key(lines);
+    let mut puts = Vec::new();
+    for line in &lines {
+        puts.push((line.key.clone(), line.decode_put().map_err(Failure::failed)?));
+    }
+    let mut wanted = Vec::new();
+    for (key, PutFields { value, content_type, ttl }) in &puts {
+        let ttl = ttl.as_deref().map(duration::ttl).transpose().map_err(Failure::failed)?;
+        wanted.push(Wanted { key, value, content_type: content_type.as_deref(), ttl });
+    }
+
+    let reach = if planner.in_use.is_some() { Reach::WantedKeys } else { Reach::Nothing };
+    let plan = planner.plan(client, &wanted, reach)?;
+    let mut writes = Vec::new();
+    let mut written_steps = Vec::new();
+    for (step, operation) in plan.steps.iter().zip(lines) {
+        if planner.mode.is_dry_run() || !step.decision.is_change() {
+            done.push(KeyReport::of(step, &plan.existing, planner));
+        } else {
+            writes.push(Write { operation, condition: condition(planner, step), lock: step.lock.clone() });
+            written_steps.push(step);
+        }
+    }
+
+    let mut outcomes = Vec::new();
+    let result = client.call().write_batch(&writes, &mut outcomes);
+    for (step, outcome) in written_steps.into_iter().zip(outcomes) {
+        let mut key = KeyReport::without_diff(step, planner);
+        match outcome {
+            Outcome::Written { .. } => {}
+            Outcome::Locked(lock) => key.decision = Decision::Skip(Skip::Guarded { lock }),
+            Outcome::ConditionFailed if key.may_be_old_ping => key.decision = Decision::Skip(Skip::NewerPing),
+            Outcome::ConditionFailed => key.decision = Decision::Skip(Skip::Exists),
+        }
+        done.push(key);
+    }
+    Ok(result?)
+}
+
+/// Leaves out each line whose key comes again.
+fn last_of_each_key(mut lines: Vec<Operation>) -> Vec<Operation> {
+    if lines.is_sorted_by(|earlier, later| earlier.key < later.key) {
+        return lines;
+    }
+    let mut later_keys = BTreeSet::new();
+    lines.reverse();
+    lines.retain(|line| later_keys.insert(line.key.clone()));
+    lines.reverse();
+    lines
+}
+
+/// The condition for writing this key: none, or that it is still absent. Another client may have created the key since
+/// the plan, for example by taking a lock.
+fn condition(planner: Planner<'_>, step: &Step<'_>) -> Option<Condition> {
+    let wanted = step.wanted?;
+    let may_be_new_lock =
+        planner.in_use.is_some() && wanted.ttl.is_some() && step.decision == Decision::Create;
+    if may_be_new_lock || planner.may_be_old_ping(wanted) { Some(Condition::Absent) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::batch::BATCH_BYTES;
+    use crate::tools::bulk::task::{Mode, Task};
+
+    #[test]
+    fn a_batch_that_may_repeat_a_key_waits_for_the_earlier_ones() {
+        let line = |key| Ok(Operation::put(key, &[b'v'; BATCH_BYTES], None, None));
+        let batches = into_batches(["a", "c", "b", "c", "d"].into_iter().map(line));
+        let waits: Vec<bool> = batches.map(|batch| batch.expect("a good line").must_wait).collect();
+        assert_eq!(waits, [false, false, true, true, false]);
+    }
+
+    #[test]
+    fn the_last_line_of_a_key_counts_within_a_batch() {
+        let line = |(key, value): (&str, &str)| Operation::put(key, value.as_bytes(), None, None);
+        let kept = last_of_each_key(Vec::from([("a", "1"), ("b", "2"), ("a", "3")].map(line)));
+        let values: Vec<Vec<u8>> = kept.iter().map(|line| line.decode_put().expect("a put").value).collect();
+        assert_eq!(values, [b"2", b"3"]);
+    }
+
+    #[test]
+    fn a_ping_is_written_only_if_it_is_absent_even_in_an_empty_cluster() {
+        let task = Task::Restore { own_revision: 0 };
+        let planner = Planner { task, mode: Mode::Write, prefix: "", in_use: None };
+        for (key, expected) in [("a", None), ("_services/backup/nightly", Some(Condition::Absent))] {
+            let wanted = Wanted { key, value: b"26h", content_type: None, ttl: None };
+            let step = Step {
+                key: key.into(),
+                wanted: Some(&wanted),
+                decision: Decision::Create,
+                found: Condition::Absent,
+                lock: None,
+            };
+            assert_eq!(condition(planner, &step), expected, "{key}");
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The rules in which `keva push`, `keva import` and `keva restore` differ.
+
+use std::time::Duration;
+
+use crate::tools::bulk::in_use::LOCK_TTL_MAX;
+use crate::tools::failure::Failure;
+
+/// The command that writes the keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Task {
+    Push,
+    Import {
+        may_overwrite: bool,
+        /// Whether any key had a time to live in the export, and so may be a lock.
+        has_exported_ttl: bool,
+    },
+    Restore {
+        /// The revision of the backup if it is from this cluster, and otherwise 0. A key that has no higher revision is
+        /// still as in the backup.
+        own_revision: u64,
+    },
+}
+
+/// Whether a command writes, or only shows what it would write.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Mode {
+    Write,
+    DryRun,
+    /// A dry run that also shows the lines that each key would lose and gain.
+    Diff,
+}
+
+impl Mode {
+    /// The mode for the options `--dry-run` and `--diff`.
+    pub(crate) fn of(dry_run: bool, diff: bool) -> Mode {
+        match (dry_run, diff) {
+            (false, _) => Mode::Write,
+            (true, false) => Mode::DryRun,
+            (true, true) => Mode::Diff,
+        }
+    }
+
+    pub(crate) fn is_dry_run(self) -> bool {
+        self != Mode::Write
+    }
+}
+
+impl Task {
+    /// The name of the command, as a verb and as a noun.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Task::Push => "push",
+            Task::Import { .. } => "import",
+            Task::Restore { .. } => "restore",
+        }
+    }
+
+    /// An existing key that expires within this time may be a lock, and is not overwritten. A file of a push is always
+    /// meant to be its key, so only a clear sign of use protects that key.
+    pub(super) fn lock_ttl_max(self) -> Duration {
+        match self {
+            Task::Push => Duration::ZERO,
+            Task::Import { .. } | Task::Restore { .. } => LOCK_TTL_MAX,
+        }
+    }
+
+    /// Whether a key with a time to live in the file may be a lock that was released since. If so, a warning names such
+    /// a key when it is created, and it overwrites no key if it looks like a lock.
+    pub(super) fn may_have_old_locks(self) -> bool {
+        matches!(self, Task::Import { has_exported_ttl: true, .. } | Task::Restore { .. })
+    }
+
+    /// Whether the file may have old pings, the keys with which jobs report that they have run. Those overwrite no key,
+    /// because that could hide a failure.
+    pub(super) fn may_have_old_pings(self) -> bool {
+        matches!(self, Task::Restore { .. })
+    }
+
+    pub(super) fn may_overwrite(self) -> bool {
+        !matches!(self, Task::Import { may_overwrite: false, .. })
+    }
+
+    /// The error for a run that has stopped after it may have written some keys. It says how to continue.
+    pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
+        let (verb, option) = match self {
+            Task::Push => ("pushed", "again"),
+            Task::Import { .. } => ("imported", "with --overwrite"),
+            Task::Restore { .. } => ("restored", "with --merge"),
+        };
+        Failure::caused_by(
+            reason.clone(),
+            format!("not everything was {verb}: {reason}; fix that, then run the same command {option}"),
+        )
+    }
+}

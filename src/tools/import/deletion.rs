@@ -1,0 +1,75 @@
+//! The checks of `keva import --delete`. A key that the file lacks by mistake would be deleted.
+
+use crate::client::transaction::Condition;
+use crate::tools::bulk::plan::{Decision, Plan};
+use crate::tools::import::entry::Completeness;
+use crate::tools::import::keys::KeyOptions;
+use crate::tools::terminal::table::{NameList, quoted};
+
+/// Checks that the prefix is a folder, so that `app` does not reach `apple/`.
+pub(super) fn check_prefix(prefix: &str) -> Result<(), String> {
+    if prefix.is_empty() {
+        return Err(String::from("--delete needs a --prefix that is not empty; is a variable empty?"));
+    }
+    if !prefix.ends_with('/') {
+        let folder = quoted(&format!("{prefix}/"));
+        return Err(format!("--delete needs a --prefix that ends with a slash; write {folder}"));
+    }
+    Ok(())
+}
+
+/// Checks that the file has all keys that belong below the prefix. `--force` does not overrule this, because a recurring
+/// job may have that option for another reason.
+pub(super) fn check_complete(
+    completeness: &Completeness,
+    is_regular_file: bool,
+    options: &KeyOptions,
+) -> Result<(), String> {
+    let exported_prefixes = match completeness {
+        Completeness::Proven(prefixes) => prefixes,
+        Completeness::Unmarked if is_regular_file => return Ok(()),
+        Completeness::Unmarked => {
+            return Err(String::from(
+                "--delete needs all keys, and this input does not show whether its end was cut off; save it as a \
+                 file, check that this has worked, and import the file",
+            ));
+        }
+        Completeness::Unproven => {
+            return Err(String::from(
+                "--delete needs all keys, and no closing count confirms those of this export; create it with keva \
+                 get --prefix PREFIX --with-count, and remove no line",
+            ));
+        }
+    };
+
+    for exported in exported_prefixes {
+        if !options.strip_prefix.starts_with(exported) {
+            let exported = quoted(exported);
+            return Err(format!(
+                "it has only the keys that begin with {exported}, and --delete would delete all others below {}; \
+                 add --strip-prefix {exported}, and name its new folder with --prefix",
+                quoted(options.prefix())
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Describes the deletions if the folder has none of the file's keys. Then it is probably another folder than the user
+/// means.
+pub(super) fn unrelated_folder(plan: &Plan<'_>, prefix: &str) -> Option<String> {
+    let mut deleted = NameList::default();
+    for step in &plan.steps {
+        if step.wanted.is_some() && step.found != Condition::Absent {
+            return None;
+        }
+        if step.decision == Decision::Delete {
+            deleted.add(&step.key);
+        }
+    }
+    Some(format!(
+        "{} has none of the file's keys, and would lose {}; check --prefix and --strip-prefix",
+        quoted(prefix),
+        deleted.describe("key")?
+    ))
+}
