@@ -38,6 +38,9 @@ pub(crate) struct ClusterView {
     pub(crate) term: u64,
     #[serde(default)]
     pub(crate) keys: u64,
+    /// The cluster's format level.
+    #[serde(default)]
+    pub(crate) level: u16,
     /// `None` from a node of 0.8.0 below format level 3.
     pub(crate) history: Option<HistoryStatus>,
     #[serde(default)]

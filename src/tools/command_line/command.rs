@@ -35,6 +35,7 @@ use crate::tools::keys::edit::Edit;
 use crate::tools::keys::get::Get;
 use crate::tools::keys::list::Keys;
 use crate::tools::keys::put::Put;
+use crate::tools::keys::rename::Rename;
 use crate::tools::keys::renew::Renew;
 use crate::tools::keys::txn::Txn;
 use crate::tools::keys::watch::Watch;
@@ -129,6 +130,8 @@ Examples (they take effect in new shells):
     /// Delete a key, or all keys with a prefix
     #[command(visible_alias = "rm")]
     Delete(WithOptions<Delete>),
+    /// Rename a key or a folder, in one step
+    Rename(WithOptions<Rename>),
     /// Restart the time to live of a key, or of all keys with a prefix
     Renew(WithOptions<Renew>),
     /// List keys

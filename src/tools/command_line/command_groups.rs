@@ -4,7 +4,7 @@ use textwrap::Options;
 
 /// All commands, the everyday ones first.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
-    ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "history", "undo", "renew", "txn"]),
+    ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "rename", "history", "undo", "renew", "txn"]),
     ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),
     ("Services", &["service", "services", "drain", "undrain"]),
     ("Run a cluster", &["status", "access", "backup", "restore", "secret", "init", "remove", "upgrade"]),

@@ -117,7 +117,7 @@ pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Re
 fn permanent_keys(client: &mut Client, prefix: &str) -> Result<Vec<PastKey>, Failure> {
     let mut keys = Vec::new();
     let mut expiring = 0;
-    client.call().each_value::<Failure>(Listing::limited(prefix, PAGE_KEYS_MAX), |valued| {
+    client.call().each_valued_key::<Failure>(Listing::limited(prefix, PAGE_KEYS_MAX), |valued| {
         let ValuedKey { key, revision, size, ttl, content_type, value } = valued;
         if ttl.is_some() {
             expiring += 1;

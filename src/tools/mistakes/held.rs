@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::client::Client;
 use crate::client::listing::Listing;
+use crate::client::scan::key_range;
 use crate::common::limits::PAGE_KEYS_MAX;
 use crate::common::services::FOLDER;
 use crate::tools::bulk::in_use::{InUse, LockState, guarding_lock, lock_state};
@@ -27,24 +28,39 @@ impl GuardedKeys {
     pub(crate) fn suspicion(&self, client: &mut Client) -> Result<Option<String>, Failure> {
         for lock in &self.locks {
             if lock_state(client, lock)? == LockState::Held {
-                return Ok(Some(format!(
-                    "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
-                    quoted(lock)
-                )));
+                return Ok(Some(locked_state(lock)));
             }
         }
         Ok(None)
     }
 }
 
+/// Describes the mistake of changing a Terraform state while this lock is held.
+pub(crate) fn locked_state(lock: &str) -> String {
+    format!(
+        "a run of Terraform holds {}, and uses the state beside it; wait until that run ends",
+        quoted(lock)
+    )
+}
+
 /// Describes a key in use that the deletion of `prefix` would remove. A second holder could then start beside the first.
 ///
 /// A time to live alone is no sign of use, or no script could empty a cache.
 pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<String>, Failure> {
+    held_in(client, Listing::limited(prefix, PAGE_KEYS_MAX))
+}
+
+/// Like [`held_below`], for the deletion of one key.
+pub(crate) fn held_key(client: &mut Client, key: &str) -> Result<Option<String>, Failure> {
+    held_in(client, key_range(key, key, key))
+}
+
+fn held_in(client: &mut Client, listing: Listing<'_>) -> Result<Option<String>, Failure> {
+    let prefix = listing.prefix;
     let mut held = None;
     let mut guarded = GuardedKeys::default();
     let mut has_expiring = false;
-    client.call().each_preview(Listing::limited(prefix, PAGE_KEYS_MAX), |preview| {
+    client.call().each_preview(listing, |preview| {
         let usage = usage_of(&preview);
         let key = preview.listed.key;
         guarded.add(&key);
