@@ -47,6 +47,7 @@ fn pages_are_short() {
             expires_at: None,
             lease: None,
             attribution: None,
+            content_type: None,
             value,
         };
         assert_eq!(page.iter().collect::<Vec<_>>(), [listed]);
