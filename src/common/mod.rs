@@ -8,6 +8,7 @@
 //! | [`logging`] | log lines that never block the poll loop |
 //! | [`config`] | the flags of a node, and `keva.toml` |
 //! | [`secrets`] | the cluster's secret, tokens, access files and certificates |
+//! | [`token_usage`] | the format in which a node reports how much each token is used |
 //! | [`live_keys`] | which keys of Terraform and Patroni a restore must skip |
 //! | [`content_type`] | the content types of responses and values |
 //! | [`util`] | helpers that know nothing of Keva: time as a number, seeded randomness, hashes, files |
@@ -26,4 +27,5 @@ pub(crate) mod os;
 pub mod rollout;
 pub mod secrets;
 pub mod services;
+pub(crate) mod token_usage;
 pub mod util;

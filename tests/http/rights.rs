@@ -76,6 +76,7 @@ const ROWS: &[(&str, &str, &str, &str, Needs)] = &[
     ("POST", "/v1/cluster/history", "/v1/cluster/history?keep=1MiB", "", Needs::Root),
     ("GET", "/v1/access", "/v1/access", "", Needs::Root),
     ("GET", "/v1/access", "/v1/access?file", "", Needs::Root),
+    ("GET", "/v1/access", "/v1/access?usage", "", Needs::Root),
     ("GET", "/v1/whoami", "/v1/whoami", "", Needs::Nothing),
     ("PUT", "/v1/access/{name}", "/v1/access/app", TOKEN_BODY, Needs::Root),
     ("DELETE", "/v1/access/{name}", "/v1/access/app", "", Needs::Root),

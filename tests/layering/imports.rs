@@ -4,7 +4,10 @@
 /// before it. The empty name is `src`.
 const LAYERS: [(&str, &str); 5] = [
     ("", "build common client node tools start program"),
-    ("common", "limits os util content_type live_keys secrets config logging help services rollout"),
+    (
+        "common",
+        "limits os util content_type live_keys token_usage secrets config logging help services rollout",
+    ),
     ("node", "raft storage kv replica net http metrics watch peer api server"),
     (
         "tools",

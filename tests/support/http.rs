@@ -61,6 +61,7 @@ pub fn view(status: ReplicaStatus, members: Vec<Member<'_>>) -> NodeView<'_> {
         listings: 0,
         aborted_listings: 0,
         responses: Box::leak(Box::default()),
+        usage: None,
         client_traffic: Box::leak(Box::default()),
         certificate: None,
         second: 0,

@@ -60,6 +60,12 @@ impl Pipe {
         node.handle_event(now, source, Readiness { is_writable: true, ..Readiness::default() });
     }
 
+    /// Breaks the connection in both directions.
+    pub fn reset(&self, node: &mut Node<MemoryStorage>, now: Millis) {
+        let source = self.state().source.expect("it was accepted");
+        node.handle_event(now, source, Readiness { is_over: true, ..Readiness::default() });
+    }
+
     pub fn statuses(&self) -> Vec<u16> {
         let output = self.output();
         output.split("HTTP/1.1 ").skip(1).filter_map(|response| response.get(..3)?.parse().ok()).collect()

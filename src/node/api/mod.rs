@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `keys/` | keys, listings, transactions, renewals, queues, history, watches, backups |
 //! | `status/` | the state of the node and its cluster, the pages for people, changes of the members |
-//! | `auth/` | tokens, and the rights that each request needs |
+//! | `auth/` | tokens, their usage, and the rights that each request needs |
 //! | `request/` | what routes share to parse a request |
 //! | `tools/` | other programs' protocols, one file each; `tools/mod.rs` says how to add one |
 //!

@@ -12,6 +12,17 @@ use crate::node::raft::members;
 use crate::node::replica::io::{NodeStorage, Store, Ticket, Tokens};
 use crate::node::server::node::Node;
 
+impl<S: NodeStorage> Node<S> {
+    /// The status, with the counts of the tokens if the client of this request may see them now.
+    pub(super) fn view_for(&self, ticket: Ticket) -> NodeView<'_> {
+        let mut view = self.view();
+        if self.client_rights(ticket).may_see_usage() {
+            view.usage = Some(&self.context.access.usage);
+        }
+        view
+    }
+}
+
 impl<S: NodeStorage> NodeState for Node<S> {
     fn time(&self) -> LogicalTime {
         self.replica.logical_now(self.now)
@@ -105,6 +116,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
             listings: self.scans.listings(),
             aborted_listings: self.scans.aborted_listings(),
             responses: &self.context.responses,
+            usage: None,
             client_traffic: &self.context.traffic,
             certificate: self.context.certificate.get(),
             second: self.context.wall_clock_s(),

@@ -4,7 +4,7 @@
 use crate::common::services::JUDGED_BYTES_MAX;
 use crate::common::util::time::Millis;
 use crate::node::api::action::{Action, Delivery, Effect, Subject, Submission};
-use crate::node::api::responder::{Answer, NodeState as _, failure, is_failure, render};
+use crate::node::api::responder::{Answer, failure, is_failure, render};
 use crate::node::http::problem::Problem;
 use crate::node::replica::io::{Attribution, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
 use crate::node::replica::submission::Caller;
@@ -35,7 +35,7 @@ impl<S: NodeStorage> Node<S> {
 
         match action {
             Action::Submit(submission) => self.submit(ticket, submission),
-            Action::Describe(page) => self.respond(ticket, page.describe(&self.view())),
+            Action::Describe(page) => self.respond(ticket, page.describe(&self.view_for(ticket))),
             Action::Answer(answer) => self.respond(ticket, answer),
             Action::Deny(denial) => self.settle(ticket, &denial, false),
         }

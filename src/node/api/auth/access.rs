@@ -11,6 +11,7 @@ use crate::node::api::auth::client_rights::{ClientRights, KnownToken, NOT_ALLOWE
 use crate::node::api::auth::credentials::LastToken;
 use crate::node::api::auth::member_list::MemberList;
 use crate::node::api::auth::own_cluster::OwnCluster;
+use crate::node::api::auth::usage::UsageTable;
 use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
@@ -40,6 +41,8 @@ pub struct Access {
     pub(crate) members: RefCell<MemberList>,
     /// This node's cluster. Requests that name another cluster are refused.
     pub(crate) cluster: Cell<OwnCluster>,
+    /// The requests, refusals and connections of each token.
+    pub(crate) usage: UsageTable,
 }
 
 /// A refusal that is based on this node's copy of the stored tokens. It is not final yet: the token may just have been
@@ -60,6 +63,7 @@ impl Default for Access {
         Access {
             local: None,
             by_token: RefCell::default(),
+            usage: UsageTable::new(&anonymous.usage),
             anonymous,
             plaintext: None,
             stored: RefCell::default(),
@@ -85,8 +89,9 @@ impl Access {
             ClientRights { name: Some(String::new()), rights: anonymous, ..ClientRights::default() };
         let plaintext = https_address
             .map(|address| Rc::new(ClientRights { https_address: Some(address), ..anonymous.clone() }));
-        let mut access =
-            Access { local: Some(Vec::new()), anonymous: Rc::new(anonymous), plaintext, ..Access::default() };
+        let usage = UsageTable::new(&anonymous.usage);
+        let anonymous = Rc::new(anonymous);
+        let mut access = Access { local: Some(Vec::new()), anonymous, plaintext, usage, ..Access::default() };
 
         let tokens: Vec<_> = tokens.into_iter().collect();
         let has_root = tokens.iter().any(|(_, name, _)| name == ROOT);
@@ -134,6 +139,7 @@ impl Access {
 
         let is_administrator = name == ROOT;
         ClientRights {
+            usage: self.usage.add(token.hash, &name),
             name: Some(name),
             rights: Some(rights),
             token: Some(token),
@@ -167,7 +173,20 @@ impl Access {
                 entry.insert(Rc::new(self.stored_token_rights(added)));
             }
         }
+        self.count_as_revoked(&old, stored);
         true
+    }
+
+    /// Tells the usage table which tokens a change from `old` to `stored` has ended. A token that only has other
+    /// rights is still valid.
+    fn count_as_revoked(&self, old: &Tokens, stored: &Tokens) {
+        let changed = old.missing_from(stored).map(|(_, token)| TokenHash(token.sha256));
+        let local = self.local_tokens().map(|(_, token)| token.hash);
+        for hash in changed.chain(local) {
+            if !self.by_token.borrow().contains_key(&hash) {
+                self.usage.revoke(hash);
+            }
+        }
     }
 
     fn stored_token_rights(&self, (added, token): &AddedToken) -> ClientRights {

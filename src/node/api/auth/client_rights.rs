@@ -1,9 +1,11 @@
 //! The rights of one client, and the errors for those that it lacks.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use crate::common::config::Rights;
 use crate::common::secrets::TokenHash;
+use crate::node::api::auth::usage::TokenUsage;
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
 use crate::node::raft::types::Index;
@@ -13,7 +15,7 @@ use crate::node::replica::io::Attribution;
 pub(super) const NOT_ALLOWED: &str = "not-allowed";
 
 /// The rights of one client. The default grants nothing.
-#[derive(Clone, Default, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct ClientRights {
     /// The name of the token, empty for a request without one. `None`: authentication is off.
     pub(super) name: Option<String>,
@@ -28,6 +30,8 @@ pub struct ClientRights {
     pub(super) is_administrator: bool,
     /// The token was changed or removed since these rights were derived from it: see `Access::current`.
     pub(super) is_outdated: Cell<bool>,
+    /// The counters for the requests of this client.
+    pub(crate) usage: Rc<TokenUsage>,
 }
 
 /// A token that the node accepts, as keva.toml, the secret or the replicated state defines it.
@@ -148,6 +152,12 @@ impl ClientRights {
                 Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
             }
         }
+    }
+
+    /// Whether the client may see the names of all tokens, and their counts. A node that checks tokens shows them only
+    /// to a token that may read all keys.
+    pub(crate) fn may_see_usage(&self) -> bool {
+        !self.is_anonymous() && self.rights.as_ref().is_some_and(|rights| rights.may_read(""))
     }
 
     /// Refuses clients without any rights.

@@ -1,4 +1,4 @@
-//! Authentication and authorization: the rights of tokens, and the routes that store tokens.
+//! Authentication and authorization: the rights of tokens, their usage, and the routes that store tokens.
 
 pub mod access;
 mod access_file;
@@ -8,4 +8,5 @@ pub(crate) mod member_list;
 pub(crate) mod own_cluster;
 mod rights;
 pub(crate) mod tokens;
+pub mod usage;
 pub(crate) mod whoami;

@@ -1,11 +1,13 @@
-//! `/v1/access`: lists and changes the tokens that the cluster stores.
+//! `/v1/access`: lists and changes the tokens that the cluster stores, and reports their usage.
 
 use serde::{Deserialize, Serialize};
 
 use crate::common::config::{ROOT, Rights, check_identity};
 use crate::common::content_type::JSON;
-use crate::common::limits::TOKEN_PREFIX_BYTES_MAX;
+use crate::common::limits::{TOKEN_PREFIX_BYTES_MAX, TOKENS_TRUSTED_MS};
 use crate::common::secrets::TokenHash;
+use crate::common::token_usage::UsageReport;
+use crate::common::util::time_text::time_text;
 use crate::node::api::action::{Action, Routed, Subject, Submission};
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::access_file::FileResponder;
@@ -48,17 +50,50 @@ struct TokenJson<'a> {
     source: &'static str,
 }
 
-/// Parses a request for the list, or for an access file.
+/// Parses a request for the list, for an access file, or for the usage of the tokens.
 pub(crate) fn route_list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
     check_method(request.head, ALLOW_READ)?;
-    let query = Query::parse(query, &["file", "timeout"])?;
+    let query = Query::parse(query, &["file", "timeout", "usage"])?;
     let timeout_ms = query.timeout_ms()?;
-    let submission = if query.flag("file")? {
+    let is_file = query.flag("file")?;
+    let is_usage = query.flag("usage")?;
+    if is_file && is_usage {
+        return Err(bad_parameter("file and usage cannot be combined"));
+    }
+
+    let submission = if is_file {
         Submission::once(Request::Barrier, timeout_ms, FileResponder::new(request))
+    } else if is_usage {
+        let barrier_ms = timeout_ms.unwrap_or(TOKENS_TRUSTED_MS).min(TOKENS_TRUSTED_MS);
+        Submission::once(Request::Barrier, Some(barrier_ms), UsageResponder)
     } else {
         Submission::once(Request::Barrier, timeout_ms, ListResponder)
     };
     Ok(Action::Submit(Submission { subject: Subject::Tokens, ..submission }))
+}
+
+/// Reports the counts of this node for each token. They are the node's own, so it answers even if its read barrier
+/// fails, as it does for the status.
+#[derive(Debug)]
+struct UsageResponder;
+
+impl Responder for UsageResponder {
+    fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
+        let view = node.view();
+        let uptime = view.responses.time.get();
+        let report = UsageReport {
+            node: view.own_identity().to_owned(),
+            since: time_text(view.second.saturating_sub(uptime.as_secs())),
+            counted_seconds: uptime.as_secs(),
+            usage: node.access().usage.rows(uptime),
+        };
+        let body = serde_json::to_string(&report).expect("the counts are valid JSON") + "\n";
+        Ok(Response::new(Status::OK, JSON, body))
+    }
+
+    fn fail(&self, reply: Reply, node: &dyn NodeState) -> Answer {
+        self.respond(reply, node)
+    }
 }
 
 #[derive(Debug)]

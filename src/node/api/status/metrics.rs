@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::common::os::records::ProcessUse;
 use crate::common::os::usage::process_use;
+use crate::common::token_usage::UsageRow;
 use crate::common::util::histogram::Histogram;
 use crate::node::api::status::summary::Summary;
 use crate::node::api::status::view::{Member, NodeView};
@@ -35,6 +36,9 @@ pub fn metrics(view: &NodeView<'_>) -> Response {
     describe_log(&mut page, view);
     describe_peers(&mut page, view);
     describe_requests(&mut page, view);
+    if let Some(usage) = view.usage {
+        describe_tokens(&mut page, &usage.rows(view.responses.time.get()));
+    }
     describe_disk(&mut page, view);
     describe_turns(&mut page, view.turns);
     if let Some(process) = process_use() {
@@ -207,6 +211,23 @@ fn describe_requests(page: &mut Page, view: &NodeView<'_>) {
     page.gauge("keva_held_bytes", help, waiting.forwarded_bytes);
     let help = "On the leader: size of the uncommitted log entries.";
     page.gauge("keva_uncommitted_bytes", help, waiting.uncommitted_bytes);
+}
+
+fn describe_tokens(page: &mut Page, rows: &[UsageRow]) {
+    let mut describe = |name, metric_type, help, value: fn(&UsageRow) -> u64| {
+        page.head(name, metric_type, help);
+        for row in rows {
+            let labels = [("token", row.name.as_deref().unwrap_or_default()), ("kind", row.kind.label())];
+            page.sample(name, &labels, value(row));
+        }
+    };
+
+    let help = "Client requests, by token and its kind: valid, revoked, unknown or anonymous.";
+    describe("keva_token_requests_total", COUNTER, help, |row| row.requests);
+    let help = "Client requests that got 401 or 403, by token.";
+    describe("keva_token_refusals_total", COUNTER, help, |row| row.refusals);
+    let help = "Open client connections, by the token of their latest request.";
+    describe("keva_token_connections", GAUGE, help, |row| row.connections);
 }
 
 fn describe_disk(page: &mut Page, view: &NodeView<'_>) {

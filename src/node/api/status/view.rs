@@ -9,6 +9,7 @@ use crate::common::limits::ADDRESS_UNKNOWN;
 use crate::common::secrets::Validity;
 use crate::common::util::loopback::is_loopback;
 use crate::common::util::time::Millis;
+use crate::node::api::auth::usage::UsageTable;
 use crate::node::metrics::{Responses, Traffic, TurnTimes};
 use crate::node::peer::PeerLinkStatus;
 use crate::node::raft::members;
@@ -47,6 +48,8 @@ pub struct NodeView<'a> {
     pub aborted_listings: u64,
     /// Answered requests.
     pub responses: &'a Responses,
+    /// The counts of each token. `None` if the client that asks may not see them.
+    pub usage: Option<&'a UsageTable>,
     /// Bytes from and to clients.
     pub client_traffic: &'a Traffic,
     /// Bytes from and to the other nodes.

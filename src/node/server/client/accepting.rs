@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use crate::common::limits::CLIENTS_REFUSED_MAX;
+use crate::common::token_usage::TokenKind;
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::api::action::Action;
@@ -95,9 +96,10 @@ impl Clients {
         let is_too_many = self.regular_count() >= self.connections_max;
         if is_too_many && self.warnings.permits(now) {
             log::warn!(
-                "refusing clients: there are {} connections already, and none is idle; raise \
-                 client_connections in keva.toml to allow more",
-                self.connections_max
+                "refusing clients: there are {} connections already, and none is idle; {}; check that \
+                 client, or raise client_connections in keva.toml to allow more",
+                self.connections_max,
+                self.describe_largest_client()
             );
         }
 
@@ -117,6 +119,29 @@ impl Clients {
                 self.table.remove(key);
             }
         }
+    }
+
+    /// Names the client with the most regular connections, and the address from which it has the most. Clients without
+    /// a known token differ by their address.
+    fn describe_largest_client(&self) -> String {
+        let mut by_client: BTreeMap<String, BTreeMap<&str, usize>> = BTreeMap::new();
+        for (_, client) in self.table.iter().filter(|(_, client)| !client.connection.is_surplus) {
+            let name = match client.connection.usage() {
+                Some(usage) if matches!(usage.kind(), TokenKind::Valid | TokenKind::Revoked) => {
+                    usage.to_string()
+                }
+                _ => format!("the client at {}", client.address),
+            };
+            *by_client.entry(name).or_default().entry(&client.address).or_default() += 1;
+        }
+
+        let total = |addresses: &BTreeMap<&str, usize>| addresses.values().sum::<usize>();
+        let Some((name, addresses)) = by_client.iter().max_by_key(|(_, addresses)| total(addresses)) else {
+            return String::from("no client has one");
+        };
+        let (address, count) =
+            addresses.iter().max_by_key(|(_, count)| **count).expect("it has a connection");
+        format!("{name} has the most: {}, of which {count} are from {address}", total(addresses))
     }
 
     /// Decides whether a request may run on a surplus connection: one that was accepted beyond the connection limit.

@@ -39,6 +39,8 @@ pub const CLIENT_IDLE_MS_MIN: u64 = 1_000;
 const PIPELINED_IN_PROGRESS_MAX: usize = 2_048;
 /// The maximum number of responses with the node's status or metrics in one turn.
 const DESCRIPTIONS_PER_TURN_MAX: usize = 64;
+/// The metrics of this many tokens take about as long to write as all others, so they count as one more description.
+const TOKENS_PER_DESCRIPTION: usize = 64;
 /// About this many bytes are written to all clients in one turn.
 const CLIENTS_WRITE_BYTES_PER_TURN: usize = 16 << 20;
 /// The smallest quota of a connection: it may always read and write this many bytes when it is served.
@@ -201,7 +203,8 @@ impl Clients {
             self.next_ticket += 1;
             client.tickets.push(ticket);
             if matches!(action, Action::Describe(_)) {
-                self.descriptions_left -= 1;
+                let cost = 1 + self.context.access.usage.token_count() / TOKENS_PER_DESCRIPTION;
+                self.descriptions_left = self.descriptions_left.saturating_sub(cost);
             }
             if let Some(header) = client.connection.take_waiter() {
                 self.heartbeats.on_request(read_at, ticket, header, action.options().waits);
@@ -363,6 +366,7 @@ impl Clients {
     /// Closes a connection.
     pub(super) fn close(&mut self, key: Key) {
         let Some(client) = self.table.remove(key) else { return };
+        client.connection.log_unanswered();
         self.memory_bytes -= client.memory_bytes;
         self.surplus.remove(&key);
         if client.is_parked

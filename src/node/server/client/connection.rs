@@ -8,6 +8,7 @@ use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::api::action::Action;
 use crate::node::api::auth::client_rights::ClientRights;
+use crate::node::api::auth::usage::TokenUsage;
 use crate::node::api::failure::not_applied;
 use crate::node::api::responder::Answer;
 use crate::node::http::body::BodyDecoder;
@@ -111,7 +112,7 @@ impl ClientConnection {
 
     /// Sets the client's IP address, for the log.
     pub(super) fn set_address(&mut self, address: Rc<str>) {
-        self.inbox.address = Some(address);
+        self.inbox.source.address = Some(address);
     }
 
     /// Sets whether the client uses TLS.
@@ -175,6 +176,7 @@ impl ClientConnection {
             *grace_until = None;
         }
 
+        let label = self.inbox.source.take_label();
         let mut options = action.options();
         options.error_form = options.error_form.or(form.error_form);
         if options.is_streamed || self.is_surplus {
@@ -184,7 +186,7 @@ impl ClientConnection {
         }
 
         let since = self.context.responses.time.get();
-        let id = self.outbox.open(since, form, options);
+        let id = self.outbox.open(since, form, options, label);
         if let Action::Answer(answer) = action {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
@@ -416,6 +418,16 @@ impl ClientConnection {
     /// The client of the latest request with a valid token.
     pub(super) fn token_owner(&self) -> Option<ClientId> {
         self.inbox.token_owner
+    }
+
+    /// The counters for the token of the latest request.
+    pub(super) fn usage(&self) -> Option<&Rc<TokenUsage>> {
+        self.inbox.source.usage()
+    }
+
+    /// Logs the requests that have no response. Call it when the connection is closed.
+    pub(super) fn log_unanswered(&self) {
+        self.outbox.log_unanswered(self.context.responses.time.get());
     }
 
     /// The header `Keva-Waiter` of the latest request.

@@ -27,6 +27,7 @@ use crate::node::net::buffer::Buffer;
 use crate::node::server::client::context::ClientContext;
 use crate::node::server::client::heartbeats::WaiterHeader;
 use crate::node::server::client::pace::Pace;
+use crate::node::server::client::request_log::RequestSource;
 
 /// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
@@ -84,8 +85,8 @@ pub(crate) struct Inbox {
     is_ended: bool,
     /// The client's traffic crosses the network unencrypted.
     pub(crate) is_plaintext: bool,
-    /// The client's IP address, for the log.
-    pub(crate) address: Option<Rc<str>>,
+    /// The client's address and token, for the counters and the log.
+    pub(super) source: RequestSource,
     /// The client uses TLS.
     pub(crate) is_tls: bool,
     /// The client of the latest request with a valid token.
@@ -228,7 +229,9 @@ impl Inbox {
         // Free the buffers: a stream may follow that is idle for hours.
         // The last request has yet to start, and needs its owner and its heartbeat.
         let waiter = self.waiter.take();
-        *self = Inbox { is_ended: true, token_owner: self.token_owner, waiter, ..Inbox::default() };
+        self.source.release();
+        let source = std::mem::take(&mut self.source);
+        *self = Inbox { is_ended: true, token_owner: self.token_owner, waiter, source, ..Inbox::default() };
     }
 
     /// Whether no more requests are read.
@@ -285,6 +288,7 @@ impl Inbox {
 
     pub(crate) fn release_buffer(&mut self) {
         self.input.release();
+        self.source.release();
     }
 
     /// Parses a head. Returns the request only if it is refused.
@@ -309,8 +313,10 @@ impl Inbox {
         };
         form.persistence = framing.persistence;
 
+        let arrived_at = context.responses.time.get();
         let routed = match context.access.admit(&head, !self.is_plaintext, &mut self.last_token) {
             Ok(client_rights) => {
+                self.source.begin_request(arrived_at, &head, &client_rights.usage);
                 if let Some(name) = client_rights.token_name() {
                     self.token_owner = Some(ClientId::of(name));
                 }
@@ -321,7 +327,11 @@ impl Inbox {
                 self.route(&head, framing, form, context, client_rights)
                     .map_err(|problem| context.access.refusal(token_of(&head), problem))
             }
-            Err(problem) => Err(refuse_token(now, self.address.as_deref(), &head, context, problem)),
+            Err(problem) => {
+                let usage = context.access.usage.of_refused(token_of(&head));
+                self.source.begin_request(arrived_at, &head, &usage);
+                Err(refuse_token(now, self.source.address.as_deref(), &head, context, problem))
+            }
         };
         self.input.consume(end);
 

@@ -10,6 +10,7 @@ mod memory;
 pub mod outbox;
 pub(crate) mod pace;
 pub(super) mod pending;
+pub mod request_log;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};

@@ -18,6 +18,7 @@ use crate::node::net::buffer::Buffer;
 use crate::node::server::client::context::ClientContext;
 use crate::node::server::client::inbox::ResponseForm;
 use crate::node::server::client::pace::Pace;
+use crate::node::server::client::request_log::{self, RequestEnd, RequestLabel, Timing};
 
 /// The maximum number of bytes of unsent responses and pending values on one connection. Above this, the node stops
 /// reading from it.
@@ -47,10 +48,20 @@ struct Slot {
     options: RequestOptions,
     /// When the request was complete.
     since: Duration,
+    /// What the log says about the request. `None` if its head is malformed.
+    label: Option<RequestLabel>,
+    /// The client has asked to wait: in this request, or in an earlier one that may delay it.
+    may_wait: bool,
     response: Option<Response>,
 }
 
 impl Slot {
+    /// Counts and logs the end of the request. `now` is the time since the process started.
+    fn record(&self, end: RequestEnd, now: Duration) {
+        let timing = Timing { now, duration: now.saturating_sub(self.since), may_wait: self.may_wait };
+        request_log::record(self.label.as_ref(), end, timing);
+    }
+
     /// The bytes that this request holds: its value until it is answered, and then the body of its response.
     fn pending_bytes(&self) -> usize {
         match &self.response {
@@ -105,18 +116,36 @@ struct LargeBody {
 
 impl Outbox {
     /// Adds a request.
-    pub(crate) fn open(&mut self, since: Duration, form: ResponseForm, options: RequestOptions) -> CallId {
+    pub(super) fn open(
+        &mut self,
+        since: Duration,
+        form: ResponseForm,
+        options: RequestOptions,
+        label: Option<RequestLabel>,
+    ) -> CallId {
         let id = CallId(self.first_id + self.slots.len() as u64);
-        self.slots.push_back(Slot { form, options, since, response: None });
+        let follows_wait = self.slots.iter().any(|slot| slot.options.waits);
+        let may_wait = options.waits || options.is_streamed || follows_wait;
+        self.slots.push_back(Slot { form, options, since, label, may_wait, response: None });
         id
     }
 
-    /// Stores the response to a request, and counts it in the metrics.
+    /// Logs the requests that have no response. A client that gives up on a slow request closes its connection.
+    pub(super) fn log_unanswered(&self, now: Duration) {
+        for slot in &self.slots {
+            if slot.response.is_none() {
+                slot.record(RequestEnd::Closed, now);
+            }
+        }
+    }
+
+    /// Stores the response to a request, counts it in the metrics, and logs it.
     pub(crate) fn answer(&mut self, id: CallId, answer: Answer, counts: &Responses) {
         let offset = id.0.checked_sub(self.first_id).expect("the call is pending on this connection");
         let slot = self.slots.get_mut(offset as usize).expect("the call is pending on this connection");
         assert!(slot.response.is_none(), "a request is answered once");
 
+        slot.record(RequestEnd::of(&answer), counts.time.get());
         if let Some(work) = slot.options.work {
             counts.add_work(work, slot.since);
         }
