@@ -10,6 +10,7 @@ use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
 use crate::common::secrets::Token;
+use crate::common::token_usage::UsageReport;
 
 const ACCESS_PATH: &str = "/v1/access";
 const WHOAMI_PATH: &str = "/v1/whoami";
@@ -68,6 +69,15 @@ impl Call<'_> {
         }
         let list = reply.parse()?;
         Ok(TokenList { json: reply.body, ..list })
+    }
+
+    /// How much each token is used at the node that answers. `None` from a node of 0.8.0, which does not count.
+    pub(crate) fn token_usage(&mut self) -> Result<Option<UsageReport>, Error> {
+        let reply = self.fetch(Request::get(ACCESS_PATH).flag("usage"))?;
+        if reply.has_code("unknown-parameter") {
+            return Ok(None);
+        }
+        reply.success()?.parse().map(Some)
     }
 
     /// Stores a token in the cluster. The caller must have validated the name, because it goes into the URL unencoded.

@@ -9,12 +9,12 @@ use crate::client::{Client, ErrorKind};
 use crate::common::config::ROOT;
 use crate::common::config::check::check_token_name;
 use crate::common::secrets::{AccessFile, DefaultScheme, Keyring, Token};
-use crate::common::util::columns::aligned;
 use crate::tools::admin::access_certificate::check_tls;
+use crate::tools::admin::access_list::List;
 use crate::tools::admin::access_login::{Credentials, Session};
 use crate::tools::admin::access_nodes::{dropped_node_warning, fetch_nodes};
 use crate::tools::admin::access_purpose::Purpose;
-use crate::tools::admin::access_rights::{NewRights, RightsChange, describe, prefixes};
+use crate::tools::admin::access_rights::{NewRights, RightsChange, describe};
 use crate::tools::admin::access_show::Show;
 use crate::tools::admin::pending_file::PendingFile;
 use crate::tools::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
@@ -23,7 +23,7 @@ use crate::tools::mistakes::files::exposure;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::names::most_similar;
 use crate::tools::options::ClientOptions;
-use crate::tools::terminal::output::{print, print_json, print_line, warn};
+use crate::tools::terminal::output::{print_line, warn};
 use crate::tools::terminal::table::quoted;
 
 const EXAMPLES: &str = "\
@@ -65,13 +65,9 @@ pub struct Access {
 enum AccessCommand {
     /// Create a token and its access file; if the file has the token already, update the file and the rights
     Add(Add),
-    /// List the tokens and their rights
+    /// List the tokens, their rights, and how much each is used
     #[command(visible_alias = "ls")]
-    List {
-        /// Print JSON, for programs
-        #[arg(long)]
-        json: bool,
-    },
+    List(List),
     /// Replace the rights of a token, without its access file; the client keeps its token
     Change(RightsChange),
     /// Revoke a token, and end its open watches
@@ -112,10 +108,7 @@ impl Access {
         let credentials = || Credentials::find(&self.cluster, &self.options);
         match &self.command {
             AccessCommand::Add(add) => add.with_service_rights()?.run(credentials()?, &self.options),
-            AccessCommand::List { json } => {
-                let session = credentials()?.log_in(&self.options)?;
-                if *json { print_json(&session.json) } else { print(table(&session.tokens).as_bytes()) }
-            }
+            AccessCommand::List(list) => list.run(credentials()?.log_in(&self.options)?),
             AccessCommand::Change(change) => change.run(credentials()?, &self.options),
             AccessCommand::Remove { name } => {
                 let credentials = credentials()?;
@@ -409,19 +402,4 @@ fn warn_of_copied_pins(path: &Path) {
          secret, add --secret-file keva.secret",
         path.display()
     ));
-}
-
-/// Formats one row for each token.
-fn table(tokens: &[KnownToken]) -> String {
-    let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE"].map(String::from)];
-    for token in tokens {
-        rows.push([
-            quoted(&token.name),
-            quoted(&token.source),
-            prefixes(&token.read),
-            prefixes(&token.write),
-        ]);
-    }
-
-    aligned(&rows)
 }

@@ -2,11 +2,13 @@
 
 pub(crate) mod access;
 mod access_certificate;
+mod access_list;
 mod access_login;
 mod access_nodes;
 mod access_purpose;
 mod access_rights;
 mod access_show;
+mod access_usage;
 pub(crate) mod bench;
 pub(crate) mod init;
 pub(crate) mod pending_file;

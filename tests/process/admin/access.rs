@@ -32,7 +32,7 @@ pub(crate) fn start(options: ClusterOptions) -> Cluster {
 }
 
 /// `keva` with these words, for all nodes. `keva access` finds the secret in a variable.
-fn command(cluster: &Cluster, words: &str) -> Command {
+pub(super) fn command(cluster: &Cluster, words: &str) -> Command {
     let nodes: Vec<String> =
         (0..cluster.len()).map(|node| cluster.client_address(node).to_string()).collect();
     let mut command = keva(cluster.directory());
@@ -296,7 +296,7 @@ fn a_refusal_changes_no_file() {
         succeed(&cluster, words);
     }
     let files = || ["web.access", "gone.access", "keva.secret"].map(|it| read(cluster.directory().join(it)));
-    let (before, tokens) = (files(), succeed(&cluster, "access list --json"));
+    let (before, tokens) = (files(), succeed(&cluster, "access list --json --no-usage"));
     let too_long = format!("access add web --replace --force --read {}", "x".repeat(10_000));
     for (words, code, reason) in [
         ("access add web other.access", 1, "has a token web, but the file other.access is missing"),
@@ -323,7 +323,7 @@ fn a_refusal_changes_no_file() {
     }
     let (code, _, errors) = outcome(command(&cluster, "access list").env_remove("KEVA_SECRET_FILE"));
     assert!(code == 1 && errors.contains("add --secret-file"), "{errors}");
-    assert_eq!((files(), succeed(&cluster, "access list --json")), (before, tokens));
+    assert_eq!((files(), succeed(&cluster, "access list --json --no-usage")), (before, tokens));
 }
 
 #[test]

@@ -296,7 +296,7 @@ fn an_update_adds_no_pins_to_the_file_of_a_proxys_client() {
 }
 
 /// Passes the requests of a client on to the node, but refuses those for the cluster's status.
-fn hide_status(mut client: TcpStream, node: SocketAddr) -> io::Result<()> {
+pub(super) fn hide_status(mut client: TcpStream, node: SocketAddr) -> io::Result<()> {
     let mut node = TcpStream::connect(node)?;
     let mut replies = node.try_clone()?;
     let mut to_client = client.try_clone()?;

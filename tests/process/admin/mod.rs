@@ -6,5 +6,7 @@ pub(crate) mod access;
 pub(crate) mod access_files;
 #[cfg(feature = "tls")]
 pub(crate) mod access_nodes;
+#[cfg(feature = "tls")]
+mod access_usage;
 pub(crate) mod init;
 pub(crate) mod status_wait;
