@@ -28,6 +28,8 @@ ALWAYS: Masks = [
     (rf"^((?!keva_(?:{STEADY_METRICS})\b)(?:keva|process)_\w+(?:{{.*}})?) [\d.e+-]+$", r"\1 <value>"),
     (r"^(n\d .*?) +\d+ms +", r"\1 <duration> "),
     (r" HEARD +", " HEARD "),
+    # The counts and times in keva access list.
+    (r"^TOKEN +REQUESTS .*\n(?:.+\n)+\nNODE +COUNTS(?:\nn\d .*)+", "<usage>"),
     (r"(?<=<dt>Memory).*?</dd>", lambda found: re.sub(r"[\d.]+( [KMGT]?i?B)?", "<size>", found[0])),
 ]
 
