@@ -172,8 +172,17 @@ fn a_new_cluster_needs_no_upgrade() {
     let (_cluster, caller) = start();
     let (code, output, errors) = caller.start(&["upgrade"]).end();
     assert_eq!((code, errors.as_str()), (Some(0), ""));
-    assert!(output.starts_with("the cluster has format level 4: its nodes cannot go back"), "{output}");
+    assert!(output.starts_with("the cluster has format level 5: its nodes cannot go back"), "{output}");
 
     let (code, status, _) = caller.start(&["status", "--strict"]).end();
     assert!(code == Some(0) && !status.contains("upgrade"), "{status}");
+}
+
+#[test]
+fn a_put_can_keep_the_time_to_live() {
+    let (cluster, caller) = start();
+    caller.check(&["put", "k", "1", "--ttl", "1h"], 0, "", "");
+    caller.check(&["put", "k", "2", "--keep-ttl"], 0, "", "");
+    let answer = cluster.client(0).ask("GET", "/v1/storage/key/k", &[], b"");
+    assert!(answer.text() == "2" && answer.header("Keva-TTL").is_some(), "{answer:?}");
 }

@@ -31,14 +31,9 @@ pub(in crate::node::kv) fn decode_outcomes(logged: &[(String, Index)]) -> Option
     Some(outcomes)
 }
 
-/// Whether the encoding has room for this revision of a key.
-pub(super) fn is_key_revision(revision: Index) -> bool {
+/// Whether the encoding has room for this revision of a key or a stored outcome.
+pub(super) fn is_encodable(revision: Index) -> bool {
     revision.0 < OUTCOME_OFFSET
-}
-
-/// Whether the encoding has room for this revision of a stored outcome.
-pub(super) fn is_outcome_revision(revision: Index) -> bool {
-    revision.0.checked_add(OUTCOME_OFFSET).is_some()
 }
 
 #[cfg(test)]
@@ -62,6 +57,6 @@ mod tests {
     fn a_list_of_both_keys_and_outcomes_is_invalid() {
         let keys = vec![element(OUTCOME_OFFSET + 7), element(7)];
         assert_eq!(decode_outcomes(&keys), None);
-        assert_eq!(Command::Expire { keys }.check(), Err(CommandError::Expiries));
+        assert_eq!(Command::Expire { keys, due_by: None }.check(), Err(CommandError::Expiries));
     }
 }
