@@ -79,12 +79,12 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
     {
         return format!("there is no command 'service {action}'; keva services shows the services");
     }
-    if error.kind() == ErrorKind::InvalidSubcommand && word == "move" {
-        return String::from(
-            "there is no command 'move'; keva service move moves a service, and keva get OLD | keva put NEW copies a key",
+    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "move" | "mv") {
+        return format!(
+            "there is no command '{word}'; keva rename renames a key or a folder, and keva service move moves a service"
         );
     }
-    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "rename" | "mv" | "cp" | "copy") {
+    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "cp" | "copy") {
         return format!(
             "there is no command '{word}'; keva get OLD | keva put NEW copies a key. See keva --help"
         );

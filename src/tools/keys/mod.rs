@@ -8,6 +8,7 @@ pub(crate) mod list;
 pub(crate) mod listing;
 pub(crate) mod mirror;
 pub(crate) mod put;
+pub(crate) mod rename;
 pub(crate) mod renew;
 pub(crate) mod txn;
 pub(crate) mod watch;

@@ -1,0 +1,212 @@
+//! `keva rename`.
+//!
+//! A rename reads the keys, and then moves them in one transaction. That runs only if they are unchanged, and the new
+//! name is still free. Otherwise the rename begins again.
+
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::client::listing::{Listing, ValuedKey};
+use crate::client::transaction::{Condition, Operation, PrefixState};
+use crate::client::{Client, Error, Refusal};
+use crate::common::config::pattern_hint;
+use crate::common::content_type::guessed_content_type;
+use crate::common::limits::levels::PREFIX_LEVEL;
+use crate::common::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::tools::failure::Failure;
+use crate::tools::mistakes::force::Force;
+use crate::tools::mistakes::held::{GuardedKeys, held_below, held_key};
+use crate::tools::terminal::output::print_line;
+use crate::tools::terminal::table::{counted, quoted};
+
+/// The maximum number of attempts, if other clients keep changing the keys in between.
+const ATTEMPTS_MAX: usize = 20;
+/// The maximum number of keys of a folder. One operation of the transaction deletes the old ones.
+const KEYS_MAX: usize = TRANSACTION_OPERATIONS_MAX - 1;
+/// The least time to live of a renamed key. A key with no time left exists until the cluster deletes it.
+const TTL_MIN: Duration = Duration::from_millis(1);
+
+/// The arguments of `keva rename`.
+#[derive(Args, Clone, PartialEq, Eq, Debug)]
+#[command(after_help = "\
+The rename is one transaction: it moves all keys, or changes nothing. Values, content types and times to live stay.
+
+Examples:
+  keva rename app/colour app/color
+  keva rename staging/ production/")]
+pub struct Rename {
+    /// The key, or a folder with a slash at its end
+    old: String,
+
+    /// The new name, which must not exist yet; for a folder, with a slash at its end
+    new: String,
+
+    #[command(flatten)]
+    force: Force,
+}
+
+/// The transaction of a rename.
+struct Move {
+    conditions: Vec<Value>,
+    /// The deletion of the old keys, and then a put for each new one.
+    operations: Vec<Operation>,
+}
+
+impl Rename {
+    /// Renames a key or a folder.
+    pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        self.check_names()?;
+        for _ in 0..ATTEMPTS_MAX {
+            let Move { conditions, operations } =
+                if self.is_folder() { self.plan_folder(&mut client)? } else { self.plan_key(&mut client)? };
+            // The conditions also keep a lock from being taken after this look.
+            if !self.force.is_given() {
+                self.force.refuse(self.suspicions(&mut client, &operations[1..])?)?;
+            }
+
+            match client.call().write_transaction(conditions, &operations) {
+                Ok(revision) => return report(operations.len() - 1, revision),
+                Err(error) if error.is_refused(Refusal::ConditionFailed) => {}
+                Err(error) => return Err(self.explain(&mut client, error)),
+            }
+        }
+        Err(Failure::not_served(format!(
+            "nothing was renamed, because other clients keep changing {}; stop them, or try again",
+            quoted(&self.old)
+        )))
+    }
+
+    fn is_folder(&self) -> bool {
+        self.old.ends_with('/')
+    }
+
+    fn check_names(&self) -> Result<(), Failure> {
+        if self.old.is_empty() || self.new.is_empty() {
+            return Err(Failure::usage("a name is empty; check your variables"));
+        }
+        if self.is_folder() != self.new.ends_with('/') {
+            return Err(Failure::usage(
+                "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys",
+            ));
+        }
+        Ok(())
+    }
+
+    fn plan_key(&self, client: &mut Client) -> Result<Move, Failure> {
+        let (old, new) = (&self.old, &self.new);
+        let is_taken = client.call().get(new)?.is_some();
+        let Some(item) = client.call().get(old)? else {
+            let hint = "to rename a folder, end both names with a slash";
+            return Err(Failure::no(format!("there is no key {}; {hint}", quoted(old))));
+        };
+        if is_taken {
+            return Err(Failure::no(format!(
+                "{} exists; delete it first, or choose another name",
+                quoted(new)
+            )));
+        }
+
+        let content_type =
+            item.content_type.as_deref().filter(|name| *name != guessed_content_type(&item.value));
+        let ttl = item.ttl.map(|ttl| ttl.max(TTL_MIN));
+        Ok(Move {
+            conditions: vec![Condition::Revision(item.revision).to_json(old), Condition::Absent.to_json(new)],
+            operations: vec![Operation::delete(old), Operation::put(new, &item.value, content_type, ttl)],
+        })
+    }
+
+    fn plan_folder(&self, client: &mut Client) -> Result<Move, Failure> {
+        let (old, new) = (&self.old, &self.new);
+        let is_taken = client.call().probe(new)?.has_keys;
+        let mut operations = vec![Operation::delete_prefix(old)];
+        let mut bytes = 0;
+        let revision = client.call().each_valued_key(Listing::of(old), |listed| {
+            let put = self.put_of(listed)?;
+            bytes += put.json().len();
+            if operations.len() > KEYS_MAX || bytes > VALUE_BYTES_MAX {
+                return Err(self.too_large());
+            }
+            operations.push(put);
+            Ok(())
+        })?;
+
+        let count = operations.len() - 1;
+        if count == 0 {
+            return Err(Failure::no(format!("there is no key in {}", quoted(old))));
+        }
+        if is_taken {
+            return Err(Failure::no(format!(
+                "{} has keys; delete them first, or choose another name",
+                quoted(new)
+            )));
+        }
+        let empty = PrefixState { revision, count: 0 };
+        Ok(Move {
+            conditions: vec![PrefixState { revision, count }.to_json(old), empty.to_json(new)],
+            operations,
+        })
+    }
+
+    /// The put of a folder's key under its new name.
+    fn put_of(&self, listed: ValuedKey) -> Result<Operation, Failure> {
+        let key = listed.key.replacen(&self.old, &self.new, 1);
+        let value = listed.value.decode().map_err(Failure::failed)?;
+        let ttl = listed.ttl.map(|seconds| Duration::from_secs(seconds).max(TTL_MIN));
+        Ok(Operation::put(&key, &value, listed.content_type.as_deref(), ttl))
+    }
+
+    fn suspicions(&self, client: &mut Client, puts: &[Operation]) -> Result<Vec<String>, Failure> {
+        let mut suspicions = Vec::from_iter(pattern_hint(&self.new));
+        if self.is_folder() {
+            suspicions.extend(held_below(client, &self.old)?);
+        } else {
+            suspicions.extend(held_key(client, &self.old)?);
+        }
+
+        let mut guarded = GuardedKeys::default();
+        for put in puts {
+            guarded.add(&put.key);
+        }
+        suspicions.extend(guarded.suspicion(client)?);
+        Ok(suspicions)
+    }
+
+    /// The failure for a refused transaction, in the terms of this command.
+    fn explain(&self, client: &mut Client, error: Error) -> Failure {
+        if error.is_refused(Refusal::ValueTooLarge) || error.is_refused(Refusal::TooLarge) {
+            return self.too_large();
+        }
+        // A node of the last release takes a prefix for a malformed condition.
+        if error.is_refused(Refusal::Invalid)
+            && self.is_folder()
+            && client.call().cluster().is_ok_and(|cluster| cluster.level < PREFIX_LEVEL)
+        {
+            return Failure::not_served(
+                "nothing was renamed, because a folder needs format level 5; install this version on all nodes, and \
+                 run keva upgrade",
+            );
+        }
+        error.into()
+    }
+
+    fn too_large(&self) -> Failure {
+        Failure::not_served(format!(
+            "nothing was renamed, because {} does not fit one transaction: that has at most {KEYS_MAX} keys, and 1 MiB \
+             or max_value_size. Rename it in parts, or stop its writers and copy it: see keva help import",
+            quoted(&self.old)
+        ))
+    }
+}
+
+/// Prints the result. `revision` is `None` if the reply was lost, and the cluster no longer stores the outcome.
+fn report(count: usize, revision: Option<u64>) -> Result<(), Failure> {
+    let keys = counted(count as u64, "key");
+    match revision {
+        Some(revision) => {
+            print_line(format!("renamed {keys} at revision {revision}; to undo: keva undo --rev {revision}"))
+        }
+        None => print_line(format!("renamed {keys}")),
+    }
+}
