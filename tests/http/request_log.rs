@@ -95,7 +95,7 @@ fn wait(client: &mut Client, requests: &[(&str, &str)]) -> Vec<u16> {
 fn a_403_is_logged_with_token_address_and_path() {
     let mut client = client(None);
     let lines = logged(Level::Warn, || {
-        drop(client.tell("PUT", &format!("{FORBIDDEN}?ttl=1h"), &bearer("web"), "value"))
+        drop(client.tell("PUT", &format!("{FORBIDDEN}?ttl=1h"), &bearer("web"), "value"));
     });
     assert_eq!(
         lines,
