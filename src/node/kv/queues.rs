@@ -243,7 +243,7 @@ impl Queues {
                     match operation {
                         Operation::Delete { key } => self.find_affected(key, &mut names),
                         Operation::DeletePrefix { prefix } => {
-                            self.find_affected_by_prefix(prefix, &mut names)
+                            self.find_affected_by_prefix(prefix, &mut names);
                         }
                         Operation::Put { .. } | Operation::Add { .. } | Operation::Get { .. } => {}
                     }

@@ -371,7 +371,7 @@ impl Model {
             self.current(staged, key).and_then(|content| Some((content.revision, content.ends_at?)));
         match current {
             Some((written, end)) if end <= self.time && written == named => {
-                self.expire(staged, revision, key)
+                self.expire(staged, revision, key);
             }
             Some((_, end)) if end <= self.time && Some(end) <= due_by => {
                 self.marks.push(Mark::KeptTtlExpired);
