@@ -40,8 +40,9 @@ pub(crate) fn plan_and_write_lines(
 
 /// Groups the lines into batches, in their order.
 fn into_batches(
-    mut lines: impl Iterator<Item = Result<Operation, Failure>>,
+    lines: impl Iterator<Item = Result<Operation, Failure>>,
 ) -> impl Iterator<Item = Result<Batch<Vec<Operation>>, Failure>> {
+    let mut lines = lines.fuse();
     let mut batcher = Batcher::new();
     let mut highest_key = String::new();
     std::iter::from_fn(move || {

@@ -194,14 +194,15 @@ fn a_push_needs_the_right_to_write_only_for_the_keys_that_differ() {
     use crate::admin::access;
 
     let cluster = access::start(support::cluster::ClusterOptions::new(1));
+    access::succeed(&cluster, "access add root");
     access::succeed(&cluster, "access add web --read p/ --write p/web/");
     std::fs::create_dir_all(cluster.directory().join("in/web")).expect("there is space");
     write(cluster.directory().join("in/db"), "1");
     write(cluster.directory().join("in/web/old"), "1");
-    access::succeed(&cluster, "push in p/");
+    access::succeed(&cluster, "push in p/ --access-file root.access");
 
     std::fs::rename(cluster.directory().join("in/web/old"), cluster.directory().join("in/web/new"))
         .expect("it exists");
     access::succeed(&cluster, "push in p/ --delete --access-file web.access");
-    assert_eq!(access::succeed(&cluster, "keys p/"), "p/db\np/web/new\n");
+    assert_eq!(access::succeed(&cluster, "keys p/ --access-file web.access"), "p/db\np/web/new\n");
 }
