@@ -3,15 +3,13 @@
 //! So the cost depends on the number of chosen keys, and not on the size of the store. A transaction could read them
 //! in one request, but it raises the revision, fails on a full disk, and does not show times to live.
 
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::listing::{ListedKey, Listing, PageJson, Preview};
+use crate::client::listing::{ListedKey, Listing, PageJson, Preview, ValuedKey};
 use crate::client::listing_stream::ListingSink;
 use crate::client::transaction::PrefixState;
-use crate::client::value_json::decode_value;
 use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TRANSACTION_PREFIX_KEYS_MAX};
 
 /// The size of a page for each target that is still to be read. It weighs needless keys against round trips.
@@ -36,14 +34,6 @@ pub(crate) struct ValueRange {
     pub(crate) last: String,
     /// The size of all keys and values in the range.
     pub(crate) bytes: u64,
-}
-
-/// A key of a listing with its value.
-#[derive(Deserialize)]
-struct ValueJson {
-    key: String,
-    value: Option<String>,
-    value_base64: Option<String>,
 }
 
 impl<'a> Targets<'a> {
@@ -160,20 +150,19 @@ impl Call<'_> {
     }
 
     /// Calls `take` with each key of the range, and its value.
-    pub(crate) fn each_value(
+    pub(crate) fn scan_values(
         &mut self,
         prefix: &str,
         range: &ValueRange,
         take: impl FnMut(&str, Vec<u8>),
     ) -> Result<(), Error> {
-        let listing = Listing { with_values: true, ..key_range(prefix, &range.first, &range.last) };
+        let listing = key_range(prefix, &range.first, &range.last);
         let mut sink = ValueSink { take, error: None };
         if range.bytes > PAGED_BYTES_MAX {
-            return self.stream_keys(listing, &mut sink);
+            return self.stream_keys(Listing { with_values: true, ..listing }, &mut sink);
         }
-        self.each_page(&listing.request(), None, |page: PageJson<ValueJson>| {
-            page.keys.into_iter().try_for_each(|json| sink.add(json))
-        })
+        self.each_value(listing, |valued| sink.add(valued))?;
+        Ok(())
     }
 }
 
@@ -185,11 +174,8 @@ struct ValueSink<F> {
 }
 
 impl<F: FnMut(&str, Vec<u8>)> ValueSink<F> {
-    fn add(&mut self, json: ValueJson) -> Result<(), Error> {
-        let Ok(Some(value)) = decode_value(json.value, json.value_base64) else {
-            return Err(Error::bad_reply(format!("the reply has no valid value for {:?}", json.key)));
-        };
-        (self.take)(&json.key, value);
+    fn add(&mut self, valued: ValuedKey) -> Result<(), Error> {
+        (self.take)(&valued.key, valued.value.decode().map_err(Error::bad_reply)?);
         Ok(())
     }
 }
@@ -201,7 +187,7 @@ impl<F: FnMut(&str, Vec<u8>)> ListingSink for ValueSink<F> {
 
     fn key(&mut self, _: &ListedKey, json: &str) {
         let parsed = serde_json::from_str(json).map_err(Error::bad_reply);
-        if let Err(error) = parsed.and_then(|json| self.add(json)) {
+        if let Err(error) = parsed.and_then(|valued| self.add(valued)) {
             self.error.get_or_insert(error);
         }
     }

@@ -133,7 +133,7 @@ impl<'a> Comparison<'a> {
         self.found.revision = first_revision.unwrap_or_default();
 
         for range in std::mem::take(&mut self.ranges) {
-            client.call().each_value(prefix, &range, |key, value| self.compare(key, value))?;
+            client.call().scan_values(prefix, &range, |key, value| self.compare(key, value))?;
         }
         Ok(self.found)
     }
