@@ -162,7 +162,7 @@ impl Call<'_> {
     }
 
     /// Like [`Call::each_key`], with the values. Returns the revision of the first page.
-    pub(crate) fn each_value<E: From<Error>>(
+    pub(crate) fn each_valued_key<E: From<Error>>(
         &mut self,
         listing: Listing<'_>,
         mut take: impl FnMut(ValuedKey) -> Result<(), E>,

@@ -69,7 +69,7 @@ impl<'a> Targets<'a> {
 }
 
 /// The listing of the keys from `first` to `last`, inclusive.
-fn key_range<'a>(prefix: &'a str, first: &str, last: &str) -> Listing<'a> {
+pub(crate) fn key_range<'a>(prefix: &'a str, first: &str, last: &str) -> Listing<'a> {
     let mut listing = Listing { start: Some(first.to_owned()), ..Listing::limited(prefix, PAGE_KEYS_MAX) };
     // The `end` parameter must not be longer than the longest allowed key.
     if last.len() < KEY_BYTES_MAX {

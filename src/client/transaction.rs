@@ -68,6 +68,12 @@ impl Operation {
         }
     }
 
+    /// An operation that deletes all keys with a prefix. Its `key` is that prefix.
+    pub(crate) fn delete_prefix(prefix: &str) -> Operation {
+        let json = json!({"delete_prefix": prefix}).to_string().into_bytes();
+        Operation { key: prefix.to_owned(), has_ttl: false, json }
+    }
+
     /// Parses a line of a backup as a `put` operation.
     pub(crate) fn parse_put(json: Vec<u8>) -> Result<Operation, String> {
         let NameJson { put, ttl } = serde_json::from_slice(&json).map_err(|error| error.to_string())?;

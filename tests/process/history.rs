@@ -8,7 +8,7 @@ mod rewind;
 #[cfg(feature = "tls")]
 mod tokens;
 mod undo;
-mod undo_interrupted;
+pub(crate) mod undo_interrupted;
 
 use serde_json::{Value, json};
 

@@ -36,6 +36,7 @@ use crate::tools::keys::edit::Edit;
 use crate::tools::keys::get::Get;
 use crate::tools::keys::list::Keys;
 use crate::tools::keys::put::Put;
+use crate::tools::keys::rename::Rename;
 use crate::tools::keys::renew::Renew;
 use crate::tools::keys::txn::Txn;
 use crate::tools::keys::watch::Watch;
@@ -77,6 +78,7 @@ impl Command {
             Command::Get(arguments) => arguments.run(Get::run),
             Command::Put(arguments) => arguments.run(Put::run),
             Command::Delete(arguments) => arguments.run(Delete::run),
+            Command::Rename(arguments) => arguments.run(Rename::run),
             Command::Renew(arguments) => arguments.run(Renew::run),
             Command::Keys(arguments) => arguments.run(Keys::run),
             Command::Edit(arguments) => arguments.run_with(signals, Edit::run),

@@ -4,4 +4,5 @@ pub(crate) mod commands;
 pub(crate) mod dropped_answers;
 pub(crate) mod folders;
 pub(crate) mod listing;
+mod rename;
 pub(crate) mod renewals;
