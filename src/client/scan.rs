@@ -149,19 +149,20 @@ impl Call<'_> {
         Ok(None)
     }
 
-    /// Calls `take` with each key of the range, and its value.
+    /// Calls `take` with each key of the range, its value, and its content type. A node of release 0.8.0 lists no
+    /// content types.
     pub(crate) fn scan_values(
         &mut self,
         prefix: &str,
         range: &ValueRange,
-        take: impl FnMut(&str, Vec<u8>),
+        take: impl FnMut(&str, Vec<u8>, Option<String>),
     ) -> Result<(), Error> {
         let listing = key_range(prefix, &range.first, &range.last);
         let mut sink = ValueSink { take, error: None };
         if range.bytes > PAGED_BYTES_MAX {
             return self.stream_keys(Listing { with_values: true, ..listing }, &mut sink);
         }
-        self.each_value(listing, |valued| sink.add(valued))?;
+        self.each_valued_key(listing, |valued| sink.add(valued))?;
         Ok(())
     }
 }
@@ -173,14 +174,14 @@ struct ValueSink<F> {
     error: Option<Error>,
 }
 
-impl<F: FnMut(&str, Vec<u8>)> ValueSink<F> {
+impl<F: FnMut(&str, Vec<u8>, Option<String>)> ValueSink<F> {
     fn add(&mut self, valued: ValuedKey) -> Result<(), Error> {
-        (self.take)(&valued.key, valued.value.decode().map_err(Error::bad_reply)?);
+        (self.take)(&valued.key, valued.value.decode().map_err(Error::bad_reply)?, valued.content_type);
         Ok(())
     }
 }
 
-impl<F: FnMut(&str, Vec<u8>)> ListingSink for ValueSink<F> {
+impl<F: FnMut(&str, Vec<u8>, Option<String>)> ListingSink for ValueSink<F> {
     type Error = Error;
 
     fn begin(&mut self, _: u64) {}

@@ -10,14 +10,12 @@ use crate::client::listing::Preview;
 use crate::client::scan::{Targets, ValueRange};
 use crate::client::watch::SET_BYTES_MAX;
 use crate::client::{Client, Error};
-use crate::common::content_type::guessed_content_type;
+use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::bulk::usage::{Usage, usage_of};
 use crate::tools::failure::Failure;
 
 /// The maximum number of bytes of needless keys and values that are read to save a round trip.
 const GAP_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of content types that are read for one plan. No listing has them, so each costs a round trip.
-const CONTENT_TYPE_READS_MAX: usize = 16;
 
 /// A key as a directory or a file has it.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +34,8 @@ pub(crate) struct Existing {
     pub(super) usage: Usage,
     pub(super) has_ttl: bool,
     pub(super) has_wanted_value: bool,
-    /// Whether the key has the wanted content type. A type that was not read counts as absent.
-    pub(super) has_wanted_type: bool,
+    /// Whether the content type is known to differ from the wanted one.
+    pub(super) has_other_type: bool,
     /// The value, if a diff will show it.
     pub(super) old_value: Option<Vec<u8>>,
 }
@@ -78,6 +76,7 @@ pub(crate) struct ExistingKeys {
 pub(super) struct Comparison<'a> {
     wanted: BTreeMap<&'a str, &'a Wanted<'a>>,
     reach: Reach<'a>,
+    task: Task,
     keeps_old_values: bool,
     found: ExistingKeys,
     /// The memory that `found` takes, without values.
@@ -89,11 +88,12 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(wanted: &'a [Wanted<'a>], reach: Reach<'a>, keeps_old_values: bool) -> Comparison<'a> {
+    pub(super) fn new(wanted: &'a [Wanted<'a>], reach: Reach<'a>, task: Task, mode: Mode) -> Comparison<'a> {
         Comparison {
             wanted: wanted.iter().map(|wanted| (wanted.key, wanted)).collect(),
             reach,
-            keeps_old_values,
+            task,
+            keeps_old_values: mode == Mode::Diff,
             found: ExistingKeys::default(),
             found_bytes: 0,
             ranges: Vec::new(),
@@ -133,7 +133,10 @@ impl<'a> Comparison<'a> {
         self.found.revision = first_revision.unwrap_or_default();
 
         for range in std::mem::take(&mut self.ranges) {
-            client.call().scan_values(prefix, &range, |key, value| self.compare(key, value))?;
+            client.call().scan_values(prefix, &range, |key, value, content_type| {
+                self.compare(key, value);
+                self.compare_type(key, content_type.as_deref());
+            })?;
         }
         Ok(self.found)
     }
@@ -149,21 +152,23 @@ impl<'a> Comparison<'a> {
     fn add(&mut self, preview: Preview, is_target: bool) {
         let usage = usage_of(&preview);
         let Preview { listed, text, .. } = preview;
-        let whole_value = text.map(String::into_bytes).filter(|text| text.len() as u64 == listed.size);
+        // Only a listing of values has the content types.
+        let is_preview_enough =
+            |text: &Vec<u8>| text.len() as u64 == listed.size && !self.needs_type(listed.revision);
+        let whole_value = text.map(String::into_bytes).filter(is_preview_enough);
         let is_value_missing = whole_value.is_none() && self.needs_value(&listed.key, listed.size);
         self.extend_ranges(&listed.key, listed.size, is_value_missing);
         if !is_target {
             return;
         }
 
-        let wanted = self.wanted.get(listed.key.as_str());
         let existing = Existing {
             size: listed.size,
             revision: listed.revision,
             usage,
             has_ttl: listed.ttl.is_some(),
             has_wanted_value: false,
-            has_wanted_type: wanted.is_some_and(|wanted| wanted.content_type.is_none()),
+            has_other_type: false,
             old_value: None,
         };
         self.found_bytes += listed.key.len() + size_of::<(String, Existing)>();
@@ -179,6 +184,11 @@ impl<'a> Comparison<'a> {
             Some(wanted) => self.keeps_old_values || wanted.value.len() as u64 == size,
             None => self.keeps_old_values && self.reach.deletes(key),
         }
+    }
+
+    /// Whether the plan depends on the content type of a key with this revision. Only a backup has content types.
+    fn needs_type(&self, revision: u64) -> bool {
+        matches!(self.task, Task::Restore { own_revision } if revision > own_revision)
     }
 
     /// Adds a key whose value is missing to the last range, or begins a new range. Any other key widens the gap.
@@ -209,35 +219,13 @@ impl<'a> Comparison<'a> {
             existing.old_value = Some(value);
         }
     }
-}
 
-impl ExistingKeys {
-    /// Reads the content types of the keys that were written after `revision`, and are equal in all else. If there are
-    /// too many, it reads only some of those that are wanted with a type.
-    pub(super) fn compare_content_types(
-        &mut self,
-        client: &mut Client,
-        wanted: &[Wanted<'_>],
-        revision: u64,
-    ) -> Result<(), Failure> {
-        let is_undecided = |wanted: &&Wanted<'_>| {
-            let Some(existing) = self.keys.get(wanted.key) else { return false };
-            let is_permanent = !existing.has_ttl && wanted.ttl.is_none();
-            existing.has_wanted_value && is_permanent && existing.revision > revision
-        };
-        let mut undecided: Vec<&Wanted<'_>> = wanted.iter().filter(is_undecided).collect();
-        if undecided.len() > CONTENT_TYPE_READS_MAX {
-            undecided.retain(|wanted| wanted.content_type.is_some());
-            undecided.truncate(CONTENT_TYPE_READS_MAX);
+    fn compare_type(&mut self, key: &str, content_type: Option<&str>) {
+        if let Task::Restore { .. } = self.task
+            && let Some(wanted) = self.wanted.get(key)
+            && let Some(existing) = self.found.keys.get_mut(key)
+        {
+            existing.has_other_type = wanted.content_type != content_type;
         }
-
-        for wanted in undecided {
-            let content_type = client.call().get(wanted.key)?.and_then(|item| item.content_type);
-            let wanted_type = wanted.content_type.unwrap_or_else(|| guessed_content_type(wanted.value));
-            if let Some(existing) = self.keys.get_mut(wanted.key) {
-                existing.has_wanted_type = content_type.as_deref() == Some(wanted_type);
-            }
-        }
-        Ok(())
     }
 }

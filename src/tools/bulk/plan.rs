@@ -105,11 +105,8 @@ impl Planner<'_> {
         let mut locks: BTreeSet<String> =
             wanted.iter().filter_map(|wanted| guarding_lock(wanted.key)).collect();
         locks.retain(|lock| lock.starts_with(self.prefix));
-        let comparison = Comparison::new(wanted, reach, self.mode == Mode::Diff);
-        let mut existing = comparison.read(client, self.prefix, &locks)?;
-        if let Task::Restore { own_revision } = self.task {
-            existing.compare_content_types(client, wanted, own_revision)?;
-        }
+        let comparison = Comparison::new(wanted, reach, self.task, self.mode);
+        let existing = comparison.read(client, self.prefix, &locks)?;
 
         let mut steps = Vec::with_capacity(wanted.len());
         for wanted in wanted {
@@ -189,7 +186,7 @@ impl Planner<'_> {
             Task::Push => true,
             Task::Restore { own_revision } if existing.revision <= own_revision => true,
             Task::Import { .. } | Task::Restore { .. } => {
-                existing.has_wanted_type && !existing.has_ttl && wanted.ttl.is_none()
+                !existing.has_other_type && !existing.has_ttl && wanted.ttl.is_none()
             }
         }
     }

@@ -77,6 +77,20 @@ fn a_restore_writes_a_key_that_differs_only_in_its_content_type() {
 }
 
 #[test]
+fn a_restore_compares_content_types_without_a_request_for_each_key() {
+    let (cluster, caller) = start(&[]);
+    let put_all = || (0..40).for_each(|number| put_typed(&cluster, &format!("p/{number}"), "text/css"));
+    put_all();
+    succeed(&caller, "backup saved");
+    put_all();
+
+    let (counted, proxy) = Proxy::start(&caller, |_, _| None);
+    assert_eq!(succeed(&counted, "restore --merge --dry-run saved"), "");
+    let requests = proxy.requests.load(Ordering::SeqCst);
+    assert!(requests < 20, "{requests} requests");
+}
+
+#[test]
 fn a_diff_needs_no_request_for_each_key() {
     let (_cluster, caller) = start(&[]);
     put_many(&caller, "p/", 2000, &"a".repeat(400));
