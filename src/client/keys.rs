@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::client::call::Call;
 use crate::client::error::{Error, Refusal, if_condition_met};
 use crate::client::host::BootTime;
-use crate::client::transaction::only_puts_and_deletes;
+use crate::client::transaction::{UNREACHED_REVISION, only_puts_and_deletes};
 use crate::client::transport::queue::Waiter;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis, key_path};
@@ -16,8 +16,6 @@ use crate::client::transport::request::{KEYS_PATH, Request, TXN_PATH, in_millis,
 /// wait, the client may have to confirm that with a renewal. Without this minimum, a key with a tiny TTL would expire
 /// before each confirmation, and be written again and again.
 const CONFIRM_AFTER_MIN: Duration = Duration::from_millis(100);
-/// No key ever has this revision.
-pub(super) const UNREACHED_REVISION: u64 = i64::MAX as u64;
 
 /// The value and metadata of a key, as a read returns them.
 #[derive(Clone, PartialEq, Eq, Debug)]

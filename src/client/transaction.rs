@@ -6,9 +6,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use crate::client::keys::UNREACHED_REVISION;
 use crate::client::transport::request::{Request, TXN_PATH, in_millis};
 use crate::client::value_json::{decode_value, with_value};
+
+/// No key ever has this revision.
+pub(super) const UNREACHED_REVISION: u64 = i64::MAX as u64;
 
 /// An operation that writes or deletes one key. It stays JSON, because a line of a backup is such an operation,
 /// and a restore passes it on without decoding the value.
