@@ -9,7 +9,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
-use keva::common::limits::levels::LEVEL;
+use keva::common::limits::levels::{LEVEL, LEVEL_MIN};
 use keva::node::replica::recover::read_state;
 use keva::node::storage::{DataDir, salvage};
 use serde::{Deserialize, Serialize};
@@ -239,13 +239,13 @@ fn check_directory_and_backup(sample: &Sample) {
         keva(&["restore", "--working-directory", text(&new), "--node-identity", "host1", text(&saved)]);
     assert_eq!(code, 0, "{said}");
 
-    for directory in [old, new] {
+    for (directory, level) in [(old, LEVEL_MIN), (new, LEVEL)] {
         cluster.node(0).set_working_directory(&directory);
         cluster.start_node(0);
         let backup = cluster.client(0).ask("GET", "/v1/snapshot", &[], b"").text();
         assert_same_keys(&sample.saved, &backup);
         check_tokens(&cluster);
-        assert_eq!(cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json()["level"], LEVEL);
+        assert_eq!(cluster.client(0).ask("GET", "/v1/cluster", &[], b"").json()["level"], level);
         cluster.node(0).kill();
     }
 }
