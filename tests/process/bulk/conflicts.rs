@@ -152,6 +152,15 @@ fn a_large_push_stops_at_a_changed_key_and_deletes_nothing() {
 }
 
 #[test]
+fn deletions_that_share_a_batch_with_values_wait_for_the_earlier_batches() {
+    let (_cluster, caller) = start(&[("p/old", "1")]);
+    create_many_files(&caller, 2001, "mine");
+    let (code, _, errors) = run(&after_one_write(&caller, "p/01500", "theirs"), "push in p/ --delete");
+    assert!(code == 1 && errors.contains("1000 of 2002 changes were written"), "{errors}");
+    assert_eq!(values(&caller, "p/old"), "=1");
+}
+
+#[test]
 fn a_push_that_fills_a_transaction_is_not_split_for_its_conditions() {
     let (_cluster, caller) = start(&[]);
     create_many_files(&caller, 1000, &"v".repeat(1010));
