@@ -91,6 +91,18 @@ impl Rename {
                 "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys",
             ));
         }
+
+        // The new name is then taken too, but the advice to delete it would lose the keys.
+        if self.old == self.new {
+            return Err(Failure::usage("both names are the same; check your variables"));
+        }
+        if self.is_folder() && self.old.starts_with(&self.new) {
+            return Err(Failure::usage(format!(
+                "{} contains {}, and the new folder must have no keys; rename the folder to a free name first",
+                quoted(&self.new),
+                quoted(&self.old)
+            )));
+        }
         Ok(())
     }
 

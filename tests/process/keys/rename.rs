@@ -84,7 +84,6 @@ fn a_refused_rename_changes_nothing() {
     let before = shell.run(&["ls"]);
     for (old, new, code, message) in [
         ("old/", "locks/", 1, "locks/ has keys"),
-        ("old/", "old/", 1, "old/ has keys"),
         ("old/typed", "older", 1, "older exists"),
         ("old", "new", 1, "end both names with a slash"),
         ("none/", "new/", 1, "there is no key in none/"),
@@ -98,6 +97,19 @@ fn a_refused_rename_changes_nothing() {
         shell.fail(&["rename", old, new], code, message);
     }
     assert_eq!(shell.run(&["ls"]), before);
+}
+
+/// The advice to delete the new name would lose the keys that are to be renamed.
+#[test]
+fn a_new_name_that_has_the_old_keys_is_not_to_be_deleted() {
+    let (_cluster, shell) = with_folder();
+    for (old, new, message) in [
+        ("older", "older", "both names are the same"),
+        ("old/", "old/", "both names are the same"),
+        ("old/in/", "old/", "old/ contains old/in/"),
+    ] {
+        shell.fail(&["rename", old, new], 2, message);
+    }
 }
 
 /// Runs a rename, and writes `key` just before each of its first `count` transactions.
