@@ -15,13 +15,14 @@ use crate::client::{Client, Refusal};
 use crate::common::limits::PAGE_KEYS_MAX;
 use crate::tools::failure::Failure;
 use crate::tools::history::rewind::{Rewound, Target, reaches_back, rewind};
-use crate::tools::terminal::output::warn;
-use crate::tools::terminal::table::{counted, quoted};
+use crate::tools::terminal::table::{NameList, quoted};
 
 /// The permanent keys of a prefix at a revision.
 pub(crate) struct PastFolder {
     pub(crate) revision: u64,
     pub(crate) keys: Vec<PastKey>,
+    /// The keys that have a time to live now, and may have existed at the revision.
+    pub(crate) left_out: NameList,
 }
 
 /// A key at an earlier revision. Its JSON has the form of a listing.
@@ -83,7 +84,7 @@ fn was_absent(client: &mut Client, key: &str, revision: u64) -> Result<bool, Fai
 /// missing.
 pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Result<PastFolder, Failure> {
     // The keys come first. The history then has each change that the listing has seen.
-    let present = permanent_keys(client, prefix)?;
+    let PresentKeys { permanent, expiring } = present_keys(client, prefix)?;
     let Rewound { revision, is_covered, mut changes } = rewind(client, Scope::Prefix(prefix), target)?;
     if !is_covered {
         return Err(Failure::failed(format!(
@@ -92,8 +93,15 @@ pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Re
         )));
     }
 
+    let mut left_out = NameList::default();
+    for key in expiring {
+        if !changes.contains_key(&key) {
+            left_out.add(&key);
+        }
+    }
+
     let mut keys = BTreeMap::new();
-    for key in present {
+    for key in permanent {
         if key.revision <= revision {
             changes.remove(&key.key);
             keys.insert(key.key.clone(), key);
@@ -111,28 +119,28 @@ pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Re
             _ => return Err(not_kept(&key, revision)),
         }
     }
-    Ok(PastFolder { revision, keys: keys.into_values().collect() })
+    Ok(PastFolder { revision, keys: keys.into_values().collect(), left_out })
 }
 
-fn permanent_keys(client: &mut Client, prefix: &str) -> Result<Vec<PastKey>, Failure> {
-    let mut keys = Vec::new();
-    let mut expiring = 0;
+/// The keys that a prefix has now.
+#[derive(Default)]
+struct PresentKeys {
+    permanent: Vec<PastKey>,
+    /// The names of the keys with a time to live.
+    expiring: Vec<String>,
+}
+
+fn present_keys(client: &mut Client, prefix: &str) -> Result<PresentKeys, Failure> {
+    let mut keys = PresentKeys::default();
     client.call().each_valued_key::<Failure>(Listing::limited(prefix, PAGE_KEYS_MAX), |valued| {
         let ValuedKey { key, revision, size, ttl, content_type, value } = valued;
         if ttl.is_some() {
-            expiring += 1;
+            keys.expiring.push(key);
         } else {
-            keys.push(PastKey { key, revision, size, content_type, value });
+            keys.permanent.push(PastKey { key, revision, size, content_type, value });
         }
         Ok(())
     })?;
-
-    if expiring > 0 {
-        warn(&format!(
-            "left out {} with a time to live: such keys have no history",
-            counted(expiring, "key")
-        ));
-    }
     Ok(keys)
 }
 

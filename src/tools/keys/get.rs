@@ -17,7 +17,7 @@ use crate::tools::history::rewind::Target;
 use crate::tools::keys::listing::{Format, print_listing};
 use crate::tools::mistakes::folders::{folder_hint, warn_of_awaited_folder};
 use crate::tools::mistakes::force::Force;
-use crate::tools::terminal::output::{is_attended, print, print_json, print_line};
+use crate::tools::terminal::output::{is_attended, print, print_json, print_line, warn};
 
 /// The arguments of `keva get`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -98,7 +98,9 @@ impl Get {
         self.force.refuse(pattern_hint(prefix))?;
         let mut lines = JsonLines::default();
         if let Some(target) = self.at {
-            lines.print_past(folder_at(client, prefix, target)?)?;
+            let folder = folder_at(client, prefix, target)?;
+            self.check_left_out(&folder)?;
+            lines.print_past(folder)?;
         } else {
             let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
             print_listing(client, listing, &mut lines)?;
@@ -106,6 +108,20 @@ impl Get {
         if self.with_count {
             lines.print_closing_count(prefix)?;
         }
+        Ok(())
+    }
+
+    /// Names the keys that a past folder lacks. Refuses a closing count for such a folder, because it proves to
+    /// `keva import --delete` that no key is missing.
+    fn check_left_out(&self, folder: &PastFolder) -> Result<(), Failure> {
+        let Some(keys) = folder.left_out.describe("key") else { return Ok(()) };
+        if self.with_count {
+            self.force.refuse([format!(
+                "the export would lack {keys} with a time to live, because such keys have no history, and keva import \
+                 --delete would delete them; to take changes back, use keva undo --to"
+            )])?;
+        }
+        warn(&format!("left out {keys} with a time to live: such keys have no history"));
         Ok(())
     }
 }

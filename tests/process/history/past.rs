@@ -58,6 +58,25 @@ fn a_folder_from_before_the_history_is_not_printed() {
     assert_eq!(shell.fail(&["get", "--prefix", "app/", "--at", &then], 1, "does not reach back"), "");
 }
 
+/// `keva import --delete` trusts the count, and would delete the key that is left out.
+#[test]
+fn a_folder_that_lacks_an_expiring_key_gets_no_closing_count() {
+    let (cluster, shell) = start();
+    shell.run(&["put", "app/certificate", "v", "--ttl", "30d"]);
+    let then = set(&cluster, "app/a", "old").to_string();
+    let export = ["get", "--prefix", "app/", "--at", &then, "--with-count"];
+    assert_eq!(shell.fail(&export, 2, "1 key (app/certificate) with a time to live"), "");
+}
+
+#[test]
+fn a_key_that_has_got_a_time_to_live_since_is_counted() {
+    let (cluster, shell) = start();
+    let then = set(&cluster, "app/a", "old").to_string();
+    shell.run(&["put", "app/a", "new", "--ttl", "30d"]);
+    let export = shell.run(&["get", "--prefix", "app/", "--at", &then, "--with-count"]);
+    assert!(export.contains(r#""value":"old""#) && export.contains(r#""count":1"#), "{export}");
+}
+
 #[test]
 fn a_key_that_did_not_exist_differs_from_one_that_is_not_kept() {
     let (cluster, shell) = start();
