@@ -2,6 +2,8 @@
 
 use serde::de::IgnoredAny;
 
+use crate::common::limits::CONTENT_TYPE_BYTES_MAX;
+
 /// JSON that Keva itself wrote.
 pub(crate) const JSON: &str = "application/json; charset=utf-8";
 /// The content type of a stream with a JSON object on each line.
@@ -12,6 +14,11 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 /// Largest value without a content type that is parsed to detect JSON, in bytes. For a larger value, the
 /// first and last characters decide.
 pub(crate) const CONTENT_SNIFF_BYTES_MAX: usize = 64 << 10;
+
+/// Whether this content type can be stored and later sent as a header value.
+pub(crate) fn is_storable(name: &[u8]) -> bool {
+    (1..=CONTENT_TYPE_BYTES_MAX).contains(&name.len()) && name.iter().all(|byte| matches!(byte, b' '..=b'~'))
+}
 
 /// Guesses the type of a value that was stored without one: a JSON object or array, other text, or bytes.
 pub(crate) fn guessed_content_type(value: &[u8]) -> &'static str {

@@ -154,7 +154,7 @@ impl<'a> Comparison<'a> {
         let Preview { listed, text, .. } = preview;
         // Only a listing of values has the content types.
         let is_preview_enough =
-            |text: &Vec<u8>| text.len() as u64 == listed.size && !self.needs_type(listed.revision);
+            |text: &Vec<u8>| text.len() as u64 == listed.size && !self.task.compares_type(listed.revision);
         let whole_value = text.map(String::into_bytes).filter(is_preview_enough);
         let is_value_missing = whole_value.is_none() && self.needs_value(&listed.key, listed.size);
         self.extend_ranges(&listed.key, listed.size, is_value_missing);
@@ -184,11 +184,6 @@ impl<'a> Comparison<'a> {
             Some(wanted) => self.keeps_old_values || wanted.value.len() as u64 == size,
             None => self.keeps_old_values && self.reach.deletes(key),
         }
-    }
-
-    /// Whether the plan depends on the content type of a key with this revision. Only a backup has content types.
-    fn needs_type(&self, revision: u64) -> bool {
-        matches!(self.task, Task::Restore { own_revision } if revision > own_revision)
     }
 
     /// Adds a key whose value is missing to the last range, or begins a new range. Any other key widens the gap.
@@ -221,9 +216,9 @@ impl<'a> Comparison<'a> {
     }
 
     fn compare_type(&mut self, key: &str, content_type: Option<&str>) {
-        if let Task::Restore { .. } = self.task
-            && let Some(wanted) = self.wanted.get(key)
+        if let Some(wanted) = self.wanted.get(key)
             && let Some(existing) = self.found.keys.get_mut(key)
+            && self.task.compares_type(existing.revision)
         {
             existing.has_other_type = wanted.content_type != content_type;
         }

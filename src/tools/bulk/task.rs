@@ -13,6 +13,8 @@ pub(crate) enum Task {
         may_overwrite: bool,
         /// Whether any key had a time to live in the export, and so may be a lock.
         has_exported_ttl: bool,
+        /// Whether the file says which content type each key has.
+        has_content_types: bool,
     },
     Restore {
         /// The revision of the backup if it is from this cluster, and otherwise 0. A key that has no higher revision is
@@ -74,6 +76,15 @@ impl Task {
     /// because that could hide a failure.
     pub(super) fn may_have_old_pings(self) -> bool {
         matches!(self, Task::Restore { .. })
+    }
+
+    /// Whether an existing key with this revision is equal only if it also has the wanted content type.
+    pub(super) fn compares_type(self, revision: u64) -> bool {
+        match self {
+            Task::Push => false,
+            Task::Import { has_content_types, .. } => has_content_types,
+            Task::Restore { own_revision } => revision > own_revision,
+        }
     }
 
     pub(super) fn may_overwrite(self) -> bool {

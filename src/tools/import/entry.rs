@@ -27,6 +27,9 @@ pub(super) enum Completeness {
 pub(super) struct Entry {
     pub(super) key: String,
     pub(super) value: Vec<u8>,
+    pub(super) content_type: Option<String>,
+    /// Whether Keva has exported the key. Only then does a missing content type mean that the key has none.
+    pub(super) is_from_keva: bool,
     pub(super) expiry: Expiry,
     /// Whether the key had flags other than zero in Consul. Keva cannot store them.
     pub(super) has_flags: bool,

@@ -18,6 +18,8 @@ use serde::de::{IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use crate::client::value_json::decode_value;
+use crate::common::content_type::is_storable;
+use crate::common::limits::CONTENT_TYPE_BYTES_MAX;
 use crate::common::util::json_syntax::syntax_advice;
 use crate::tools::import::entry::{Completeness, ENTRIES_MAX, Entry, Expiry, check_count};
 use crate::tools::terminal::table::{counted, quoted};
@@ -51,6 +53,7 @@ struct ObjectJson {
     value_base64: Option<String>,
     revision: Option<IgnoredAny>,
     ttl: Option<u64>,
+    content_type: Option<String>,
     // A key of Consul.
     #[serde(alias = "Flags")]
     flags: Option<serde_json::Number>,
@@ -273,8 +276,16 @@ impl ObjectJson {
             return Err(format!("{} needs either value or value_base64; {advice}", quoted(&key)));
         };
 
+        let content_type = self.content_type;
+        if content_type.as_ref().is_some_and(|name| !is_storable(name.as_bytes())) {
+            return Err(format!(
+                "the content_type of {} must be 1 to {CONTENT_TYPE_BYTES_MAX} visible ASCII characters",
+                quoted(&key)
+            ));
+        }
+
         let expiry = self.ttl.map_or(Expiry::Never, Expiry::After);
-        Ok(Entry { key, value, expiry, ..Entry::default() })
+        Ok(Entry { key, value, content_type, is_from_keva: true, expiry, ..Entry::default() })
     }
 
     /// Decodes the base64 value of a key from Consul or etcd. Both may omit an empty value.
@@ -327,8 +338,10 @@ fn not_base64(key: &str) -> String {
 mod tests {
     use super::*;
 
+    /// The keys of a file, without the mark of their source.
     fn read(text: &str, source: Option<Source>) -> Result<Vec<Entry>, String> {
-        super::read(text, source).map(|(entries, _)| entries)
+        let (entries, _) = super::read(text, source)?;
+        Ok(entries.into_iter().map(|entry| Entry { is_from_keva: false, ..entry }).collect())
     }
 
     fn entry(key: &str, value: &[u8]) -> Entry {
@@ -415,6 +428,7 @@ mod tests {
         let rows = [
             (r#"{"key":"b","revision":1,"size":1}"#, "line 3: b needs either value or value_base64"),
             (r#"{"key":"b","value_base64":"*"}"#, "line 3: the value of b is not valid base64"),
+            (r#"{"key":"b","value_base64":"","content_type":""}"#, "line 3: the content_type of b must be"),
             (r#"[{"key":"b","flags":0,"value":"text!"}]"#, "the value of b is not valid base64"),
             (r#"{"key":"b","revision":1,"val"#, "it ends in the middle of line 3"),
             (r#"{"key":"b","value":5}"#, "expected a string at line 3"),

@@ -47,6 +47,7 @@ impl KeyOptions {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Write {
     pub(super) value: Vec<u8>,
+    pub(super) content_type: Option<String>,
     pub(super) ttl: Option<Duration>,
 }
 
@@ -58,6 +59,8 @@ pub(super) struct FileKeys {
     pub(super) left_out: BTreeSet<String>,
     /// Whether any key had a time to live in the export, and so may be a lock.
     pub(super) has_exported_ttl: bool,
+    /// Whether the file says which content type each key has, as an export of Keva does.
+    pub(super) has_content_types: bool,
     leased: NameList,
     with_flags: NameList,
     with_substitution: NameList,
@@ -116,12 +119,13 @@ impl FileKeys {
         }
 
         self.has_exported_ttl |= matches!(entry.expiry, Expiry::After(_));
+        self.has_content_types |= entry.is_from_keva;
         let ttl = match entry.expiry {
             Expiry::Never => None,
             Expiry::After(seconds) => Some(Duration::from_secs(seconds.clamp(1, TTL_MS_MAX / 1000))),
             Expiry::Leased => options.lease_ttl,
         };
-        self.writes.insert(key, Write { value: entry.value, ttl });
+        self.writes.insert(key, Write { value: entry.value, content_type: entry.content_type, ttl });
         Ok(())
     }
 
@@ -212,7 +216,8 @@ impl FileKeys {
     pub(super) fn wanted(&self) -> Vec<Wanted<'_>> {
         let mut wanted = Vec::with_capacity(self.writes.len());
         for (key, write) in &self.writes {
-            wanted.push(Wanted { key, value: &write.value, content_type: None, ttl: write.ttl });
+            let content_type = write.content_type.as_deref();
+            wanted.push(Wanted { key, value: &write.value, content_type, ttl: write.ttl });
         }
         wanted
     }

@@ -117,7 +117,11 @@ impl Import {
             reach = if self.delete { Reach::FolderWithDeletion(&is_surplus) } else { Reach::WantedKeys };
         }
 
-        let task = Task::Import { may_overwrite: self.overwrite, has_exported_ttl: keys.has_exported_ttl };
+        let task = Task::Import {
+            may_overwrite: self.overwrite,
+            has_exported_ttl: keys.has_exported_ttl,
+            has_content_types: keys.has_content_types,
+        };
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
         let report = plan_and_write(&mut client, planner, &keys.wanted(), reach, |client, plan, _| {

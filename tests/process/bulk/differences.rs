@@ -119,3 +119,28 @@ fn two_distant_keys_are_compared_without_the_keys_between_them() {
         assert!(bytes < 100_000, "{line}: {bytes} bytes");
     }
 }
+
+#[test]
+fn an_import_gives_each_key_the_content_type_of_its_export() {
+    let (cluster, caller) = start(&[("staging/lost", "1"), ("prod/gained", "1")]);
+    for key in ["staging/gained", "staging/new", "staging/same", "prod/lost", "prod/same"] {
+        put_typed(&cluster, key, "text/css");
+    }
+    write(caller.directory.join("file"), succeed(&caller, "get --prefix staging/"));
+
+    let import = "import file --strip-prefix staging/ --prefix prod/ --overwrite";
+    let preview = succeed(&caller, &format!("{import} --dry-run"));
+    assert_eq!(preview, "overwrite prod/gained\noverwrite prod/lost\ncreate prod/new\n");
+    succeed(&caller, import);
+    let types = fields(&caller, "prod/", "content_type");
+    assert_eq!(types, "gained=text/css lost=null new=text/css same=text/css");
+}
+
+#[test]
+fn an_import_of_settings_leaves_the_content_type_of_an_equal_key() {
+    let (cluster, caller) = start(&[]);
+    put_typed(&cluster, "p/A", "text/css");
+    write(caller.directory.join("file"), "A=1\n");
+    succeed(&caller, "import file --prefix p/ --overwrite");
+    assert_eq!(fields(&caller, "p/", "content_type"), "A=text/css");
+}

@@ -12,10 +12,10 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
+use crate::common::content_type::is_storable;
 use crate::common::limits::{CONTENT_TYPE_BYTES_MAX, KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use crate::common::util::json_syntax::{rest_of_line, syntax_advice};
 use crate::common::util::text::{TextError, decode};
-use crate::node::api::request::headers::is_storable;
 use crate::node::api::request::query::{KEEP_TTL, bad_ttl, parse_ttl_ms};
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;

@@ -1,6 +1,7 @@
 //! Parts of a request head that several routes use: the method, `Accept` (RFC 9110, section 12.5.1), and the
 //! headers that describe the body.
 
+use crate::common::content_type::is_storable;
 use crate::common::limits::{CONTENT_TYPE_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX};
 use crate::node::api::request::target::shortened;
 use crate::node::http::framing::BodyLength;
@@ -171,11 +172,6 @@ pub(crate) fn refuse_form(content_type: Option<&str>, value: &[u8]) -> Result<()
     let detail = "the body is a multipart form, not a plain value; with curl, use -T FILE or --data-binary \
                   @FILE instead of -F";
     Err(Problem::new(Status::UNSUPPORTED_MEDIA_TYPE, "form-not-supported", detail))
-}
-
-/// Whether this content type can be stored and later sent as a header value.
-pub(crate) fn is_storable(name: &[u8]) -> bool {
-    (1..=CONTENT_TYPE_BYTES_MAX).contains(&name.len()) && name.iter().all(|byte| matches!(byte, b' '..=b'~'))
 }
 
 /// `Idempotency-Key`: the client's ID for a write. A retry with the same ID gets the first outcome and has no
