@@ -57,10 +57,10 @@ impl Guard {
         match (self, state) {
             (Guard::Prefix, Some(state)) => Box::new([state.to_json(prefix)].into_iter().chain(locks)),
             (Guard::KeysAndCount, Some(state)) => {
-                Box::new(changed.chain(locks).chain([state.count_to_json(prefix)]).chain(equal))
+                Box::new(locks.chain(changed).chain([state.count_to_json(prefix)]).chain(equal))
             }
-            (Guard::ChangedKeys, _) => Box::new(changed.chain(locks)),
-            _ => Box::new(changed.chain(locks).chain(equal)),
+            (Guard::ChangedKeys, _) => Box::new(locks.chain(changed)),
+            _ => Box::new(locks.chain(changed).chain(equal)),
         }
     }
 }

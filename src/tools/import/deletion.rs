@@ -1,9 +1,11 @@
 //! The checks of `keva import --delete`. A key that the file lacks by mistake would be deleted.
 
+use crate::client::Client;
 use crate::client::transaction::Condition;
 use crate::tools::bulk::plan::{Decision, Plan};
 use crate::tools::import::entry::Completeness;
 use crate::tools::import::keys::KeyOptions;
+use crate::tools::mistakes::folders::similar_folder;
 use crate::tools::terminal::table::{NameList, quoted};
 
 /// Checks that the prefix is a folder, so that `app` does not reach `apple/`.
@@ -45,9 +47,13 @@ pub(super) fn check_complete(
     for exported in exported_prefixes {
         if !options.strip_prefix.starts_with(exported) {
             let exported = quoted(exported);
+            let advice = if options.strip_prefix.is_empty() {
+                format!("add --strip-prefix {exported}, and name its new folder with --prefix")
+            } else {
+                format!("export all of {}", quoted(&options.strip_prefix))
+            };
             return Err(format!(
-                "it has only the keys that begin with {exported}, and --delete would delete all others below {}; \
-                 add --strip-prefix {exported}, and name its new folder with --prefix",
+                "it has only the keys that begin with {exported}, and --delete would delete all others below {}; {advice}",
                 quoted(options.prefix())
             ));
         }
@@ -72,4 +78,13 @@ pub(super) fn unrelated_folder(plan: &Plan<'_>, prefix: &str) -> Option<String> 
         quoted(prefix),
         deleted.describe("key")?
     ))
+}
+
+/// Describes the mistake if the folder has no keys, and a similar one has. `--delete` is meant for one that exists.
+pub(super) fn mistyped_folder(client: &mut Client, plan: &Plan<'_>, prefix: &str) -> Option<String> {
+    if !plan.existing.keys.is_empty() {
+        return None;
+    }
+    let similar = similar_folder(client, prefix)?;
+    Some(format!("{} would be a new folder; did you mean {}?", quoted(prefix), quoted(&similar)))
 }

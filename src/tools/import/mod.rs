@@ -237,6 +237,9 @@ impl Import {
 
         let mut suspicions = suspicions.to_vec();
         suspicions.extend(deletion::unrelated_folder(plan, self.naming.prefix()));
+        if self.delete && !self.force.is_given() {
+            suspicions.extend(deletion::mistyped_folder(client, plan, self.naming.prefix()));
+        }
         suspicions.extend(plan.steps.iter().find_map(|step| match &step.decision {
             Decision::Skip(Skip::Guarded { lock }) => Some(locked_state(lock)),
             _ => None,

@@ -15,9 +15,12 @@ use crate::common::config::pattern_hint;
 use crate::common::content_type::guessed_content_type;
 use crate::common::limits::levels::PREFIX_LEVEL;
 use crate::common::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::common::util::shell::shell_word;
 use crate::tools::failure::Failure;
+use crate::tools::mistakes::folders::similar_folder;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::held::{GuardedKeys, held_below, held_key};
+use crate::tools::mistakes::names::pattern_advice;
 use crate::tools::terminal::output::print_line;
 use crate::tools::terminal::table::{counted, quoted};
 
@@ -52,6 +55,8 @@ struct Move {
     conditions: Vec<Value>,
     /// The deletion of the old keys, and then a put for each new one.
     operations: Vec<Operation>,
+    /// Whether a key has a time to live. The history does not record such keys, so `keva undo` would not move them back.
+    has_ttl: bool,
 }
 
 impl Rename {
@@ -59,7 +64,7 @@ impl Rename {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.check_names()?;
         for _ in 0..ATTEMPTS_MAX {
-            let Move { conditions, operations } =
+            let Move { conditions, operations, has_ttl } =
                 if self.is_folder() { self.plan_folder(&mut client)? } else { self.plan_key(&mut client)? };
             // The conditions also keep a lock from being taken after this look.
             if !self.force.is_given() {
@@ -67,7 +72,7 @@ impl Rename {
             }
 
             match client.call().write_transaction(conditions, &operations) {
-                Ok(revision) => return report(operations.len() - 1, revision),
+                Ok(revision) => return self.report(operations.len() - 1, revision.filter(|_| !has_ttl)),
                 Err(error) if error.is_refused(Refusal::ConditionFailed) => {}
                 Err(error) => return Err(self.explain(&mut client, error)),
             }
@@ -87,9 +92,10 @@ impl Rename {
             return Err(Failure::usage("a name is empty; check your variables"));
         }
         if self.is_folder() != self.new.ends_with('/') {
-            return Err(Failure::usage(
-                "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys",
-            ));
+            return Err(Failure::usage(format!(
+                "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys{}",
+                pattern_advice(&self.old)
+            )));
         }
 
         // The new name is then taken too, but the advice to delete it would lose the keys.
@@ -126,6 +132,7 @@ impl Rename {
         Ok(Move {
             conditions: vec![Condition::Revision(item.revision).to_json(old), Condition::Absent.to_json(new)],
             operations: vec![Operation::delete(old), Operation::put(new, &item.value, content_type, ttl)],
+            has_ttl: ttl.is_some(),
         })
     }
 
@@ -134,7 +141,9 @@ impl Rename {
         let is_taken = client.call().probe(new)?.has_keys;
         let mut operations = vec![Operation::delete_prefix(old)];
         let mut bytes = 0;
+        let mut has_ttl = false;
         let revision = client.call().each_valued_key(Listing::of(old), |listed| {
+            has_ttl |= listed.ttl.is_some();
             let put = self.put_of(listed)?;
             bytes += put.json().len();
             if operations.len() > KEYS_MAX || bytes > VALUE_BYTES_MAX {
@@ -146,7 +155,13 @@ impl Rename {
 
         let count = operations.len() - 1;
         if count == 0 {
-            return Err(Failure::no(format!("there is no key in {}", quoted(old))));
+            let hint =
+                similar_folder(client, old).map(|similar| format!("; did you mean {}?", quoted(&similar)));
+            return Err(Failure::no(format!(
+                "there is no key in {}{}",
+                quoted(old),
+                hint.unwrap_or_default()
+            )));
         }
         if is_taken {
             return Err(Failure::no(format!(
@@ -158,6 +173,7 @@ impl Rename {
         Ok(Move {
             conditions: vec![PrefixState { revision, count }.to_json(old), empty.to_json(new)],
             operations,
+            has_ttl,
         })
     }
 
@@ -170,7 +186,11 @@ impl Rename {
     }
 
     fn suspicions(&self, client: &mut Client, puts: &[Operation]) -> Result<Vec<String>, Failure> {
-        let mut suspicions = Vec::from_iter(pattern_hint(&self.new));
+        let mut suspicions = Vec::from_iter(pattern_hint(self.new.trim_end_matches('/')));
+        if self.new == "/" || self.new.contains("//") {
+            suspicions
+                .push(format!("{} has a folder without a name; is a variable empty?", quoted(&self.new)));
+        }
         if self.is_folder() {
             suspicions.extend(held_below(client, &self.old)?);
         } else {
@@ -210,15 +230,19 @@ impl Rename {
             quoted(&self.old)
         ))
     }
-}
 
-/// Prints the result. `revision` is `None` if the reply was lost, and the cluster no longer stores the outcome.
-fn report(count: usize, revision: Option<u64>) -> Result<(), Failure> {
-    let keys = counted(count as u64, "key");
-    match revision {
-        Some(revision) => {
-            print_line(format!("renamed {keys} at revision {revision}; to undo: keva undo --rev {revision}"))
-        }
-        None => print_line(format!("renamed {keys}")),
+    /// Prints the result, and how to take it back. `revision` is the one that `keva undo` can do that with.
+    fn report(&self, count: usize, revision: Option<u64>) -> Result<(), Failure> {
+        let keys = counted(count as u64, "key");
+        print_line(match revision {
+            Some(revision) => {
+                format!("renamed {keys} at revision {revision}; to undo: keva undo --rev {revision}")
+            }
+            None => format!(
+                "renamed {keys}; to undo: keva rename {} {}",
+                shell_word(&self.new),
+                shell_word(&self.old)
+            ),
+        })
     }
 }

@@ -1,10 +1,11 @@
-//! Notices when the user names a folder where `keva get` and `keva watch` expect one key.
+//! Notices when the user mistypes a folder, or names one where `keva get` and `keva watch` expect one key.
 
 use std::io::{IsTerminal as _, stderr};
 use std::time::Duration;
 
 use crate::client::Client;
 use crate::client::listing::Listing;
+use crate::tools::mistakes::names::most_similar;
 use crate::tools::process::worker::start_thread;
 use crate::tools::terminal::output::{is_attended, warn};
 use crate::tools::terminal::table::quoted;
@@ -24,6 +25,14 @@ fn existing_folder(client: &mut Client, key: &str) -> Option<String> {
     let listing = Listing { is_stale: true, ..Listing::limited(&folder, 1) };
     let keys = client.call().within(LOOKUP_TIMEOUT).single_round().first_page(listing).ok()?;
     if keys.is_empty() { None } else { Some(folder) }
+}
+
+/// The neighbour of a folder without keys that its name is probably a typo for. A token may not see the neighbours.
+pub(crate) fn similar_folder(client: &mut Client, folder: &str) -> Option<String> {
+    let parent = folder.trim_end_matches('/').trim_end_matches(|character| character != '/');
+    let neighbours = client.call().first_folders(parent).ok()?;
+    let name = most_similar(&folder[parent.len()..], neighbours.iter().map(|other| &other[parent.len()..]))?;
+    Some(format!("{parent}{name}"))
 }
 
 fn advice(command: &str, folder: &str) -> String {

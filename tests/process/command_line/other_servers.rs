@@ -37,13 +37,14 @@ const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
 /// A command that succeeds in a healthy cluster, and a script that sees its effect.
-const ROWS: [(&str, &str); 28] = [
+const ROWS: [(&str, &str); 29] = [
     ("keva get app/a > out", HAS_READ),
     ("keva put app/a 2", IS_CHANGED),
     ("keva delete app/a", "! keva get app/a"),
     ("keva renew new/lease --ttl 100h", r#"keva get --prefix new/ | grep -E '"ttl":3[0-9]{5}'"#),
     ("keva keys app/ --count > out", HAS_READ),
     ("keva edit app/a -- printf 2", IS_CHANGED),
+    ("keva rename app/a app/b", r#"[ "$(keva get app/b)" = 1 ]"#),
     ("keva watch app/a --since 0 | sed /sync/q | grep app/a > out", "[ -s out ]"),
     ("keva env app/ -- sh -c 'echo $A > out'", HAS_READ),
     ("keva push in app/", IS_CHANGED),

@@ -63,11 +63,14 @@ fn a_folder_can_move_into_itself() {
 #[test]
 fn the_printed_undo_takes_a_rename_back() {
     let (_cluster, shell) = with_folder();
+    shell.run(&["put", "old/session", "1", "--ttl", "1h"]);
     let before = shell.run(&["ls"]);
-    let report = shell.run(&["rename", "old/in/", "new/"]);
-    let (_, undo) = report.split_once("to undo: keva ").expect("it names the undo");
-    shell.run(&undo.split_whitespace().collect::<Vec<_>>());
-    assert_eq!(shell.run(&["ls"]), before);
+    for [old, new] in [["old/in/", "new/"], ["old/", "new/"], ["old/session", "new"]] {
+        let report = shell.run(&["rename", old, new]);
+        let (_, undo) = report.split_once("to undo: keva ").expect("it names the undo");
+        shell.run(&undo.split_whitespace().collect::<Vec<_>>());
+        assert_eq!(shell.run(&["ls"]), before, "{old}");
+    }
 }
 
 #[test]
