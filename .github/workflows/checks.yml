@@ -111,7 +111,7 @@ jobs:
           - job: other systems
             stages: posix
           - job: clusters
-            stages: chaos package-faults web-servers libraries hosts patroni
+            stages: chaos package-faults web-servers libraries firefox hosts patroni
           - job: container engines
             stages: manifests
             # The engines need control groups with controllers, which the container's own group cannot pass on.

@@ -38,7 +38,7 @@ list_versions() (
         file=$(type -P -- "$program") || continue
         case $program in
         # These may only start the real program, as a version manager does.
-        cargo | rustc | cc | node | npm | python3 | chromium | ansible-playbook | certbot)
+        cargo | rustc | cc | node | npm | python3 | chromium | firefox-esr | ansible-playbook | certbot)
             version=$("$file" --version 2>&1 </dev/null) || true
             ;;
         # The others have no common option for their version, so their checksum stands for it.

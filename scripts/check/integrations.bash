@@ -63,6 +63,16 @@ check_browser() {
     KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js cargo_test --test process browser -- --ignored
 }
 
+stage firefox tier=night \
+    help='the views of the console in Firefox' \
+    inputs=". except .github $CORE_TESTS *README.md"
+check_firefox() {
+    require 'the console in Firefox' firefox-esr ip javascript-tools
+    default_to_test_program
+    KEVA_BROWSER=firefox KEVA_AXE=$FETCHED/javascript/node_modules/axe-core/axe.min.js \
+        cargo_test --test process node::browser:: -- --ignored
+}
+
 stage alerts tier=commit waiting=90 \
     help='the rules for Prometheus, while nodes are killed' \
     inputs=". except .github $CORE_TESTS $KEY_COMMANDS *.md src/tools/deliver"

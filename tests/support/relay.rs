@@ -34,6 +34,8 @@ struct Link {
     forth: Direction,
     /// What it is sent.
     back: Direction,
+    /// Whether a held `back` lets new connections pass.
+    holds_answers: AtomicBool,
     /// Counts the times the connections were broken.
     breaks: AtomicU32,
     ended: AtomicBool,
@@ -58,7 +60,9 @@ impl Relays {
         let (forth, back) = (Direction::default(), Direction::default());
         let (breaks, ended) = (AtomicU32::new(0), AtomicBool::new(false));
         let sockets = Mutex::default();
-        let link = Arc::new(Link { from, to, listener, target, sockets, forth, back, breaks, ended });
+        let holds_answers = AtomicBool::new(false);
+        let link =
+            Arc::new(Link { from, to, listener, target, sockets, forth, back, holds_answers, breaks, ended });
         self.links.push(Arc::clone(&link));
         std::thread::spawn(move || link.accept());
     }
@@ -71,6 +75,14 @@ impl Relays {
     /// Lets nothing through that any of the senders sends to any of the receivers. The other direction stays open.
     pub fn hold_one_way(&self, senders: &[usize], receivers: &[usize]) {
         self.hold(|sender, receiver| senders.contains(&sender) && receivers.contains(&receiver));
+    }
+
+    /// Holds what this node sends on the connections that others have dialled. New connections still reach it.
+    pub fn hold_answers(&self, node: usize) {
+        for link in self.links.iter().filter(|link| link.to == node) {
+            link.holds_answers.store(true, Ordering::SeqCst);
+            link.back.held.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Lets nothing through between nodes of this group and nodes outside it.
@@ -195,7 +207,8 @@ impl Link {
     fn connect(&self, incoming: TcpStream) {
         let breaks = self.breaks.load(Ordering::SeqCst);
         // Both directions have a part in a connection's first packets.
-        while (self.forth.is_held() || self.back.is_held()) && !self.is_broken(breaks) {
+        let needs_back = !self.holds_answers.load(Ordering::SeqCst);
+        while (self.forth.is_held() || (needs_back && self.back.is_held())) && !self.is_broken(breaks) {
             std::thread::sleep(PAUSE);
         }
         let Ok(outgoing) = TcpStream::connect_timeout(&self.target, Duration::from_secs(1)) else { return };

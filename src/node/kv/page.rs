@@ -25,7 +25,7 @@ pub struct Listed<'a> {
     pub lease: Option<&'a Lease>,
     /// Who wrote the key, and when: see [`Item::attribution`].
     pub attribution: Option<&'a Attribution>,
-    /// The content type that the writer gave, if the value was requested.
+    /// The content type that the writer gave, if the value or its beginning was requested.
     pub content_type: Option<&'a str>,
     /// The value or its beginning, if that was requested.
     pub value: Option<&'a [u8]>,

@@ -6,18 +6,23 @@ mod folders;
 mod help;
 mod keys;
 mod locks_and_changes;
+mod other_users;
+mod outages;
 mod services;
+mod whole_picture;
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::net::Ipv4Addr;
+use std::panic::Location;
+use std::path::Path;
 
 use keva::common::secrets::{Secret, Token};
 use serde_json::json;
 
 use crate::program::{read, write};
 use support::browser::Browser;
-use support::cluster::{Cluster, ClusterOptions, report, wait_for, wait_until};
+use support::cluster::{Cluster, ClusterOptions, report, wait_until};
 use support::http_client::HttpClient;
 use support::network::{self, Host};
 
@@ -101,20 +106,24 @@ impl Console {
         self.browser.press("Enter");
     }
 
-    /// Follows a link that downloads a file, and returns the file's content.
+    /// Uses a button that downloads a file, and returns the file's content.
     fn download(&mut self, label: &str) -> Vec<u8> {
-        let directory = tempfile::tempdir().expect("a scratch directory");
-        self.browser.download_to(directory.path());
-        let label = json!(label);
-        self.browser.wait(&format!("control({label}) !== undefined"));
-        // In one step, because the name of a backup changes every minute.
-        let name = self.browser.run(&format!("click({label}) && control({label}).download"));
-        let path = directory.path().join(name.as_str().expect("the link names its file"));
-        // The browser may reserve the name with an empty file.
-        wait_for("the download", || std::fs::read(&path).ok().filter(|content| !content.is_empty()))
+        self.click(label);
+        self.browser.take_download().1
+    }
+
+    /// Waits until the page no longer shows this text.
+    fn loses(&mut self, text: &str) {
+        self.browser.wait(&format!("!pageText().includes({})", json!(text)));
+    }
+
+    /// Whether the browser would ask before it leaves the page.
+    fn asks_before_leaving(&mut self) -> bool {
+        self.browser.run("!dispatchEvent(new Event('beforeunload', { cancelable: true }))") == true
     }
 
     /// The view fits a wide and a narrow window, and axe-core finds no serious fault in either scheme.
+    #[track_caller]
     fn check_view(&mut self) {
         if self.browser.run("typeof axe") == "undefined" {
             let axe = std::env::var("KEVA_AXE").expect("scripts/check.sh browser sets it");
@@ -123,6 +132,12 @@ impl Console {
         for (width, scheme) in [(390, "dark"), (1440, "light")] {
             self.browser.emulate(width, scheme);
             assert_eq!(self.browser.run("faults()"), json!([]), "{width} pixels, {scheme}");
+            if let Some(directory) = std::env::var_os("KEVA_PICTURES") {
+                let caller = Location::caller();
+                let file = Path::new(caller.file()).file_stem().expect("a file").display();
+                let name = format!("{file}-{}-{width}.png", caller.line());
+                self.browser.save_picture(&Path::new(&directory).join(name));
+            }
         }
     }
 }
@@ -138,6 +153,21 @@ fn put(client: &mut HttpClient, key: &str, value: &str) {
 
 fn get(client: &mut HttpClient, key: &str) -> String {
     client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").text()
+}
+
+/// The number of changes that the history has of a key.
+fn version_count(client: &mut HttpClient, key: &str) -> usize {
+    let target = format!("/v1/storage/key/{key}?history");
+    let answer = client.ask("GET", &target, &[("Accept", "application/json")], b"");
+    let history: serde_json::Value = serde_json::from_slice(&answer.body).expect("JSON");
+    history["changes"].as_array().expect("a list").len()
+}
+
+/// Writes so many keys below a prefix in one transaction, and returns its revision.
+fn put_many(client: &mut HttpClient, prefix: &str, count: usize, value: &str) -> u64 {
+    let puts = (0..count).map(|number| json!({ "put": format!("{prefix}{number}"), "value": value }));
+    let body = json!({ "then": Vec::from_iter(puts) }).to_string();
+    client.ask("POST", "/v1/storage/txn", &[], body.as_bytes()).revision().expect("a write has one")
 }
 
 /// Connections to the first address come from the second, as if from another host.

@@ -166,10 +166,6 @@ pub(super) fn write_key(
     out: &mut Vec<u8>,
 ) {
     begin_key(listed, time, client_rights, out);
-    if let Some(content_type) = listed.content_type {
-        out.extend_from_slice(b",\"content_type\":");
-        write_string(content_type, out);
-    }
     if let Some(value) = listed.value {
         write_value(value, out);
     }
@@ -220,6 +216,10 @@ fn begin_key(listed: &Listed<'_>, time: LogicalTime, client_rights: &ClientRight
     }
     if let Some(attribution) = listed.attribution {
         write_attribution(client_rights.visible_writer(listed.key, attribution), attribution.time_s, out);
+    }
+    if let Some(content_type) = listed.content_type {
+        out.extend_from_slice(b",\"content_type\":");
+        write_string(content_type, out);
     }
 }
 

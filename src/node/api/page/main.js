@@ -1,11 +1,9 @@
 // Starts the console, and shows the view that the URL names.
 
-import { messageOf } from "./base/api.js";
 import { byId, focusHeading } from "./base/dom.js";
 import { health, refreshHealth } from "./base/health.js";
 import { currentAddress } from "./base/links.js";
 import { pause, showFailure } from "./base/live.js";
-import { loadViewer } from "./base/session.js";
 import { showAccess } from "./cluster/access.js";
 import { takeSample } from "./cluster/charts.js";
 import { showCluster } from "./cluster/cluster.js";
@@ -59,7 +57,6 @@ function showView() {
   showTitle();
 
   showFailure("");
-  byId("notice").querySelector(".bad")?.remove();
   byId("stale").hidden = true;
   byId("view").replaceChildren();
   scrollTo(0, 0);
@@ -80,25 +77,26 @@ function refreshHiddenPage() {
 }
 
 async function start() {
-  const [loaded] = await Promise.allSettled([loadViewer(), refreshNode()]);
+  await refreshNode();
   showView();
-  if (loaded.status === "rejected") {
-    showFailure(`Your rights are unknown, so reload this page later: ${messageOf(loaded.reason)}`);
-  }
 
+  addEventListener("viewer", showView);
   health.addEventListener("change", showTitle);
   setInterval(refreshHiddenPage, HIDDEN_REFRESH_MS);
   addEventListener("hashchange", () => {
+    byId("notice").querySelector(".bad")?.remove();
     showView();
     // The link that had the focus may be gone, and a screen reader must hear of the new view.
     if (!byId("view").contains(document.activeElement)) {
       focusHeading();
     }
   });
-  // After a 401, the browser would ask for a token at each attempt.
-  while (!health.isRefused) {
+  for (;;) {
     await pause(HEALTH_REFRESH_MS);
-    await refreshNode();
+    // After a 401, the browser would ask for a token at each attempt.
+    if (!health.isRefused) {
+      await refreshNode();
+    }
   }
 }
 
@@ -110,4 +108,6 @@ addEventListener("keydown", (event) => {
     search.focus();
   }
 });
+// A view is built after the browser would restore the position.
+history.scrollRestoration = "manual";
 start();

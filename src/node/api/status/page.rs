@@ -41,6 +41,7 @@ macro_rules! joined_modules {
 /// The overview of the API, shown by `GET /` as text and by `GET /help`.
 pub(crate) const ROOT: &str = concat!("Keva ", env!("KEVA_VERSION"), include_str!("../root.txt"));
 const HTML: &str = "text/html; charset=utf-8";
+const LOGIN_SCRIPT: &str = include_str!("../page/login.js");
 const STYLE: &str =
     style_files!("base.css", "table.css", "key.css", "cluster.css", "services.css", "help.css");
 
@@ -50,6 +51,8 @@ fn modules() -> String {
         "base/dom.js",
         "base/api.js",
         "base/notices.js",
+        "base/write.js",
+        "base/download.js",
         "base/session.js",
         "base/format.js",
         "keys/previews.js",
@@ -75,6 +78,7 @@ fn modules() -> String {
         "cluster/charts.js",
         "cluster/cluster.js",
         "cluster/services.js",
+        "cluster/rights.js",
         "cluster/access.js",
         "help/help.js",
         "main.js",
@@ -85,13 +89,14 @@ fn modules() -> String {
 /// policy that allowed all scripts from this node would also allow every stored value with the type of a script.
 static SCRIPT: LazyLock<String> = LazyLock::new(|| without_imports(&modules()));
 /// The console's Content-Security-Policy. It forbids external resources, form submission and framing, and allows only
-/// the console's own style and script, by their SHA-256.
+/// the console's own style and scripts, by their SHA-256.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let style = sha256_base64(STYLE.as_bytes());
     let script = sha256_base64(SCRIPT.as_bytes());
+    let login = sha256_base64(LOGIN_SCRIPT.as_bytes());
     format!(
-        "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}'; connect-src 'self'; \
-         base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        "default-src 'none'; style-src 'sha256-{style}'; script-src 'sha256-{script}' 'sha256-{login}'; \
+         connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 });
 /// The Content-Security-Policy of the help pages. Unlike the console's, it allows no script, but allows form submission
@@ -233,7 +238,7 @@ pub(crate) fn console_error(problem: &Problem) -> Response {
     } else {
         "The console needs a token."
     };
-    let body = format!(include_str!("../page/html/login.html"), reason = reason);
+    let body = format!(include_str!("../page/html/login.html"), reason = reason, script = LOGIN_SCRIPT);
     Response { status: problem.status, ..page("log in", &body) }
 }
 

@@ -204,7 +204,8 @@ fn a_viewer_who_cancels_the_login_learns_how_to_get_in() {
     wait_until("the node", || cluster.is_ready(0));
 
     let Some(mut browser) = Browser::start() else { return };
-    browser.open_and_cancel_login(&url(&cluster, 0));
+    browser.cancel_logins();
+    browser.open(&format!("{}#/locks", url(&cluster, 0)));
     browser.run(include_str!("helpers.js"));
     let mut console = Console { browser };
     console.sees("The console needs a token.");
@@ -213,5 +214,5 @@ fn a_viewer_who_cancels_the_login_learns_how_to_get_in() {
 
     console.browser.use_token(Token::root(&secret).as_str());
     console.click("Log in");
-    console.browser.wait("document.title === 'Keys – Keva: host1'");
+    console.browser.wait("document.title === 'Locks – Keva: host1'");
 }

@@ -44,9 +44,11 @@ fn a_follower_shows_and_changes_the_whole_cluster() {
     cluster.node(other).kill();
     console.sees("Degraded: reads and writes work");
     console.browser.wait("document.querySelectorAll('line.broken').length === 2");
+    assert!(!console.offers(&format!("Make leader: {}", name(other))));
     console.click(&remove);
     console.answer("2 of the 2 remaining voters", "Remove");
     console.sees(&format!("{} was removed.", name(other)));
+    console.sees("third");
 }
 
 #[test]

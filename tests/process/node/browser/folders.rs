@@ -40,7 +40,7 @@ fn a_folder_is_deleted_without_its_neighbours_and_comes_back() {
     console.check_view();
     put(&mut client, "a%20b%2B/late", "old");
     console.click("Delete 2 keys");
-    console.answer("The folder has grown meanwhile.", "Delete 3 keys");
+    console.answer("The folder has changed meanwhile, so nothing was deleted.", "Delete 3 keys");
     console.sees("This folder was deleted");
     assert_eq!(names(&mut client).lines().count(), 2);
     console.check_view();

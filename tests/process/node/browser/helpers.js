@@ -41,13 +41,25 @@
     return element !== undefined;
   }
 
+  /** @param {File[]} files */
+  function chooseFiles(files) {
+    const transfer = new DataTransfer();
+    for (const file of files) {
+      transfer.items.add(file);
+    }
+    const input = /** @type {HTMLInputElement} */ (control("Upload")?.nextElementSibling);
+    input.files = transfer.files;
+    input.dispatchEvent(new Event("change"));
+  }
+
   /** Chooses a file for the button Upload. @param {string} name @param {number[]} bytes @param {string} type */
   function upload(name, bytes, type) {
-    const files = new DataTransfer();
-    files.items.add(new File([new Uint8Array(bytes)], name, { type }));
-    const input = /** @type {HTMLInputElement} */ (control("Upload")?.nextElementSibling);
-    input.files = files.files;
-    input.dispatchEvent(new Event("change"));
+    chooseFiles([new File([new Uint8Array(bytes)], name, { type })]);
+  }
+
+  /** Chooses several files of zeros for the button Upload. @param {[string, number][]} sizes Each name with its size. */
+  function uploadAll(sizes) {
+    chooseFiles(sizes.map(([name, size]) => new File([new Uint8Array(size)], name)));
   }
 
   /** The color and the text of the services in the line of health. */
@@ -115,6 +127,22 @@
     };
   }
 
+  /** Lets so many writes through. The next one waits for `releaseWrite()`. @param {number} count */
+  function holdWritesAfter(count) {
+    const send = window.fetch;
+    let left = count;
+    window.fetch = async (url, options) => {
+      const isRead = ["GET", "HEAD"].includes(options?.method ?? "GET");
+      if (!isRead) {
+        left -= 1;
+      }
+      if (!isRead && left === -1) {
+        await new Promise((releaseWrite) => Object.assign(window, { releaseWrite }));
+      }
+      return send(url, options);
+    };
+  }
+
   async function faults() {
     const { violations } = await /** @type {WithAxe} */ (/** @type {unknown} */ (window)).axe.run();
     const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
@@ -134,6 +162,8 @@
     click,
     fill,
     upload,
+    uploadAll,
+    holdWritesAfter,
     header,
     colorOf,
     brokenWords,

@@ -36,7 +36,7 @@ fn keys_are_browsed_searched_uploaded_and_downloaded() {
     console.browser.run("upload('logo.png', [0, 255, 1], 'image/png')");
     console.sees("logo.png binary 3 B");
     console.browser.run("upload('colour', [65], '')");
-    console.sees("Not uploaded, because the key exists: colour.");
+    console.sees("colour: not uploaded: the key exists");
 
     console.click("logo.png");
     console.sees("000000 00 ff 01");

@@ -67,7 +67,7 @@ fn an_undo_brings_back_only_what_was_not_written_since() {
     console.sees("Left alone: 1 key");
     put(&mut client, "a/during", "new");
     console.enter("Undo");
-    console.sees("Undone for 2 keys. Left alone: 1 key changed meanwhile.");
+    console.sees("Undone for 2 of 4 keys. Left alone: 2 keys");
     assert_eq!(
         ["a/%3Cimg%3E", "a/before", "a/during"].map(|key| get(&mut client, key)),
         ["old", "new", "new"]

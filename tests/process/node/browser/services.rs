@@ -125,7 +125,7 @@ fn hostile_records_stay_text_and_the_services_are_never_green() {
     let Some(browser) = Browser::start() else { return };
     let mut console = Console { browser };
     console.browser.run_in_new_pages(
-        "const grades = new Set();
+        "window.grades = new Set();
         new MutationObserver(() => grades.add(document.getElementById('service-summary')?.className))
             .observe(document, { subtree: true, childList: true, attributes: true });",
     );

@@ -9,6 +9,7 @@
  * @property {string} [writer]
  * @property {string} [written]
  * @property {string | null} [preview]
+ * @property {string} [content_type] With a preview, if the writer gave one.
  */
 /** @typedef {{folder: string, count: number}} Folder */
 /** @typedef {{revision: number, keys: Listed[], folders?: Folder[], next: string | null}} Page */
@@ -28,6 +29,7 @@
 /** @typedef {Record<string, string | number | undefined>} Query A flag is an empty string. */
 
 export const KEYS_PATH = "/v1/storage/keys";
+export const TRANSACTION_PATH = "/v1/storage/txn";
 const ACCEPT_JSON = { Accept: "application/json" };
 
 /** A refusal by the node. */

@@ -5,6 +5,7 @@ import { ApiError, ask, connection, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
 import { counted } from "./format.js";
 import { readOverview, serviceGrade } from "./overview.js";
+import { loadViewer } from "./session.js";
 
 /**
  * @typedef {object} Member
@@ -34,7 +35,8 @@ import { readOverview, serviceGrade } from "./overview.js";
  * @property {string} [cluster_name]
  * @property {number} term
  * @property {number} keys
- * @property {{versions: number, budget: number, oldest_written: string | null} | null} history
+ * @property {number} level
+ * @property {{versions: number, bytes: number, budget: number, oldest_written: string | null} | null} history
  * @property {Member[]} members
  */
 
@@ -54,6 +56,11 @@ export const health = Object.assign(new EventTarget(), {
   /** The worst problem in a few words, for the title of the browser's tab. Empty if there is none. */
   headline: "",
 });
+
+/** Whether the cluster has format level 5: conditions on prefixes and rights, and writes that keep a time to live. */
+export function hasLevel5() {
+  return (health.cluster?.level ?? 0) >= 5;
+}
 
 /** @param {Cluster} cluster */
 function gradeOf(cluster) {
@@ -125,11 +132,14 @@ function showClusterName({ cluster, cluster_name }) {
 
 export async function refreshHealth() {
   try {
-    const response = await ask("/v1/cluster", {}, { signal: AbortSignal.timeout(STATUS_TIMEOUT_MS) });
+    const signal = AbortSignal.timeout(STATUS_TIMEOUT_MS);
+    await loadViewer(signal);
+    const response = await ask("/v1/cluster", {}, { signal });
     /** @type {Cluster} */
     const cluster = await response.json();
     health.cluster = cluster;
     health.lostAt = null;
+    health.isRefused = false;
     connection.isCutOff = cluster.leader === null;
     showClusterName(cluster);
     health.overview = await readOverview();
@@ -142,7 +152,10 @@ export async function refreshHealth() {
     health.isRefused = error instanceof ApiError && error.status === 401;
     health.overview = { services: [], failure: messageOf(error) };
     const silence = `this node has not answered since ${health.lostAt.toLocaleTimeString()}: try another node`;
-    showHealth("bad", error instanceof ApiError ? error.message : silence, health.overview);
+    const refusal = health.isRefused
+      ? "this node no longer knows your token: choose Log in"
+      : messageOf(error);
+    showHealth("bad", error instanceof ApiError ? refusal : silence, health.overview);
   }
   health.dispatchEvent(new Event("change"));
 }

@@ -1,13 +1,9 @@
-// Asks before an action, and tells its outcome.
+// The question before an action, and the notice after it.
 
 /** @import {Child} from "./dom.js" */
-import { ApiError, messageOf } from "./api.js";
 import { button, byId, make } from "./dom.js";
 
 const SUCCESS_SHOWN_MS = 6000;
-
-/** The body's class while an action is in progress. A second click must not start it again. */
-const ACTING = "acting";
 
 let noticeTimer = 0;
 
@@ -15,39 +11,17 @@ export function clearNotice() {
   byId("notice").replaceChildren();
 }
 
-/** A failure stays until it is closed. @param {string} text @param {"good" | "bad" | "busy"} kind */
-export function tell(text, kind = "good") {
-  byId("notice").replaceChildren(
-    make("p", { class: kind }, make("span", {}, text), kind === "bad" && button("Close", clearNotice)),
-  );
+/**
+ * A failure stays until it is closed. `extras` are buttons, or a list.
+ * @param {string} text @param {"good" | "warn" | "bad" | "busy"} kind @param {Child[]} extras
+ */
+export function tell(text, kind = "good", ...extras) {
+  const close = kind === "bad" && button("Close", clearNotice);
+  byId("notice").replaceChildren(make("div", { class: kind }, make("span", {}, text), ...extras, close));
 
   clearTimeout(noticeTimer);
   if (kind === "good") {
     noticeTimer = setTimeout(clearNotice, SUCCESS_SHOWN_MS);
-  }
-}
-
-/**
- * Runs one action at a time. `action` returns what to tell, or nothing. `outcome` is a word such as "saved".
- * @param {string} outcome @param {() => Promise<string | undefined>} action
- */
-export async function act(outcome, action) {
-  if (document.body.classList.contains(ACTING)) {
-    return;
-  }
-
-  document.body.classList.add(ACTING);
-  clearNotice();
-  try {
-    const text = await action();
-    if (text) {
-      tell(text);
-    }
-  } catch (error) {
-    const hadNoEffect = error instanceof ApiError && error.hadNoEffect;
-    tell(`${hadNoEffect ? "Not" : "Possibly"} ${outcome}: ${messageOf(error)}`, "bad");
-  } finally {
-    document.body.classList.remove(ACTING);
   }
 }
 

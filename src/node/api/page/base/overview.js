@@ -1,7 +1,7 @@
 // Reads the verdicts on the services that the viewer may see. Only the node judges them.
 
-import { ApiError, ask, connection, keyPages, messageOf } from "./api.js";
-import { loadViewer, mayRead, readableParts, viewer } from "./session.js";
+import { ask, connection, keyPages, messageOf } from "./api.js";
+import { mayRead, readableParts } from "./session.js";
 
 /**
  * @typedef {object} HostVerdict
@@ -102,15 +102,8 @@ export async function readOverview() {
   }
 
   try {
-    if (!viewer.isCurrent) {
-      await loadViewer();
-    }
     return { services: await readableVerdicts(AbortSignal.timeout(OVERVIEW_TIMEOUT_MS)) };
   } catch (error) {
-    // The token has lost a right. With the old rights, every later request would be refused too.
-    if (error instanceof ApiError && error.status === 403) {
-      viewer.isCurrent = false;
-    }
     return { services: [], failure: messageOf(error) };
   }
 }

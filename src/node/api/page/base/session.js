@@ -14,8 +14,6 @@ export const viewer = {
   write: [],
   root: false,
   checks_tokens: true,
-  /** The answer has come, and no refusal has contradicted it. */
-  isCurrent: false,
 };
 
 /** @param {string} name A key or a prefix. */
@@ -42,10 +40,27 @@ export function readableParts(prefix) {
   return outermost([...viewer.read, ...viewer.write].filter((part) => part.startsWith(prefix)));
 }
 
-export async function loadViewer() {
-  const response = await ask("/v1/whoami");
-  Object.assign(viewer, await response.json(), { isCurrent: true });
+/** Takes the viewer's name and rights. If they have changed, the window gets the event "viewer". @param {object} caller */
+function setViewer(caller) {
+  const before = JSON.stringify(viewer);
+  Object.assign(viewer, caller);
   showViewer();
+  if (JSON.stringify(viewer) !== before) {
+    dispatchEvent(new Event("viewer"));
+  }
+}
+
+/** Asks who the viewer is now. A refused token has no rights. @param {AbortSignal} signal */
+export async function loadViewer(signal) {
+  try {
+    const response = await ask("/v1/whoami", {}, { signal });
+    setViewer(await response.json());
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 401) {
+      setViewer({ name: null, read: [], write: [], root: false });
+    }
+    throw error;
+  }
 }
 
 function showViewer() {
@@ -59,7 +74,7 @@ function showViewer() {
 export async function logIn() {
   try {
     const response = await ask("/v1/whoami", { login: "" });
-    Object.assign(viewer, await response.json(), { isCurrent: true });
+    setViewer(await response.json());
   } catch (error) {
     if (error instanceof ApiError && error.code === "https-needed") {
       const secure = new URL(location.href);
@@ -72,7 +87,5 @@ export async function logIn() {
     return;
   }
 
-  showViewer();
   dispatchEvent(new Event("login"));
-  dispatchEvent(new HashChangeEvent("hashchange"));
 }

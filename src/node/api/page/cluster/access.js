@@ -1,13 +1,17 @@
 // The view "Access": the tokens and their rights. A new token is made in the browser, and the cluster gets only its hash.
 
-import { ask, connection } from "../base/api.js";
+/** @import {Rights} from "./rights.js" */
+import { ask, connection, isConflict } from "../base/api.js";
 import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
+import { saveFile } from "../base/download.js";
+import { hasLevel5 } from "../base/health.js";
 import { helpLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
-import { act, confirmAction, tell } from "../base/notices.js";
+import { confirmAction, tell } from "../base/notices.js";
 import { logIn, viewer } from "../base/session.js";
+import { act, write } from "../base/write.js";
+import { confirmPrefixes, describeRights, prefixesField, rightsCell } from "./rights.js";
 
-/** @typedef {{read: string[], write: string[]}} Rights */
 /** @typedef {Rights & {name: string, source: string}} Token */
 
 const TOKEN_BYTES = 32;
@@ -22,27 +26,25 @@ const TOKEN_COLUMNS = [
 
 /** The access files of new tokens. They stay until they are closed, even while another view is shown. */
 const newFiles = make("div", { class: "stack" });
+/** The panels in `newFiles` whose file was neither downloaded nor copied. @type {Set<Element>} */
+const unsavedFiles = new Set();
 
-/** @param {string[]} prefixes */
-function rightsCell(prefixes) {
-  const parts = prefixes.map((prefix) =>
-    prefix ? code(prefix) : make("span", { class: "badge" }, "all keys"),
-  );
-  return make("td", { class: "rights" }, ...parts);
+addEventListener("beforeunload", (event) => {
+  if (unsavedFiles.size > 0) {
+    event.preventDefault();
+  }
+});
+
+/** @param {string} name */
+function tokenPath(name) {
+  return `/v1/access/${encodeURIComponent(name)}`;
 }
 
-/** Says what a token may do, as in "read app/, and write and read all keys". @param {Rights} rights */
-function describeRights({ read, write }) {
-  const named = (/** @type {string[]} */ prefixes) =>
-    prefixes.includes("") ? "all keys" : prefixes.join(", ");
-  const parts = [];
-  if (read.length > 0) {
-    parts.push(`read ${named(read)}`);
-  }
-  if (write.length > 0) {
-    parts.push(`write and read ${named(write)}`);
-  }
-  return parts.join(", and ") || "use no keys";
+/** @param {AbortSignal | null} signal @returns {Promise<Token[]>} */
+async function readTokens(signal) {
+  const response = await ask("/v1/access", { timeout: "2s" }, { signal });
+  const { tokens } = await response.json();
+  return tokens;
 }
 
 /** @param {string} name @param {() => void} refresh */
@@ -51,35 +53,71 @@ function removeToken(name, refresh) {
     const details = "Clients that use it are refused within a second. This cannot be undone.";
     const agrees = await confirmAction(`Remove the token ${name}?`, "Remove", details);
     if (agrees) {
-      await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "DELETE" }).finally(refresh);
+      await write(tokenPath(name), {}, { method: "DELETE" }).finally(refresh);
       return `The token ${name} was removed.`;
     }
   });
+}
+
+/**
+ * Sets a token's rights, unless they differ from those that the viewer has seen. Returns whether it has set them.
+ * @param {Token} seen @param {Rights} rights
+ */
+async function replaceRights(seen, rights) {
+  // Below format level 5, only the browser can compare them.
+  if (!hasLevel5()) {
+    const current = (await readTokens(null)).find(
+      ({ name, source }) => name === seen.name && source === seen.source,
+    );
+    if (current && describeRights(current) !== describeRights(seen)) {
+      return false;
+    }
+  }
+  const condition = hasLevel5() ? { if_read: seen.read, if_write: seen.write } : {};
+  try {
+    await write(
+      tokenPath(seen.name),
+      { rights: "" },
+      { method: "PUT", body: JSON.stringify({ ...rights, ...condition }) },
+    );
+    return true;
+  } catch (error) {
+    if (!isConflict(error)) {
+      throw error;
+    }
+    return false;
+  }
 }
 
 /** The client keeps its token. @param {Token} token @param {() => void} refresh */
 function changeRights(token, refresh) {
   const { name } = token;
   return act("changed", async () => {
-    const read = prefixesField("May read", "for example app/", token.read);
-    const write = prefixesField("May write and read", "for example visits/", token.write);
-    const fields = make("div", { class: "stack" }, read.element, write.element);
-    const agrees = await confirmAction(`Change the rights of ${name}`, "Save", fields);
-    if (!agrees) {
+    const readField = prefixesField("May read", "for example app/", token.read);
+    const writeField = prefixesField("May write and read", "for example visits/", token.write);
+    const fields = make("div", { class: "stack" }, readField.element, writeField.element);
+    let rights;
+    do {
+      if (!(await confirmAction(`Change the rights of ${name}`, "Save", fields))) {
+        return;
+      }
+      rights = { read: readField.prefixes(), write: writeField.prefixes() };
+    } while (!(await confirmPrefixes(rights, [...token.read, ...token.write])));
+
+    if (!(await replaceRights(token, rights).finally(refresh))) {
+      tell(
+        `Not changed: the rights of ${name} were changed meanwhile. Check them, and choose Change again.`,
+        "bad",
+      );
       return;
     }
-
-    const rights = { read: read.prefixes(), write: write.prefixes() };
-    const body = JSON.stringify(rights);
-    const path = `/v1/access/${encodeURIComponent(name)}`;
-    await ask(path, { rights: "" }, { method: "PUT", body }).finally(refresh);
     return `The token ${name} has its new rights: it may ${describeRights(rights)}.`;
   });
 }
 
 /** @param {Token} token @param {() => void} refresh */
 function tokenRow(token, refresh) {
-  const { name, read, write, source } = token;
+  const { name, source } = token;
   const isChangeable = source === "cluster" && name !== "root";
   const change = button("Change", () => changeRights(token, refresh), {
     "aria-label": `Change the rights of ${name}`,
@@ -91,8 +129,8 @@ function tokenRow(token, refresh) {
     "tr",
     { "data-id": `${source} ${name}` },
     make("td", { class: "who" }, make("b", {}, name)),
-    rightsCell(read),
-    rightsCell(write),
+    rightsCell(token.read),
+    rightsCell(token.write),
     make("td", { class: "verb extra" }, source),
     make("td", { class: "action pair" }, ...(isChangeable ? [change, " ", remove] : [])),
   );
@@ -108,22 +146,36 @@ async function createToken(name, rights) {
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token)));
   const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
   const body = JSON.stringify({ sha256, ...rights });
-  await ask(`/v1/access/${encodeURIComponent(name)}`, {}, { method: "PUT", body });
+  await write(tokenPath(name), {}, { method: "PUT", body });
   return `${rest}header = "Authorization: Bearer ${token}"\n`;
 }
 
 /** @param {string} name @param {Rights} rights @param {string} text */
 function accessFilePanel(name, rights, text) {
   const file = `${name}.access`;
-  const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
-  const close = () => {
-    URL.revokeObjectURL(href);
-    panel.remove();
-    focusHeading();
+  const close = async () => {
+    const question = `Close without saving ${file}?`;
+    if (
+      !unsavedFiles.has(panel) ||
+      (await confirmAction(question, "Close", "This is the only copy of the token."))
+    ) {
+      unsavedFiles.delete(panel);
+      panel.remove();
+      focusHeading();
+    }
+  };
+  const copy = () =>
+    act("copied", async () => {
+      await navigator.clipboard.writeText(text);
+      unsavedFiles.delete(panel);
+      return "Copied.";
+    });
+  const save = () => {
+    saveFile(file, text);
+    unsavedFiles.delete(panel);
   };
 
-  const copy = () => act("copied", () => navigator.clipboard.writeText(text).then(() => "Copied."));
-  const download = make("a", { href, download: file, class: "button primary" }, `Download ${file}`);
+  const download = button(`Download ${file}`, save, { class: "primary" });
   const panel = make(
     "section",
     { class: "card good" },
@@ -147,50 +199,16 @@ function accessFilePanel(name, rights, text) {
       ".",
     ),
   );
+  unsavedFiles.add(panel);
   return panel;
-}
-
-/**
- * A text with one prefix on each line, and a choice of all keys.
- * @param {string} label @param {string} example @param {string[]} initial
- */
-function prefixesField(label, example, initial = []) {
-  const text = make("textarea", {
-    rows: 2,
-    placeholder: example,
-    autocapitalize: "none",
-    spellcheck: "false",
-  });
-  const all = make("input", { type: "checkbox", "aria-label": `${label}: all keys` });
-  all.checked = initial.includes("");
-  text.disabled = all.checked;
-  all.addEventListener("change", () => {
-    text.disabled = all.checked;
-  });
-
-  const named = initial.filter((prefix) => prefix !== "");
-  text.value = named.join("\n");
-  const initialText = text.value;
-  // A prefix that had spaces at its end must not become a wider one.
-  const trimmed = (/** @type {string} */ line) => (named.includes(line) ? line : line.trim());
-  const lines = () => (text.value === initialText ? named : text.value.split("\n").map(trimmed));
-  return {
-    element: make(
-      "div",
-      {},
-      field(`${label} (one prefix on each line)`, text),
-      make("label", {}, all, " all keys"),
-    ),
-    prefixes: () => (all.checked ? [""] : lines().filter((line) => line !== "")),
-  };
 }
 
 /** @param {() => Token[]} knownTokens @param {() => void} refresh */
 function tokenForm(knownTokens, refresh) {
   const name = nameInput({ required: true, placeholder: "for example web" });
-  const read = prefixesField("May read", "for example app/");
-  const write = prefixesField("May write and read", "for example visits/");
-  const fields = make("div", { class: "fields" }, field("Name", name), read.element, write.element);
+  const readField = prefixesField("May read", "for example app/");
+  const writeField = prefixesField("May write and read", "for example visits/");
+  const fields = make("div", { class: "fields" }, field("Name", name), readField.element, writeField.element);
   const form = make(
     "form",
     { class: "card form" },
@@ -203,7 +221,7 @@ function tokenForm(knownTokens, refresh) {
     event.preventDefault();
     act("added", async () => {
       const newName = name.value;
-      const rights = { read: read.prefixes(), write: write.prefixes() };
+      const rights = { read: readField.prefixes(), write: writeField.prefixes() };
       if (rights.read.length + rights.write.length === 0) {
         tell("Not added: give the token at least one prefix, such as app/.", "bad");
         return undefined;
@@ -212,10 +230,13 @@ function tokenForm(knownTokens, refresh) {
         tell(`Not added: the token ${newName} exists. Choose another name, or remove it first.`, "bad");
         return undefined;
       }
+      if (!(await confirmPrefixes(rights))) {
+        return undefined;
+      }
 
       const text = await createToken(newName, rights).finally(refresh);
       newFiles.prepend(accessFilePanel(newName, rights, text));
-      newFiles.querySelector("a")?.focus();
+      newFiles.querySelector("button")?.focus();
       // In a new form, no field can pass its content on to the next token.
       form.replaceWith(tokenForm(knownTokens, refresh));
       return undefined;
@@ -270,10 +291,8 @@ export function showAccess(view, _parameters, viewSignal) {
       return undefined;
     }
 
-    /** @type {{tokens: Token[]}} */
-    const { tokens } = await (await ask("/v1/access", { timeout: "2s" }, { signal })).json();
-    known = tokens;
-    const rows = tokens.map((token) => tokenRow(token, refresh));
+    known = await readTokens(signal);
+    const rows = known.map((token) => tokenRow(token, refresh));
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;
   });

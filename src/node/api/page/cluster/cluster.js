@@ -2,12 +2,14 @@
 
 /** @import {Child} from "../base/dom.js" */
 /** @import {Cluster, Member} from "../base/health.js" */
-import { ask, urlOf } from "../base/api.js";
+import { ask } from "../base/api.js";
 import { button, make, renew, table } from "../base/dom.js";
+import { saveFile } from "../base/download.js";
 import { age, counted, sizeText } from "../base/format.js";
 import { health, refreshHealth } from "../base/health.js";
-import { act, confirmAction, tell } from "../base/notices.js";
+import { confirmAction, tell } from "../base/notices.js";
 import { mayRead, mayWrite } from "../base/session.js";
+import { act, writeOnce } from "../base/write.js";
 import { chartFigures, latestMetric } from "./charts.js";
 import { problemCards } from "./next_steps.js";
 import { clusterPicture, isUp, roleOf } from "./picture.js";
@@ -33,7 +35,9 @@ function transferOffer(name, leader) {
     question: `Make ${name} the leader instead of ${leader}?`,
     details: `Writes pause until ${name} has taken over.`,
     send: () =>
-      ask("/v1/cluster/leader", { to: name }, { method: "POST" }).then(() => `${name} is now the leader.`),
+      writeOnce("/v1/cluster/leader", { to: name }, { method: "POST" }).then(
+        () => `${name} is now the leader.`,
+      ),
   };
 }
 
@@ -47,7 +51,7 @@ function removalOffer({ identity: name, votes }, cluster) {
     outcome: "removed",
     question: `Remove ${name} from the cluster?`,
     details: `${votes ? majority : "It has no vote."} To join again, ${name} must start with an empty working directory.`,
-    send: () => ask(path, {}, { method: "DELETE" }).then(() => `${name} was removed.`),
+    send: () => writeOnce(path, {}, { method: "DELETE" }).then(() => `${name} was removed.`),
   };
 }
 
@@ -61,7 +65,7 @@ function offerFor(member, cluster) {
   }
 
   const problems = cluster.problem_details.filter(({ node }) => node === name);
-  if (member.votes && member.leads !== false && problems.length === 0) {
+  if (member.votes && member.leads !== false && isUp(member, cluster) && problems.length === 0) {
     return transferOffer(name, cluster.leader);
   }
   // A node that only this node cannot reach is not dead.
@@ -156,13 +160,22 @@ function figuresOf({ cluster, cluster_name, keys, history, node }) {
   );
 }
 
+/** Saves the file only if all of it has arrived. @param {boolean} isStale */
+function downloadBackup(isStale) {
+  return act("downloaded", async () => {
+    tell("Reading the backup …", "busy");
+    const response = await ask("/v1/snapshot", { consistency: isStale ? "stale" : undefined });
+    const content = await response.blob();
+    const time = new Date().toISOString().slice(0, 16).replace(":", "");
+    saveFile(`keva-${time}Z.backup`, content);
+    return `Downloaded ${sizeText(content.size)}.`;
+  });
+}
+
 /** @param {Cluster} cluster */
-function backupLink(cluster) {
-  const time = new Date().toISOString().slice(0, 16).replace(":", "");
+function backupButton(cluster) {
   const isStale = cluster.leader === null;
-  const href = urlOf(isStale ? "/v1/snapshot?consistency=stale" : "/v1/snapshot");
-  const label = isStale ? "Download this node's copy" : "Download a backup";
-  return make("a", { href, download: `keva-${time}Z.backup`, class: "button" }, label);
+  return button(isStale ? "Download this node's copy" : "Download a backup", () => downloadBackup(isStale));
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} _parameters @param {AbortSignal} viewSignal */
@@ -177,7 +190,7 @@ export function showCluster(view, _parameters, viewSignal) {
 
     const rows = cluster.members.map((member) => memberRow(member, cluster));
     const nodes = make("div", { class: "stack" }, table(MEMBER_COLUMNS, rows), figuresOf(cluster));
-    renew(tools, mayRead("") && !lostAt && backupLink(cluster));
+    renew(tools, mayRead("") && !lostAt && backupButton(cluster));
     renew(
       content,
       lostAt &&

@@ -64,6 +64,8 @@ function helpSearchForm(search) {
 export async function showHelp(view, parameters, viewSignal) {
   const topic = parameters.get("topic") ?? FIRST_TOPIC;
   const search = parameters.get("search")?.trim() ?? "";
+  /** Where the viewer has left this entry of the browser's history. @type {number | undefined} */
+  const leftAt = history.state?.scrollY;
   const template = /** @type {HTMLTemplateElement} */ (byId("topics"));
   const topics = make("nav", { "aria-label": "Topics" }, template.content.cloneNode(true));
   if (!search) {
@@ -83,6 +85,13 @@ export async function showHelp(view, parameters, viewSignal) {
   }
 
   const section = document.getElementById(`help-${parameters.get("section")}`);
-  section?.scrollIntoView();
+  if (leftAt === undefined) {
+    section?.scrollIntoView();
+  } else {
+    scrollTo(0, leftAt);
+  }
   (section ?? manual.querySelector("h1"))?.focus({ preventScroll: true });
+  for (const event of ["scrollend", "click"]) {
+    addEventListener(event, () => history.replaceState({ scrollY }, ""), { signal: viewSignal });
+  }
 }

@@ -31,6 +31,9 @@ const SINCE_EXAMPLES = ["10m", "1h", "1d", "7d"];
 /** The leader's clock may be a little ahead of this node's. */
 const CLOCK_DIFFERENCE_MS_MAX = 5000;
 const KEY_VERSIONS_MAX = 10;
+const KEYS_NAMED_MAX = 3;
+/** A history with this share of its budget may have dropped changes that are newer than its oldest. */
+const FULL_SHARE = 0.9;
 const WRITE_ROWS = 100;
 /** For each `WRITE_ROWS`. One deletion of a prefix can fill the whole history. */
 const HISTORY_PAGES_MAX = 6;
@@ -88,13 +91,16 @@ function changedKeys({ changes, isComplete }) {
   }
 
   const folder = commonFolder(keys);
-  const count = make(
-    "span",
-    { class: "count" },
-    `${isComplete ? "" : "over "}${counted(keys.length, "key")}`,
-    folder && " in ",
-  );
-  return [count, folder && make("a", { href: addressOf("keys", { prefix: folder }) }, folder)];
+  const number = `${isComplete ? "" : "over "}${counted(keys.length, "key")}`;
+  const count = make("span", { class: "count" }, number, folder ? " in " : ": ");
+  if (folder) {
+    return [count, make("a", { href: addressOf("keys", { prefix: folder }) }, folder)];
+  }
+  const links = keys
+    .sort()
+    .slice(0, KEYS_NAMED_MAX)
+    .flatMap((key) => [", ", keyLink(key)]);
+  return [count, ...links.slice(1), keys.length > KEYS_NAMED_MAX && ", …"];
 }
 
 /** @param {Write} write @param {() => void} refresh */
@@ -153,16 +159,23 @@ function obstacleToChanges({ sinceMs }) {
   return null;
 }
 
-/** Says why changes since the time may be missing. @param {ChangeFilter} filter @param {Change[]} seen */
+/** Says why changes that match a filter may be missing. @param {ChangeFilter} filter @param {Change[]} seen */
 function historyGaps(filter, seen) {
-  if (filter.sinceMs === null) {
+  const status = health.cluster?.history;
+  if (status?.budget === 0) {
+    return make("p", { class: "card warn", "data-id": "gaps" }, "This cluster keeps no history.");
+  }
+  if (!filter.search && !filter.writer && filter.sinceMs === null) {
     return null;
   }
 
   const gaps = [];
-  const oldest = health.cluster?.history?.oldest_written;
-  if (oldest && Date.parse(oldest) > filter.sinceMs) {
+  const oldest = status?.oldest_written;
+  if (oldest && Date.parse(oldest) > (filter.sinceMs ?? 0)) {
     gaps.push(`The history reaches back only to ${new Date(oldest).toLocaleString()}.`);
+  }
+  if (status && status.bytes > FULL_SHARE * status.budget) {
+    gaps.push("It is full, so it has dropped changes, and may lack newer ones too.");
   }
 
   /** @type {Map<string, number>} */

@@ -1,15 +1,26 @@
 // Takes back one write, by the rules of `keva undo`: a key is written only if it is still as that write left it.
 
 /** @import {Change, Previous} from "../base/api.js" */
-import { ask, conditionOn, historyPages, isConflict, KEYS_PATH, keyPages, keyPath } from "../base/api.js";
-import { code, make } from "../base/dom.js";
+import {
+  conditionOn,
+  historyPages,
+  isConflict,
+  KEYS_PATH,
+  keyPages,
+  keyPath,
+  TRANSACTION_PATH,
+} from "../base/api.js";
+import { button, code, make } from "../base/dom.js";
 import { commonFolder, counted } from "../base/format.js";
-import { act, confirmAction, tell } from "../base/notices.js";
+import { confirmAction, tell } from "../base/notices.js";
 import { serviceOf } from "../base/overview.js";
 import { readableParts } from "../base/session.js";
+import { act, noteProgress, reasonOf, UnknownOutcome, write } from "../base/write.js";
 import { looksSecret } from "../keys/previews.js";
 import { mayBeUsedByTool } from "../keys/tools.js";
 import { bytesOf } from "../keys/value.js";
+
+/** @typedef {{total: number, done: number}} UndoProgress The numbers of keys to write, and of written ones. */
 
 export const ROLLOUT_FOLDER = "rollout/";
 const BATCH_KEYS_MAX = 1000;
@@ -64,7 +75,9 @@ async function planUndo(revision, { key, prefix }) {
 
   const withTtl = changes.length > 0 ? await keysWithTtl(changes) : new Set();
   const steps = changes.filter((change) => canUndo(change) && !withTtl.has(change.key));
-  return { steps, leftAlone: changes.length - steps.length + dropped };
+  // A dropped change of that write cannot be of a key whose change was found.
+  dropped = key === undefined ? dropped : 0;
+  return { steps, leftAlone: changes.length - steps.length, dropped };
 }
 
 /** @param {Change[]} steps */
@@ -88,10 +101,15 @@ function putPrevious({ key, event, revision, previous }) {
   if (previous?.content_type) {
     headers["Content-Type"] = previous.content_type;
   }
-  return ask(keyPath(key), {}, { method: "PUT", headers, body: bytesOf(previous ?? {}) });
+  return write(keyPath(key), {}, { method: "PUT", headers, body: bytesOf(previous ?? {}) ?? undefined });
 }
 
-/** Halves the steps until they fit, and until a key that has changed is alone. @param {Change[]} steps @param {{done: number}} progress */
+/** @param {UndoProgress} progress */
+function progressText({ total, done }) {
+  return `Undone for ${done.toLocaleString("en")} of ${counted(total, "key")}.`;
+}
+
+/** Halves the steps until they fit, and until a key that has changed is alone. @param {Change[]} steps @param {UndoProgress} progress */
 async function writeSteps(steps, progress) {
   if (steps.length === 0) {
     return;
@@ -101,7 +119,8 @@ async function writeSteps(steps, progress) {
   const fits = body !== null && body.length <= BATCH_CHARACTERS_MAX;
   if (fits || steps.length === 1) {
     try {
-      await (fits ? ask("/v1/storage/txn", {}, { method: "POST", body }) : putPrevious(steps[0]));
+      noteProgress(progress.total > 1 ? progressText(progress) : "");
+      await (fits ? write(TRANSACTION_PATH, {}, { method: "POST", body }) : putPrevious(steps[0]));
       progress.done += steps.length;
       return;
     } catch (error) {
@@ -131,63 +150,82 @@ function outcomeOf(key, previous) {
   return [" gets its earlier value: ", code(shown)];
 }
 
-/** @param {Change[]} steps @param {number} leftAlone */
-function describePlan(steps, leftAlone) {
+/** @param {Change[]} steps */
+function stepList(steps) {
   const items = steps.slice(0, NAMES_SHOWN_MAX).map(({ key, previous }) => {
     return make("li", {}, code(key), ...outcomeOf(key, previous));
   });
   const rest = steps.length - items.length;
-  const reasons = "changed again, with a time to live, without a kept value, or of a service or rollout";
-  return [
-    make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`)),
-    leftAlone > 0 && make("p", {}, `Left alone: ${counted(leftAlone, "key")} (${reasons}).`),
-  ];
+  return make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`));
+}
+
+/** One sentence for each kind of key that an undo does not write. @param {{leftAlone: number, dropped: number}} plan */
+function omissions({ leftAlone, dropped }) {
+  const sentences = [];
+  if (leftAlone > 0) {
+    const reasons =
+      "changed or undone since, with a time to live, without a kept value, or of a service or rollout";
+    sentences.push(`Left alone: ${counted(leftAlone, "key")} (${reasons}).`);
+  }
+  if (dropped > 0) {
+    sentences.push(
+      `Missing: ${counted(dropped, "key")} that the history has dropped. Only a backup has those.`,
+    );
+  }
+  return sentences;
 }
 
 /** @typedef {{key?: string, prefix?: string}} Scope Without both: all keys that the viewer may write. */
 
+/** Why these steps of an undo cannot run, or `null`. @param {Change[]} steps @param {number} revision */
+async function obstacleToUndo(steps, revision) {
+  if (steps.length === 0) {
+    return "its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token got its right.";
+  }
+  if (await mayBeUsedByTool(steps.map(({ key }) => key))) {
+    return `Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`;
+  }
+  return null;
+}
+
 /** @param {number} revision @param {Scope} scope @param {() => void} refresh */
 export function undoWrite(revision, scope, refresh) {
-  const progress = { done: 0 };
-  return act("completely undone", async () => {
-    const { steps, leftAlone } = await planUndo(revision, scope);
-    if (steps.length === 0) {
-      tell(
-        "Not undone: its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token was added.",
-        "bad",
-      );
+  return act("undone", async () => {
+    const plan = await planUndo(revision, scope);
+    const obstacle = await obstacleToUndo(plan.steps, revision);
+    if (obstacle) {
+      tell(`Not undone: ${obstacle}`, "bad");
       return;
     }
-    if (await mayBeUsedByTool(steps.map(({ key }) => key))) {
-      tell(
-        `Not undone: Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`,
-        "bad",
-      );
-      return;
-    }
-    const agrees = await confirmAction(
-      `Undo revision ${revision}?`,
-      "Undo",
-      ...describePlan(steps, leftAlone),
-    );
-    if (!agrees) {
+    const notes = omissions(plan).map((sentence) => make("p", {}, sentence));
+    if (!(await confirmAction(`Undo revision ${revision}?`, "Undo", stepList(plan.steps), ...notes))) {
       return;
     }
 
     // A value may have been forgotten while the dialog was open.
-    const confirmed = new Set(steps.map(({ key }) => key));
+    const confirmed = new Set(plan.steps.map(({ key }) => key));
     const current = await planUndo(revision, scope);
     const stillPossible = current.steps.filter(({ key }) => confirmed.has(key));
-    await writeSteps(stillPossible, progress).finally(refresh);
-    const changed = steps.length - progress.done;
-    if (changed > 0) {
+    const progress = { total: plan.steps.length + plan.leftAlone + plan.dropped, done: 0 };
+    try {
+      await writeSteps(stillPossible, progress).finally(refresh);
+    } catch (error) {
+      const rest = counted(plan.steps.length - progress.done, "more key");
+      const state = error instanceof UnknownOutcome ? "Not confirmed" : "Not undone";
+      const text = `${progressText(progress)} ${state}: ${rest}, because ${reasonOf(error)}. Continue here, or run keva undo --rev ${revision}.`;
       tell(
-        `Undone for ${counted(progress.done, "key")}. Left alone: ${counted(changed, "key")} changed meanwhile.`,
+        text,
         "bad",
+        button("Continue", () => undoWrite(revision, scope, refresh)),
       );
       return;
     }
-    return `Undone for ${counted(progress.done, "key")}.`;
+
+    if (progress.done === progress.total) {
+      return `Undone for ${counted(progress.done, "key")}.`;
+    }
+    const leftAlone = progress.total - progress.done - plan.dropped;
+    tell([progressText(progress), ...omissions({ ...plan, leftAlone })].join(" "), "bad");
   });
 }
 
@@ -216,7 +254,7 @@ export function restoreVersion({ key, revision }, previous, refresh) {
     /** @type {Change[]} */
     const steps = [{ key, revision, event: revision ? "put" : "delete", latest: true, previous }];
     const question = `Restore revision ${previous.revision}?`;
-    const agrees = await confirmAction(question, "Restore", ...describePlan(steps, 0));
+    const agrees = await confirmAction(question, "Restore", stepList(steps));
     if (!agrees) {
       return;
     }
@@ -226,7 +264,7 @@ export function restoreVersion({ key, revision }, previous, refresh) {
       return;
     }
 
-    const progress = { done: 0 };
+    const progress = { total: 1, done: 0 };
     await writeSteps(steps, progress).finally(refresh);
     if (progress.done === 0) {
       tell("Not restored: the key was changed meanwhile.", "bad");

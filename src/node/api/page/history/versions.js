@@ -53,33 +53,63 @@ function restoreButton(value, item, refresh) {
   });
 }
 
+/** What a change did, as far as its values are kept. @param {Change} change @param {Change[]} changes @param {Item} item */
+function changeView(change, changes, item) {
+  const before = change.previous === null ? new Uint8Array() : bytesOf(change.previous ?? {});
+  const after = valueAfter(change, changes, item);
+  if (before && after) {
+    return [diffView(before, after)];
+  }
+  const absence = "is not kept, or was gone before this token got its right.";
+  if (after && change.event === "put") {
+    return [
+      make("p", { class: "quiet" }, `The value before this one ${absence}`),
+      diffView(new Uint8Array(), after),
+    ];
+  }
+  return [make("p", { class: "quiet" }, `This value ${absence}`)];
+}
+
+/** Whether changes are missing between one and the next older one in the list. @param {Change} change @param {Change | undefined} older */
+function hasGap({ previous }, older) {
+  if (previous === null) {
+    return older?.event === "put";
+  }
+  return older === undefined ? previous !== undefined : previous?.revision !== older.revision;
+}
+
+/** @param {Change} change @param {Change[]} changes @param {Item} item @param {() => void} refresh */
+function versionCard(change, changes, item, refresh) {
+  const { key, revision, writer, written } = change;
+  const who = make(
+    "span",
+    {},
+    make("b", {}, writer ?? "An unknown client"),
+    ` ${verbOf(change)} it `,
+    age(written),
+  );
+  const undo =
+    canUndo(change) && item.ttl === null && button("Undo", () => undoWrite(revision, { key }, refresh));
+  const head = make(
+    "div",
+    { class: "toolbar" },
+    who,
+    make("span", { class: "quiet" }, `revision ${revision}`),
+    undo,
+    restoreButton(replacedValue(change, changes), item, refresh),
+  );
+  return make("li", { class: "card", "data-id": revision }, head, ...changeView(change, changes, item));
+}
+
 /** @param {Change[]} changes @param {Item} item @param {() => void} refresh */
 export function versionList(changes, item, refresh) {
-  const entries = changes.map((change) => {
-    const { key, revision, writer, written, previous } = change;
-    const before = previous === null ? new Uint8Array() : bytesOf(previous ?? {});
-    const after = valueAfter(change, changes, item);
-    const absence = "This value is not kept, or was gone before this token was added.";
-    const diff = before && after ? diffView(before, after) : make("p", { class: "quiet" }, absence);
-
-    const who = make(
-      "span",
-      {},
-      make("b", {}, writer ?? "An unknown client"),
-      ` ${verbOf(change)} it `,
-      age(written),
-    );
-    const undo =
-      canUndo(change) && item.ttl === null && button("Undo", () => undoWrite(revision, { key }, refresh));
-    const head = make(
-      "div",
-      { class: "toolbar" },
-      who,
-      make("span", { class: "quiet" }, `revision ${revision}`),
-      undo,
-      restoreButton(replacedValue(change, changes), item, refresh),
-    );
-    return make("li", { class: "card", "data-id": revision }, head, diff);
-  });
+  const entries = [];
+  for (const [position, change] of changes.entries()) {
+    entries.push(versionCard(change, changes, item, refresh));
+    if (hasGap(change, changes[position + 1])) {
+      const attributes = { class: "quiet gap", "data-id": `before ${change.revision}` };
+      entries.push(make("li", attributes, "Changes may be missing here: the history does not have them."));
+    }
+  }
   return make("ol", { class: "versions" }, ...entries);
 }

@@ -1,12 +1,13 @@
 // Deletes all keys of a folder in one write, so that one undo brings them back.
 
-import { ask, KEYS_PATH, keyPages } from "../base/api.js";
+import { ask, isConflict, KEYS_PATH, keyPages, TRANSACTION_PATH } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
 import { counted } from "../base/format.js";
-import { health } from "../base/health.js";
-import { act, clearNotice, confirmAction, tell } from "../base/notices.js";
+import { hasLevel5, health } from "../base/health.js";
+import { clearNotice, confirmAction, tell } from "../base/notices.js";
 import { SERVICES_FOLDER } from "../base/overview.js";
 import { mayWrite } from "../base/session.js";
+import { act, write } from "../base/write.js";
 import { isStatusKey, undoWrite } from "../history/undo.js";
 import { mayBeUsedByTool } from "./tools.js";
 
@@ -17,6 +18,9 @@ const VERSION_OVERHEAD_BYTES = 350;
 /** The versions of other keys may keep the rest of the history's budget. */
 const BUDGET_SHARE = 3 / 4;
 const FOLDER_NAMES_SHOWN_MAX = 5;
+/** The most keys that the condition of a transaction can cover. */
+const CONDITION_KEYS_MAX = 10_000;
+const WITHOUT_CONDITION = "This deletes all keys that the folder has when you agree, even newer ones.";
 
 /** Without its slash, `app` would also delete `apple/`. @param {string} prefix */
 export function mayDeleteFolder(prefix) {
@@ -26,7 +30,7 @@ export function mayDeleteFolder(prefix) {
 /** Never from a node's own copy, which may be out of date. @param {string} prefix */
 async function countKeys(prefix) {
   const response = await ask(KEYS_PATH, { prefix, count: "" });
-  return Number(await response.text());
+  return { count: Number(await response.text()), revision: Number(response.headers.get("Keva-Revision")) };
 }
 
 /** Reads names until the history could not keep their values. @param {string} prefix @param {number} bytesMax */
@@ -104,27 +108,60 @@ async function confirmDeletion(prefix, count, news = "") {
   );
 }
 
+/** `null` if the folder has changed since it was counted. @param {string} prefix @param {{count: number, revision: number}} shown */
+async function deleteIfUnchanged(prefix, { count, revision }) {
+  const transaction = `{"if":[${JSON.stringify({ prefix, rev: revision, count })}],"then":[${JSON.stringify({ delete_prefix: prefix })}]}`;
+  try {
+    const deletion = await write(TRANSACTION_PATH, {}, { method: "POST", body: transaction });
+    return { count, revision: deletion.revision };
+  } catch (error) {
+    if (!isConflict(error)) {
+      throw error;
+    }
+    return null;
+  }
+}
+
+/**
+ * Asks, and deletes the keys that the question has shown. A second question is without that condition, because a queue
+ * changes all the time. Returns `null` if the viewer cancels.
+ * @param {string} prefix @param {{count: number, revision: number}} shown @returns {Promise<FolderDeletion | null>}
+ */
+async function askAndDelete(prefix, shown) {
+  let { count } = shown;
+  let news = WITHOUT_CONDITION;
+  if (hasLevel5() && count <= CONDITION_KEYS_MAX) {
+    if (!(await confirmDeletion(prefix, count))) {
+      return null;
+    }
+    const deletion = await deleteIfUnchanged(prefix, shown);
+    if (deletion) {
+      return deletion;
+    }
+    ({ count } = await countKeys(prefix));
+    news = `The folder has changed meanwhile, so nothing was deleted. ${WITHOUT_CONDITION}`;
+  }
+
+  if (!(await confirmDeletion(prefix, count, news))) {
+    return null;
+  }
+  const { revision, text } = await write(KEYS_PATH, { prefix }, { method: "DELETE" });
+  return { count: JSON.parse(text).deleted, revision };
+}
+
 /** @param {string} prefix @param {(deletion: FolderDeletion) => void} onDeleted */
 export function deleteFolder(prefix, onDeleted) {
   return act("deleted", async () => {
-    const count = await countKeys(prefix);
-    if (count === 0) {
+    const shown = await countKeys(prefix);
+    if (shown.count === 0) {
       return "The folder is empty already.";
     }
-    if (!(await confirmDeletion(prefix, count))) {
-      return;
+    const deletion = await askAndDelete(prefix, shown);
+    if (!deletion) {
+      return undefined;
     }
-
-    // The question may have been open for long. It is repeated only once, because a queue grows all the time.
-    const current = await countKeys(prefix);
-    if (current > count && !(await confirmDeletion(prefix, current, "The folder has grown meanwhile."))) {
-      return;
-    }
-
-    const response = await ask(KEYS_PATH, { prefix }, { method: "DELETE" });
-    const { deleted } = await response.json();
-    onDeleted({ count: deleted, revision: Number(response.headers.get("Keva-Revision")) });
-    return `Deleted ${counted(deleted, "key")}.`;
+    onDeleted(deletion);
+    return `Deleted ${counted(deletion.count, "key")}.`;
   });
 }
 

@@ -1,8 +1,13 @@
 // The editor of a value. It saves only over the revision that the edit began with, and otherwise shows the conflict.
+// What the viewer has not touched stays as the cluster has it.
 
-import { ask, conditionOn, isConflict, keyPath } from "../base/api.js";
+import { conditionOn, isConflict, keyPath } from "../base/api.js";
 import { button, field, make, nameInput, renew } from "../base/dom.js";
-import { act, confirmAction, tell } from "../base/notices.js";
+import { durationText } from "../base/format.js";
+import { hasLevel5 } from "../base/health.js";
+import { confirmAction, tell } from "../base/notices.js";
+import { mayWrite } from "../base/session.js";
+import { act, write } from "../base/write.js";
 import { diffView } from "../history/diff.js";
 import { indented, jsonProblem, lineEndOf, textOf } from "./value.js";
 
@@ -10,8 +15,9 @@ import { indented, jsonProblem, lineEndOf, textOf } from "./value.js";
  * @typedef {object} Item A key as it was read.
  * @property {string} key
  * @property {number} revision 0 if it does not exist.
- * @property {Uint8Array} bytes
- * @property {string | null} type
+ * @property {Uint8Array<ArrayBuffer>} bytes
+ * @property {string | null} type The one that the writer gave, or else the node's guess.
+ * @property {string | null} storedType The one that the writer gave.
  * @property {number | null} ttl
  * @property {string | null} writer
  * @property {string | null} written
@@ -19,6 +25,8 @@ import { indented, jsonProblem, lineEndOf, textOf } from "./value.js";
 
 /** @typedef {{base: Item, name: string, text: string, ttl: string | null}} Draft `ttl` is `null` unless it was typed. */
 
+/** Longer text is shown in part, and cannot be edited here. */
+export const TEXT_BYTES_MAX = 1 << 20;
 const EDITOR_LINES_MIN = 6;
 const EDITOR_LINES_MAX = 28;
 const TTL_PATTERN = "(?=.*[1-9])([0-9]+([.][0-9]+)?(ms|s|m|h|d))+";
@@ -35,19 +43,29 @@ addEventListener("beforeunload", (event) => {
   }
 });
 
-/** The type that a node reports for this value if it was stored without one. @param {Uint8Array} bytes */
-function guessedType(bytes) {
-  const text = textOf(bytes);
-  if (text === null) {
-    return "application/octet-stream";
-  }
-  const isJson = /^\s*[[{]/.test(text) && jsonProblem(text) === null;
-  return `${isJson ? "application/json" : "text/plain"}; charset=utf-8`;
-}
-
 /** @param {string} key @returns {Item} */
 export function missingItem(key) {
-  return { key, revision: 0, bytes: new Uint8Array(), type: null, ttl: null, writer: null, written: null };
+  const unknown = { type: null, storedType: null, ttl: null, writer: null, written: null };
+  return { key, revision: 0, bytes: new Uint8Array(), ...unknown };
+}
+
+/** The parameter `ttl` with which a write leaves the key's time to live as it is. @param {Item} item */
+export function keptTtl({ ttl }) {
+  if (ttl === null) {
+    return undefined;
+  }
+  return hasLevel5() ? "keep" : `${Math.max(1, ttl)}s`;
+}
+
+/** Whether the viewer may change the key in a text field, which would damage other values. @param {Item} item */
+export function isEditable({ key, bytes }) {
+  const text = bytes.length <= TEXT_BYTES_MAX ? textOf(bytes) : null;
+  return mayWrite(key) && text !== null && lineEndOf(text) !== null;
+}
+
+/** The value as a text field has it. @param {Item} item */
+function fieldText({ bytes }) {
+  return (textOf(bytes) ?? "").replaceAll("\r\n", "\n");
 }
 
 export class Editor {
@@ -59,19 +77,27 @@ export class Editor {
     /** What the cluster has now. */
     this.current = item;
     this.isTtlEdited = false;
+    this.isSaving = false;
 
     const title = "A name that does not end with a slash";
     this.name = nameInput({ required: true, maxlength: 1024, pattern: ".*[^\\/]", title, class: "wide" });
     this.text = make("textarea", { "aria-label": "Value", autocapitalize: "none", spellcheck: "false" });
-    this.ttl = nameInput({ pattern: TTL_PATTERN, placeholder: "none, or 30s, 5m, 7d" });
+    this.ttl = nameInput({ pattern: TTL_PATTERN, placeholder: "none", title: "As in 30s, 5m or 7d" });
     this.conflict = make("div", { role: "alert" });
     this.check = make("p", { class: "check", role: "status" });
     this.indent = button("Indent JSON", () => this.replaceText(indented(this.text.value)));
+    this.unsaved = make(
+      "span",
+      { class: "toolbar" },
+      make("span", { class: "badge warn" }, "Unsaved"),
+      button("Discard", () => this.load(this.current)),
+    );
     const save = make("button", { class: "primary" }, "Save");
     const tools = make(
       "div",
       { class: "toolbar" },
       save,
+      this.unsaved,
       this.indent,
       this.check,
       field("Time to live", this.ttl),
@@ -119,7 +145,7 @@ export class Editor {
     drafts.delete(item.key);
     this.base = item;
     this.isTtlEdited = false;
-    this.text.value = textOf(item.bytes) ?? "";
+    this.text.value = fieldText(item);
     this.render();
   }
 
@@ -131,23 +157,28 @@ export class Editor {
 
     const { base } = this;
     drafts.delete(base.key);
-    drafts.set(base.key, {
-      base,
-      name: this.name.value,
-      text,
-      ttl: this.isTtlEdited ? this.ttl.value : null,
-    });
+    const ttl = this.isTtlEdited ? this.ttl.value : null;
+    if (text !== fieldText(base) || ttl !== null || base.key === "") {
+      drafts.set(base.key, { base, name: this.name.value, text, ttl });
+    }
     for (const key of [...drafts.keys()].slice(0, -DRAFTS_MAX)) {
       drafts.delete(key);
     }
     this.render();
   }
 
-  /** Takes the key as it is now. An edit is never replaced. @param {Item} item */
+  /** Takes the key as it is now. An edited text is never replaced. @param {Item} item */
   follow(item) {
     this.current = item;
-    if (!this.isEdited && item.revision !== this.base.revision) {
-      this.load(item);
+    const isUntouched = this.text.value === fieldText(this.base);
+    // After a save with an unknown outcome, the key may have the text already.
+    const isStored = item.revision > 0 && textOf(item.bytes) !== null && this.text.value === fieldText(item);
+    const canFollow = !this.isEdited || isStored || (isUntouched && item.revision > 0 && isEditable(item));
+    if (item.revision === this.base.revision) {
+      this.base = item;
+    } else if (canFollow && !this.isSaving) {
+      this.base = item;
+      this.replaceText(fieldText(item));
     }
     this.render();
   }
@@ -169,7 +200,7 @@ export class Editor {
 
     if (!this.isTtlEdited) {
       const { ttl } = this.current;
-      this.ttl.value = ttl === null ? "" : `${Math.max(1, ttl)}s`;
+      this.ttl.value = ttl === null ? "" : durationText(Math.max(1, ttl));
     }
 
     const isJson = this.text.value !== "" && this.isMeantAsJson();
@@ -178,7 +209,24 @@ export class Editor {
     renew(this.check, isJson && (problem ? `Not valid JSON: ${problem}` : "Valid JSON"));
     this.indent.hidden = !isJson || problem !== null;
 
-    renew(this.conflict, this.current.revision !== this.base.revision && this.conflictPanel());
+    // During a save, the newer revision may be its own.
+    const hasConflict = this.current.revision !== this.base.revision && !this.isSaving;
+    renew(this.conflict, hasConflict && this.conflictPanel());
+    this.unsaved.hidden = !this.isEdited || hasConflict || this.isSaving;
+  }
+
+  /** What a save over the current key would change besides the value. */
+  otherChanges() {
+    const { base, current } = this;
+    if (this.isTtlEdited) {
+      return this.ttl.value
+        ? `Its time to live would be ${this.ttl.value}.`
+        : "It would have no time to live.";
+    }
+    if (current.revision === 0 && base.ttl !== null) {
+      return "It had a time to live, and would have none. To give it one, fill in that field first.";
+    }
+    return null;
   }
 
   conflictPanel() {
@@ -190,6 +238,7 @@ export class Editor {
       make("h2", {}, `This key was ${event} while you were editing`),
       make("p", {}, "Your text is not saved. Saving it would change the current value like this:"),
       diffView(bytes, this.bytes()),
+      make("p", {}, this.otherChanges()),
       make(
         "div",
         { class: "toolbar" },
@@ -201,7 +250,11 @@ export class Editor {
 
   /** @param {number} revision The one to replace. */
   save(revision) {
-    return act("saved", async () => {
+    // The second click of a double click may come after the save.
+    if (!this.isEdited && this.base.revision > 0) {
+      return;
+    }
+    act("saved", async () => {
       const agrees = await this.confirmDoubts();
       if (!agrees) {
         return;
@@ -209,6 +262,8 @@ export class Editor {
 
       const { key } = this;
       try {
+        this.isSaving = true;
+        this.render();
         await this.put(key, revision);
       } catch (error) {
         if (!isConflict(error)) {
@@ -223,6 +278,9 @@ export class Editor {
           this.afterSave(key);
         }
         return;
+      } finally {
+        this.isSaving = false;
+        this.follow(this.current);
       }
       this.afterSave(key);
       return "Saved.";
@@ -241,23 +299,26 @@ export class Editor {
   /** @param {string} key @param {number} revision */
   async put(key, revision) {
     const headers = conditionOn(revision);
-    const { type, bytes } = this.current;
-    if (revision && type && type !== guessedType(bytes)) {
-      headers["Content-Type"] = type;
+    // A key that was deleted meanwhile gets the type that it had.
+    const { storedType } = revision ? this.current : this.base;
+    if (storedType) {
+      headers["Content-Type"] = storedType;
     }
 
-    const text = this.text.value;
+    const typedTtl = this.isTtlEdited ? this.ttl.value : null;
     const body = this.bytes();
-    const query = { ttl: this.ttl.value || undefined };
-    const response = await ask(keyPath(key), query, { method: "PUT", headers, body });
-    const saved = { bytes: body, revision: Number(response.headers.get("Keva-Revision")) };
-    this.base = { ...this.current, ...saved, type: headers["Content-Type"] ?? guessedType(body) };
-    this.current = this.base;
+    const ttl = typedTtl === null ? keptTtl(this.current) : typedTtl || undefined;
+    const saved = await write(keyPath(key), { ttl }, { method: "PUT", headers, body });
+    this.base = { ...this.current, bytes: body, revision: saved.revision, storedType };
+    if (this.current.revision <= saved.revision) {
+      this.current = this.base;
+    }
 
-    drafts.delete(this.base.key);
-    // The viewer may have typed on while a slow disk stored the value.
-    if (this.text.value !== text) {
-      this.replaceText(this.text.value);
+    // The viewer may have typed on while the cluster stored the value.
+    this.isTtlEdited &&= this.ttl.value !== typedTtl;
+    this.replaceText(this.text.value);
+    if (this.base.key === "") {
+      drafts.delete("");
     }
   }
 }

@@ -1,21 +1,32 @@
 // The view of one key, and the form for a new one.
 
 /** @import {Item} from "./editor.js" */
-import { ask, conditionOn, isConflict, keyPath, read, urlOf } from "../base/api.js";
+import { conditionOn, isConflict, keyPages, keyPath, read } from "../base/api.js";
 import { button, code, emptyState, focusHeading, make, renew } from "../base/dom.js";
+import { saveFile } from "../base/download.js";
 import { age, durationText, sizeText } from "../base/format.js";
 import { addressOf, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
-import { act, confirmAction, tell } from "../base/notices.js";
+import { confirmAction, tell } from "../base/notices.js";
 import { mayRead, mayWrite } from "../base/session.js";
+import { act, write } from "../base/write.js";
 import { readVersions, versionList } from "../history/versions.js";
-import { Editor, LOCK_WARNING, missingItem } from "./editor.js";
+import { Editor, isEditable, keptTtl, LOCK_WARNING, missingItem, TEXT_BYTES_MAX } from "./editor.js";
 import { putFile, uploadButton } from "./upload.js";
-import { hexDump, lineEndOf, textOf } from "./value.js";
+import { hexDump, textOf } from "./value.js";
 
-/** Longer text is shown in part, and cannot be edited here. */
-const TEXT_BYTES_MAX = 1 << 20;
 const DUMP_BYTES_MAX = 4096;
+
+/**
+ * The content type that the key's writer gave. A read of the key would guess one. If the key has changed since that read,
+ * a save fails anyway.
+ * @param {string} key @param {AbortSignal} signal
+ */
+async function readStoredType(key, signal) {
+  const { value: page } = await keyPages({ prefix: key, preview: "", limit: 1 }, signal).next();
+  const [listed] = page.keys;
+  return listed?.key === key ? (listed.content_type ?? null) : null;
+}
 
 /** A value is fetched again only if it has changed. @param {Item} known @param {AbortSignal} signal */
 async function readItem(known, signal) {
@@ -34,17 +45,12 @@ async function readItem(known, signal) {
     revision: response.status === 204 ? 0 : revisionOf(),
     bytes: isKnown ? known.bytes : new Uint8Array(await response.arrayBuffer()),
     type: headers.get("Content-Type"),
+    storedType: isKnown ? known.storedType : await readStoredType(known.key, signal),
     ttl: headers.has("Keva-TTL") ? Number(headers.get("Keva-TTL")) : null,
     writer,
     written: headers.get("Keva-Written"),
   };
   return { item, revision: Number(headers.get("Keva-Revision")) };
-}
-
-/** @param {Item} item */
-function isEditable({ key, bytes }) {
-  const text = bytes.length <= TEXT_BYTES_MAX ? textOf(bytes) : null;
-  return mayWrite(key) && text !== null && lineEndOf(text) !== null;
 }
 
 /** @param {Item} item */
@@ -76,10 +82,10 @@ function valueView({ bytes }) {
   return make("pre", attributes, shown + rest);
 }
 
-/** Runs a write that needs the key unchanged. @param {string} outcome @param {Promise<unknown>} write */
-async function unlessChanged(outcome, write) {
+/** Runs a write that needs the key unchanged. @param {string} outcome @param {Promise<unknown>} writing */
+async function unlessChanged(outcome, writing) {
   try {
-    await write;
+    await writing;
     return `Key ${outcome}.`;
   } catch (error) {
     if (!isConflict(error)) {
@@ -98,24 +104,25 @@ function deleteKey({ key, revision, ttl }, refresh) {
       ttl !== null && `${LOCK_WARNING} This cannot be undone.`,
     );
     if (agrees) {
-      const write = ask(keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
-      return unlessChanged("deleted", write.finally(refresh));
+      const deletion = write(keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
+      return unlessChanged("deleted", deletion.finally(refresh));
     }
   });
 }
 
 /** @param {Item} item @param {File} file @param {() => void} refresh */
-function replaceValue({ key, revision, ttl }, file, refresh) {
+function replaceValue(item, file, refresh) {
+  const { key, revision, ttl } = item;
   return act("replaced", async () => {
     const question = `Replace the value of ${key}?`;
     const agrees = await confirmAction(
       question,
       "Replace",
-      `It becomes ${file.name}, ${sizeText(file.size)}.`,
-      ttl !== null && ` ${LOCK_WARNING} Afterwards the key does not expire.`,
+      `It becomes ${file.name}, ${sizeText(file.size)}, with that file's content type.`,
+      ttl !== null && ` ${LOCK_WARNING}`,
     );
     if (agrees) {
-      return unlessChanged("replaced", putFile(key, file, revision).finally(refresh));
+      return unlessChanged("replaced", putFile(key, file, revision, keptTtl(item)).finally(refresh));
     }
   });
 }
@@ -156,11 +163,7 @@ export function showKey(view, parameters, viewSignal) {
   const value = make("div");
   const versions = make("section", { "aria-label": "Versions" });
 
-  const download = make(
-    "a",
-    { href: urlOf(keyPath(key)), download: key.split("/").at(-1) || "value", class: "button" },
-    "Download",
-  );
+  const download = button("Download", () => saveFile(key.split("/").at(-1) || "value", newestItem().bytes));
   const upload =
     mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(newestItem(), file, refresh));
   const remove =

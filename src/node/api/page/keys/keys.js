@@ -2,16 +2,15 @@
 
 /** @import {Folder, Listed} from "../base/api.js" */
 /** @import {FolderDeletion} from "./delete_folder.js" */
-import { isConflict, KEYS_PATH, keyPages, read } from "../base/api.js";
+import { KEYS_PATH, keyPages, read } from "../base/api.js";
 import { button, code, emptyState, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { age, counted, durationText, folderOf, sizeText } from "../base/format.js";
 import { addressOf, keyLink, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
-import { act, tell } from "../base/notices.js";
 import { mayWrite, readableParts, viewer } from "../base/session.js";
 import { deletedFolder, deleteFolder, mayDeleteFolder } from "./delete_folder.js";
 import { previewCell } from "./previews.js";
-import { putFile, uploadButton } from "./upload.js";
+import { uploadButton, uploadNew } from "./upload.js";
 
 /** @typedef {{folders: Folder[], keys: Listed[], hasMore: boolean, revision: number}} Found */
 
@@ -100,32 +99,6 @@ function noKeys(prefix, search) {
   }
   const command = code(`keva put ${prefix}greeting hello`);
   return emptyState("No keys here yet", "Choose New key, upload a file, or run ", command, ".");
-}
-
-/** @param {File[]} files @param {string} folder @param {() => void} refresh */
-function uploadNew(files, folder, refresh) {
-  return act("uploaded", async () => {
-    const existing = [];
-    for (const file of files) {
-      try {
-        await putFile(folder + file.name, file, 0).finally(refresh);
-      } catch (error) {
-        if (!isConflict(error)) {
-          throw error;
-        }
-        existing.push(file.name);
-      }
-    }
-
-    if (existing.length > 0) {
-      tell(
-        `Not uploaded, because the key exists: ${existing.join(", ")}. Open a key to replace its value.`,
-        "bad",
-      );
-      return;
-    }
-    return `Uploaded ${counted(files.length, "file")}.`;
-  });
 }
 
 /** A viewer who may read only one folder begins there. */

@@ -71,18 +71,15 @@ async function findQueues(search, rowsMax, signal) {
   return queues;
 }
 
-/** `null` for any other value, and for a hidden one. @param {string} key @param {string | null | undefined} value */
-function holderOf(key, value) {
-  if (!value || looksSecret(key, value)) {
-    return null;
-  }
-  const match = HOLDER_NAME.exec(value);
+/** `null` for any other value. A holder's name is no secret, whatever its key is. @param {string | null | undefined} value */
+function holderOf(value) {
+  const match = HOLDER_NAME.exec(value ?? "");
   return match && { host: match[1], process: `process ${match[2]}` };
 }
 
 /** @param {Listed} listed @param {() => void} refresh */
 function holderCell(listed, refresh) {
-  const holder = holderOf(listed.key, listed.preview);
+  const holder = holderOf(listed.preview);
   if (!holder) {
     return previewCell(listed, refresh);
   }
@@ -105,7 +102,7 @@ function heldRow(listed, refresh) {
 
 /** @param {string} queue @param {string | null | undefined} value @param {string} [writer] @param {string} [node] */
 function clientText(queue, value, writer, node) {
-  const holder = holderOf(queue, value);
+  const holder = holderOf(value);
   const details = [holder?.process, writer && `client ${writer}`, node && `via node ${node}`];
   const shown = value && !looksSecret(queue, value) ? value : "a client";
   const name = make("span", { class: "value", title: shown }, holder?.host ?? shown);

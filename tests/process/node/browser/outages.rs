@@ -1,0 +1,195 @@
+//! What the console says about a write while answers get lost, nodes pause, or the network is cut.
+
+use std::net::{SocketAddr, TcpListener};
+
+use super::{Console, get, put, put_many, url, version_count};
+use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::relay::Relays;
+
+const BROWSER: usize = 0;
+const NODE: usize = 1;
+
+/// A relay between the browser and the first node, and the console's URL behind it.
+fn relay(cluster: &Cluster) -> (Relays, String) {
+    // Only this cluster uses its IP address, so the port stays free.
+    let probe = TcpListener::bind(SocketAddr::from((cluster.ip(), 0))).expect("a free port");
+    let address = probe.local_addr().expect("it is bound");
+    drop(probe);
+    let mut relays = Relays::default();
+    relays.add(BROWSER, NODE, address, cluster.client_address(0));
+    (relays, format!("http://{address}/"))
+}
+
+/// Opens the key `a`, which has the value `old`, and types `new`.
+fn edit(url: &str) -> Option<Console> {
+    let mut console = Console::open(&format!("{url}#/key?key=a"))?;
+    console.has_value("Value", "old");
+    console.fill("Value", "new");
+    Some(console)
+}
+
+/// Waits until the page knows that the edit is saved, and checks that it was written once.
+fn check_saved_once(console: &mut Console, cluster: &Cluster) {
+    console.sees("Saved.");
+    assert!(!console.shows("not saved") && !console.shows("Unsaved") && !console.shows("Not known"));
+    assert!(!console.asks_before_leaving());
+    assert_eq!(get(&mut cluster.client(0), "a"), "new");
+    assert_eq!(version_count(&mut cluster.client(0), "a"), 2);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_write_whose_answer_is_lost_is_reported_as_saved() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let (relays, url) = relay(&cluster);
+    let Some(mut console) = edit(&url) else { return };
+
+    relays.hold_answers(NODE);
+    console.click("Save");
+    wait_until("the write", || get(&mut client, "a") == "new");
+    console.sees("Not known yet whether it was saved");
+    assert!(!console.shows("Not saved") && !console.shows("not saved"));
+    console.check_view();
+
+    relays.break_links(NODE);
+    relays.heal();
+    check_saved_once(&mut console, &cluster);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_save_without_a_majority_resolves_itself() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    put(&mut cluster.client(leader), "a", "old");
+    let Some(mut console) = edit(&url(&cluster, leader)) else { return };
+
+    for follower in cluster.others(leader) {
+        cluster.node(follower).pause();
+    }
+    console.click("Save");
+    // The leader may have stepped down before the write came. Then it had no effect.
+    console
+        .browser
+        .wait("/Not known yet whether it was saved|Not saved: this node reached no/.test(pageText())");
+    let is_refused = console.shows("Not saved:");
+    assert!(!console.shows("Idempotency-Key"));
+    for follower in cluster.others(leader) {
+        cluster.node(follower).resume();
+    }
+
+    if is_refused {
+        assert_eq!(get(&mut cluster.client(leader), "a"), "old");
+        console.click("Save");
+    }
+    check_saved_once(&mut console, &cluster);
+    console.sees("Healthy: reads and writes work");
+    assert!(!console.shows("majority"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_save_at_a_paused_node_ends_and_can_be_given_up() {
+    let mut cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a", "old");
+    let Some(mut console) = edit(&url(&cluster, 0)) else { return };
+
+    cluster.node(0).pause();
+    cluster.node(0).wait_paused();
+    console.click("Save");
+    console.sees("Not known yet whether it was saved");
+    console.click("Stop asking");
+    console.sees("Possibly saved:");
+    console.check_view();
+
+    // The node finds the request in its socket, and may or may not apply it. The page shows which.
+    cluster.node(0).resume();
+    console.sees("Healthy");
+    console.click("Save");
+    console.loses("Unsaved");
+    wait_until("the write", || get(&mut cluster.client(0), "a") == "new");
+    assert_eq!(version_count(&mut cluster.client(0), "a"), 2);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_node_that_is_cut_off_refuses_a_save_and_keeps_the_draft() {
+    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).relayed());
+    let leader = cluster.leader();
+    let own = cluster.others(leader)[0];
+    put(&mut cluster.client(own), "a", "old");
+    let Some(mut console) = edit(&url(&cluster, own)) else { return };
+
+    for other in cluster.others(own) {
+        cluster.relays().cut(own, other);
+    }
+    console.sees("You see its own copy");
+    console.click("Save");
+    console.sees("Not saved: this node reached no majority");
+    assert!(console.shows("Unsaved") && console.asks_before_leaving());
+    assert_eq!(get(&mut cluster.client(leader), "a"), "old");
+    console.check_view();
+
+    cluster.relays().heal();
+    cluster.wait_ready(own);
+    console.click("Save");
+    check_saved_once(&mut console, &cluster);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_undo_that_is_interrupted_says_how_far_it_got_and_goes_on() {
+    let mut cluster = Cluster::start(1);
+    for folder in ["a/1/", "a/2/"] {
+        put_many(&mut cluster.client(0), folder, 1000, "v");
+    }
+    let deletion = cluster.client(0).ask("DELETE", "/v1/storage/keys?prefix=a/", &[], b"");
+    let undo = format!("Undo revision {}", deletion.revision().expect("a write has one"));
+    let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
+
+    console.browser.run("holdWritesAfter(1)");
+    console.click(&undo);
+    console.answer("and 1,992 more keys", "Undo");
+    console.browser.wait("'releaseWrite' in window");
+    cluster.node(0).kill();
+    console.browser.run("releaseWrite()");
+    console.sees("This page keeps asking. Undone for 1,000 of 2,000 keys.");
+    console.click("Stop asking");
+    console.sees("Undone for 1,000 of 2,000 keys. Not confirmed: 1,000 more keys");
+    console.check_view();
+
+    cluster.start_node(0);
+    console.click("Continue");
+    console.answer("and 992 more keys", "Undo");
+    console.sees("Undone for 1,000");
+    assert_eq!(cluster.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "2000\n");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn each_uploaded_file_has_its_result() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.sees("No keys here yet");
+
+    console.browser.run("uploadAll([['one', 1], ['large', 3 << 20], ['huge', 17 << 20], ['two', 2]])");
+    console.sees("Uploaded 2 of 4 files.");
+    for result in ["one: uploaded", "large: not uploaded", "huge: not uploaded", "two: uploaded"] {
+        assert!(console.shows(result), "{result}");
+    }
+    assert_eq!(client.ask("GET", "/v1/storage/keys", &[], b"").text(), "one\ntwo\n");
+    console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_failed_download_is_reported() {
+    let cluster = Cluster::start(1);
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, 0))) else { return };
+    console.browser.run("refuse('/v1/snapshot', 503, 'no-leader')");
+    console.click("Download a backup");
+    console.sees("Not downloaded: this node reached no majority");
+}

@@ -1,0 +1,146 @@
+//! The console shows each difference, draft, name and gap.
+
+use super::{Console, put, put_many, url};
+use support::cluster::Cluster;
+
+fn open_key(cluster: &Cluster, key: &str) -> Option<Console> {
+    Console::open(&format!("{}#/key?key={key}", url(cluster, 0)))
+}
+
+/// A thousand numbered lines, in which some have another word.
+fn lines(changed: &[usize]) -> String {
+    let line = |number| format!("{} {number}\n", if changed.contains(&number) { "other" } else { "line" });
+    (1..=1000).map(line).collect()
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn each_difference_is_shown_with_its_context() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", &lines(&[]));
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.has_value("Value", &lines(&[]));
+
+    console.fill("Value", &lines(&[3]));
+    put(&mut client, "a", &lines(&[901]));
+    console
+        .sees("like this: line 1 line 2 - line 3 + other 3 line 4 line 5 line 6 … 891 equal lines line 898");
+    assert!(console.shows("line 900 - other 901 + line 901 line 902"));
+    console.check_view();
+    console.click("Discard my text");
+
+    let long = "x".repeat(4096);
+    put(&mut client, "a", &format!("{long} first"));
+    console.has_value("Value", &format!("{long} first"));
+    console.fill("Value", &format!("{long} mine"));
+    put(&mut client, "a", &format!("{long} theirs"));
+    let context = "x".repeat(59);
+    console.sees(&format!("like this: - … {context} theirs + … {context} mine"));
+    console.check_view();
+    console.click("Discard my text");
+
+    put(&mut client, "a", "one\r\ntwo\n");
+    put(&mut client, "a", "one\ntwo");
+    console.sees("- one [CRLF] - two [LF] + one [LF] + two [no line end]");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_draft_is_marked_and_can_be_discarded() {
+    let cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a", "stored");
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.has_value("Value", "stored");
+    assert!(!console.shows("Unsaved"));
+
+    console.fill("Value", "draft");
+    console.click("Keys");
+    console.click("a");
+    console.has_value("Value", "draft");
+    assert!(console.shows("Unsaved") && console.asks_before_leaving());
+    console.check_view();
+    console.click("Discard");
+    console.has_value("Value", "stored");
+    assert!(!console.shows("Unsaved") && !console.asks_before_leaving());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_oldest_version_has_its_value_and_marks_the_gap() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    for number in 1..=15 {
+        put(&mut client, "a", &format!("value-{number}"));
+    }
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.sees("Changes may be missing here");
+    assert!(console.shows("+ value-6") && !console.shows("This value is not kept"));
+    console.browser.run("scrollTo(0, document.body.scrollHeight)");
+    console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_undo_and_a_filter_name_what_the_history_has_dropped() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    assert_eq!(client.ask("POST", "/v1/cluster/history?keep=512KiB", &[], b"").status, 200);
+    put(&mut client, "early", "1");
+    put_many(&mut client, "a/", 10, &"v".repeat(70_000));
+    let deletion = client.ask("DELETE", "/v1/storage/keys?prefix=a/", &[], b"");
+    let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
+
+    console.click(&format!("Undo revision {}", deletion.revision().expect("a write has one")));
+    console.answer("that the history has dropped. Only a backup has those.", "Undo");
+    console.sees(" of 10 keys. Missing:");
+    console.check_view();
+
+    console.fill("Search names", "no such key");
+    console.sees("The history reaches back only to");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn names_are_whole_and_found_in_any_case() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    let folder = "settings/production/europe/frankfurt/rack-seventeen/storage-cluster/volumes/";
+    let puts = format!(r#"{{"then":[{{"put":"{folder}École","value":"1"}},{{"put":"top","value":"2"}}]}}"#);
+    assert_eq!(client.ask("POST", "/v1/storage/txn", &[], puts.as_bytes()).status, 200);
+    put(&mut client, "rotate-keys?ttl=1h", "host7:4711:0123456789abcdef0123456789abcdef");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+
+    console.fill("Search names", "école");
+    console.sees("volumes/École");
+    console.browser.emulate(390, "light");
+    let is_cut =
+        "[...document.querySelectorAll('td, td a')].some((cell) => cell.scrollWidth > cell.clientWidth + 1)";
+    assert_eq!(console.browser.run(is_cut), false);
+    console.check_view();
+
+    console.click("Changes");
+    console.sees(&format!("2 keys: {folder}École, top"));
+    console.check_view();
+    console.click("Locks");
+    console.sees("host7");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_help_finds_a_message_and_comes_back_to_the_same_place() {
+    let cluster = Cluster::start(1);
+    let Some(mut console) = Console::open(&format!("{}#/help", url(&cluster, 0))) else { return };
+    console.fill("Search the help", "1 of 3 voters answer, and a majority needs 2");
+    console.click("Search");
+    console.browser.wait("document.querySelector('.results')?.textContent.includes('troubleshooting')");
+    console.check_view();
+
+    console.browser.run("location.hash = '#/help?topic=api'");
+    console.sees("Folders, search and previews");
+    console.browser.run("scrollTo(0, 3000)");
+    console.click("Locks");
+    console.sees("Nothing is held");
+    console.browser.run("history.back()");
+    console.browser.wait("scrollY === 3000");
+}
