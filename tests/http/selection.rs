@@ -56,7 +56,7 @@ fn filters_select_by_name_and_by_ttl() {
         ("contains=dOOr", "a/Door\nb/indoor\n"),
         ("contains=B/&prefix=b/", "b/indoor\nb/x\n"),
         ("contains=%C3%84", "c/%C3%84\n"),
-        ("contains=%C3%A4", ""),
+        ("contains=%C3%A4", "c/%C3%84\n"),
         ("contains=&end=b", "a/Door\n"),
         ("has_ttl", "b/indoor\nb/x\n"),
         ("has_ttl&contains=door", "b/indoor\n"),
@@ -131,5 +131,16 @@ fn parameters_that_would_be_ignored_are_refused() {
     for query in queries {
         let answer = Client::refusal("GET", &format!("/v1/storage/keys?{query}"), "", "");
         assert_eq!(answer.problem(), (400, "bad-parameter".into()), "{query}");
+    }
+}
+
+#[test]
+fn a_search_ignores_the_case_of_all_letters() {
+    let encoded = |text: &str| text.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat();
+    for (key, wanted) in [("École", "école"), ("école", "ÉCOLE"), ("ΟΔΟΣΑ", "οδος"), ("Straße", "STRASSE")]
+    {
+        let mut client = filled(&[&encoded(key), "ecole"]);
+        let page = list(&mut client, &format!("contains={}", encoded(wanted)), JSON).json();
+        assert_eq!(fields(&page, "key"), json!([key]), "{wanted}");
     }
 }

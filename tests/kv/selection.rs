@@ -79,14 +79,13 @@ proptest! {
     fn pages_make_up_the_matches(
         keys in btree_map("[aAbéÉ]{1,4}", any::<bool>(), 0..60),
         prefix in "[aAb]{0,1}",
-        contains in "[aABé]{0,2}",
+        contains in "[aABéÉ]{0,2}",
         needs_ttl in any::<bool>(),
         limit in 1..6usize,
     ) {
         let mut expected = Vec::new();
         for (key, has_ttl) in &keys {
-            let mut parts = (0..=key.len()).filter_map(|start| key.get(start..start + contains.len()));
-            let has_part = parts.any(|part| part.eq_ignore_ascii_case(&contains));
+            let has_part = key.to_lowercase().contains(&contains.to_lowercase());
             if key.starts_with(&prefix) && has_part && (*has_ttl || !needs_ttl) {
                 expected.push((key.clone(), None));
             }

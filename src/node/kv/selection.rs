@@ -14,6 +14,9 @@ pub(crate) const PREVIEW_BYTES_MAX: usize = 120;
 /// The maximum number of bytes of keys that one page looks at, with [`LISTED_OVERHEAD_BYTES`] for each. That is 30,000
 /// keys of 40 bytes.
 pub const SCANNED_BYTES_MAX: usize = 3 << 20;
+/// How many times the bytes of a searched key count towards [`SCANNED_BYTES_MAX`] if the key is not ASCII. Folding its
+/// case takes two table lookups for each letter.
+const UNICODE_SCAN_FACTOR: usize = 8;
 /// Bytes that a folder counts for in a page, besides its name.
 const FOLDER_OVERHEAD_BYTES: usize = 32;
 
@@ -36,7 +39,7 @@ pub enum Filter {
     Folders,
     /// The keys that meet both conditions.
     Matching {
-        /// Text that the key must contain, ignoring ASCII case.
+        /// Text that the key must contain, ignoring case.
         contains: String,
         /// The key must have a time to live.
         needs_ttl: bool,
@@ -100,6 +103,25 @@ fn end_of(folder: &str) -> String {
     format!("{}0", &folder[..folder.len() - 1])
 }
 
+/// Writes `text` into `folded`, in a form that is the same for upper and lower case. Each letter goes through both
+/// cases, because some have two forms in one of them, such as the Greek sigma.
+fn fold_case(text: &str, folded: &mut String) {
+    folded.clear();
+    if text.is_ascii() {
+        folded.push_str(text);
+        folded.make_ascii_uppercase();
+        return;
+    }
+
+    for character in text.chars() {
+        if character.is_ascii() {
+            folded.push(character.to_ascii_uppercase());
+        } else {
+            folded.extend(character.to_lowercase().flat_map(char::to_uppercase));
+        }
+    }
+}
+
 /// A page that is being filled.
 struct Builder<'a> {
     items: &'a Items,
@@ -141,8 +163,9 @@ impl<'a> Builder<'a> {
 
     /// Adds the keys that pass the filter. Returns [`SelectedPage::next`].
     fn add_matching(&mut self, range: &KeyRange, contains: &str, needs_ttl: bool) -> Option<&'a str> {
-        let wanted = contains.to_ascii_lowercase();
-        let mut lowercase = String::new();
+        let mut wanted = String::new();
+        fold_case(contains, &mut wanted);
+        let mut folded_key = String::new();
         let mut last = None;
         for (key, has_ttl) in self.items.keys_and_ttls_from(range.first()) {
             if !range.contains(key) {
@@ -152,15 +175,22 @@ impl<'a> Builder<'a> {
                 return last;
             }
 
-            key.clone_into(&mut lowercase);
-            lowercase.make_ascii_lowercase();
-            if (has_ttl || !needs_ttl) && lowercase.contains(&wanted) {
+            let mut is_match = has_ttl || !needs_ttl;
+            let mut scanned_bytes = key.len();
+            if is_match && !wanted.is_empty() {
+                fold_case(key, &mut folded_key);
+                is_match = folded_key.contains(&wanted);
+                if !key.is_ascii() {
+                    scanned_bytes *= UNICODE_SCAN_FACTOR;
+                }
+            }
+            if is_match {
                 let is_added = self.add_key(key);
                 if !is_added {
                     return last;
                 }
             }
-            self.page.scanned_bytes += LISTED_OVERHEAD_BYTES + key.len();
+            self.page.scanned_bytes += LISTED_OVERHEAD_BYTES + scanned_bytes;
             last = Some(key);
         }
         None
