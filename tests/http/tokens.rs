@@ -18,11 +18,15 @@ fn hash(token: &str) -> TokenHash {
 
 /// A node with the tokens `derived` (root), `secret`, and `file` from keva.toml, which may write all keys.
 fn client() -> Client {
+    client_at_level(LEVEL)
+}
+
+fn client_at_level(level: u16) -> Client {
     let tokens =
         [("derived", ROOT), ("file", "file")].map(|(token, name)| (hash(token), name.into(), Rights::all()));
     let access = Access::guarded(tokens, None, None).with_secrets([hash("secret")]);
     let context = ClientContext { access, hosts: HostNames::new(&["h"], &[]), ..ClientContext::default() };
-    Client::at_level(LEVEL, Rc::new(context))
+    Client::at_level(level, Rc::new(context))
 }
 
 /// Sends `request`, a method and a target, with a token.
@@ -162,4 +166,82 @@ fn a_change_of_rights_brings_no_removed_token_back() {
 #[test]
 fn the_names_of_unhealthy_nodes_need_a_token() {
     assert_eq!(client().tell("GET", "/readyz?strict&verbose", "", "").status, 401);
+}
+
+const SET_RIGHTS: &str = "PUT /v1/access/web?rights";
+const FROM_A_TO_B: &str = r#"{"write":["b"],"if_read":[],"if_write":["a"]}"#;
+
+/// Stores the token `web`, which is `one`, and may write `a`.
+fn add_web(client: &mut Client) {
+    assert_eq!(ask(client, "derived", "PUT /v1/access/web", &body("one", &["a"])).status, 200);
+}
+
+#[test]
+fn rights_that_are_as_expected_are_replaced() {
+    let mut client = client();
+    add_web(&mut client);
+    assert_eq!(ask(&mut client, "derived", SET_RIGHTS, FROM_A_TO_B).status, 200);
+    assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/b", "v").status, 200);
+    assert_eq!(ask(&mut client, "one", "PUT /v1/storage/key/a", "v").status, 403);
+}
+
+#[test]
+fn rights_that_have_changed_in_the_meantime_stay() {
+    for other_change in [r#"{"write":[]}"#, r#"{"read":["c"],"write":["a"]}"#] {
+        let mut client = client();
+        add_web(&mut client);
+        ask(&mut client, "derived", SET_RIGHTS, other_change);
+        let before = ask(&mut client, "derived", "GET /v1/access", "").json();
+
+        let refused = ask(&mut client, "derived", SET_RIGHTS, FROM_A_TO_B);
+        assert_eq!(refused.problem(), (412, "precondition-failed".into()), "{other_change}");
+        assert_eq!(ask(&mut client, "derived", "GET /v1/access", "").json(), before);
+    }
+}
+
+#[test]
+fn a_condition_on_rights_is_never_ignored() {
+    let mut client = client();
+    add_web(&mut client);
+    let with_hash = json!({"sha256": hash("one").to_string(), "if_read": [], "if_write": []}).to_string();
+    for (request, body) in [
+        (SET_RIGHTS, r#"{"if_read":[]}"#),
+        (SET_RIGHTS, r#"{"if_write":["a"]}"#),
+        ("PUT /v1/access/web", &with_hash),
+    ] {
+        assert_eq!(ask(&mut client, "derived", request, body).problem(), (400, "bad-token".into()), "{body}");
+    }
+}
+
+#[test]
+fn a_condition_on_rights_needs_level_5() {
+    let mut client = client_at_level(4);
+    add_web(&mut client);
+    assert_eq!(
+        ask(&mut client, "derived", SET_RIGHTS, FROM_A_TO_B).problem(),
+        (409, "upgrade-needed".into())
+    );
+}
+
+/// Without the key, the second swap would fail with 412, and the second removal with 404.
+#[test]
+fn a_retry_of_a_change_of_a_token_gets_the_first_answer() {
+    let mut client = client();
+    for (key, method, target, body) in [
+        ("add", "PUT", "/v1/access/web", body("one", &["a"]).as_str()),
+        ("swap", "PUT", "/v1/access/web?rights", FROM_A_TO_B),
+        ("remove", "DELETE", "/v1/access/web", ""),
+    ] {
+        let headers = format!("Authorization: Bearer derived\r\nIdempotency-Key: {key}\r\n");
+        let first = client.tell(method, target, &headers, body);
+        let retry = client.tell(method, target, &headers, body);
+        assert_eq!((first.status, retry.status), (200, 200), "{key}");
+        assert_eq!(retry.text(), first.text(), "{key}");
+    }
+}
+
+#[test]
+fn the_refusal_of_a_name_with_a_space_names_the_space() {
+    let refused = ask(&mut client(), "derived", "PUT /v1/access/my%20app", &body("one", &[]));
+    assert!(refused.member("detail").contains("'my app' contains ' '"), "{refused:?}");
 }

@@ -220,7 +220,14 @@ impl Model {
     /// `None`: refused.
     fn change_token(&mut self, revision: Index, change: &TokenChange) -> Option<()> {
         let (new, replace) = match change {
-            TokenChange::Put { token, replace } => (token, *replace),
+            TokenChange::Put { token, replace } => (token.clone(), *replace),
+            TokenChange::SwapRights { name, expected, new } => {
+                let (_, old) = self.tokens.get(name)?;
+                if (&old.read, &old.write) != (&expected.read, &expected.write) {
+                    return None;
+                }
+                (StoredToken { read: new.read.clone(), write: new.write.clone(), ..old.clone() }, false)
+            }
             TokenChange::SetRights { .. } => unreachable!("no strategy sets rights"),
             TokenChange::Remove { name } => {
                 self.write_rights.remove(name);

@@ -12,7 +12,7 @@ use proptest::collection::vec;
 use proptest::option::weighted;
 use proptest::prelude::*;
 
-use support::commands::{acquire, lock, put_token, remove_token, renewal};
+use support::commands::{acquire, lock, put_token, remove_token, renewal, swap_rights};
 
 /// What commands are made of.
 #[derive(Clone, Copy, PartialEq)]
@@ -132,6 +132,7 @@ pub(crate) fn command(inputs: Inputs) -> BoxedStrategy<Command> {
         1 => Just(Command::Tick),
         2 => ("a|ab|b", "[0-3]", prefix(), any::<bool>())
             .prop_map(|(name, token, prefix, replace)| put_token(&name, &token, &[&prefix], replace)),
+        2 => ("a|ab|b", prefix(), prefix()).prop_map(|(name, old, new)| swap_rights(&name, &old, &new)),
         1 => "a|ab|b".prop_map(|name| remove_token(&name)),
         4 => (target, 1..=inputs.pick(49, TTL_MS_MAX)).prop_map(|(target, ttl_ms)| renewal(target, ttl_ms)),
         8 => acquisition.prop_map(acquire),

@@ -6,7 +6,7 @@ use keva::node::kv::command::{
     Acquisition, Command, Condition, Matcher, Operation, Renewal, RenewalTarget, Requirement, Transaction,
     Ttl,
 };
-use keva::node::kv::tokens::{StoredToken, TokenChange};
+use keva::node::kv::tokens::{StoredRights, StoredToken, TokenChange};
 use keva::node::raft::types::Index;
 
 pub fn put(key: &str, value: &str) -> Command {
@@ -120,6 +120,13 @@ pub fn put_token(name: &str, token: &str, write: &[&str], replace: bool) -> Comm
         (TokenHash::of(token.as_bytes()).0, write.iter().map(ToString::to_string).collect());
     let token = StoredToken { name: name.into(), sha256, read: Vec::new(), write };
     Command::Token(Box::new(TokenChange::Put { token, replace }))
+}
+
+/// Lets a token write the prefix `new`, if its only right is to write `old`.
+pub fn swap_rights(name: &str, old: &str, new: &str) -> Command {
+    let writing = |prefix: &str| StoredRights { read: Vec::new(), write: vec![prefix.into()] };
+    let change = TokenChange::SwapRights { name: name.into(), expected: writing(old), new: writing(new) };
+    Command::Token(Box::new(change))
 }
 
 pub fn remove_token(name: &str) -> Command {

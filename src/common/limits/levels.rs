@@ -40,3 +40,5 @@ pub const PREFIX_LEVEL: u16 = 5;
 pub const KEPT_TTL_LEVEL: u16 = 5;
 /// The level from which the cluster stores since when a token has each of its rights to write.
 pub const RIGHTS_AGE_LEVEL: u16 = 5;
+/// The level from which a change of a token's rights can name the rights that it replaces.
+pub(crate) const CONDITIONAL_RIGHTS_LEVEL: u16 = 5;

@@ -172,6 +172,13 @@ pub(crate) fn refused(refusal: &Refusal) -> Problem {
             let detail = format!("there is no token {name}; keva access list shows all");
             (Status::NOT_FOUND, "no-such-token", detail)
         }
+        Refusal::OtherRights { name } => {
+            let detail = format!(
+                "the rights of the token {name} differ from if_read and if_write, so nothing was changed; read them \
+                 again with GET /v1/access"
+            );
+            (Status::PRECONDITION_FAILED, "precondition-failed", detail)
+        }
         Refusal::TooManyTokens => {
             let detail =
                 format!("the cluster stores {TOKENS_MAX} tokens, which is the maximum; remove one first");

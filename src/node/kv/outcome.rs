@@ -177,6 +177,11 @@ pub enum Refusal {
     TakenOver,
     /// The prefixes that a transaction deletes have more than `TRANSACTION_PREFIX_KEYS_MAX` keys.
     TooManyToDelete,
+    /// The token does not have the rights that the change expects.
+    OtherRights {
+        /// The token's name.
+        name: String,
+    },
 }
 
 /// The result of a transaction.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::levels::{RIGHTS_AGE_LEVEL, RIGHTS_LEVEL, TOKENS_LEVEL};
+use crate::common::limits::levels::{CONDITIONAL_RIGHTS_LEVEL, RIGHTS_AGE_LEVEL, RIGHTS_LEVEL, TOKENS_LEVEL};
 use crate::common::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::common::util::pack::{pack, unpack_compact};
 use crate::node::kv::outcome::Refusal;
@@ -24,6 +24,15 @@ pub struct StoredToken {
     /// The hash of the token.
     #[serde(with = "serde_bytes")]
     pub sha256: [u8; 32],
+    /// Prefixes that may be read.
+    pub read: Vec<String>,
+    /// Prefixes that may be read and written.
+    pub write: Vec<String>,
+}
+
+/// The rights of a token, as the lists that are stored.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StoredRights {
     /// Prefixes that may be read.
     pub read: Vec<String>,
     /// Prefixes that may be read and written.
@@ -51,6 +60,15 @@ pub enum TokenChange {
         /// Prefixes that may be read and written.
         write: Vec<String>,
     },
+    /// Set the rights of an existing token, but only if it still has the expected ones (compare-and-swap).
+    SwapRights {
+        /// The token's name.
+        name: String,
+        /// The rights that the token must have, in the same order.
+        expected: StoredRights,
+        /// The rights that it gets.
+        new: StoredRights,
+    },
     /// Remove a token.
     Remove {
         /// Its name.
@@ -63,6 +81,7 @@ pub enum TokenChange {
 enum LoggedChange {
     Put { token: StoredToken, replace: bool },
     Remove { name: String },
+    SwapRights { name: String, expected: StoredRights, new: StoredRights },
 }
 
 impl From<TokenChange> for LoggedChange {
@@ -72,6 +91,9 @@ impl From<TokenChange> for LoggedChange {
             TokenChange::SetRights { name, read, write } => {
                 let token = StoredToken { name, sha256: STORED_HASH, read, write };
                 LoggedChange::Put { token, replace: false }
+            }
+            TokenChange::SwapRights { name, expected, new } => {
+                LoggedChange::SwapRights { name, expected, new }
             }
             TokenChange::Remove { name } => LoggedChange::Remove { name },
         }
@@ -85,6 +107,9 @@ impl From<LoggedChange> for TokenChange {
                 TokenChange::SetRights { name, read, write }
             }
             LoggedChange::Put { token, replace } => TokenChange::Put { token, replace },
+            LoggedChange::SwapRights { name, expected, new } => {
+                TokenChange::SwapRights { name, expected, new }
+            }
             LoggedChange::Remove { name } => TokenChange::Remove { name },
         }
     }
@@ -166,6 +191,7 @@ impl TokenChange {
     pub(super) fn level(&self) -> u16 {
         match self {
             TokenChange::SetRights { .. } => RIGHTS_LEVEL,
+            TokenChange::SwapRights { .. } => CONDITIONAL_RIGHTS_LEVEL,
             TokenChange::Put { .. } | TokenChange::Remove { .. } => TOKENS_LEVEL,
         }
     }
@@ -175,6 +201,10 @@ impl TokenChange {
             // The log would give this hash back as another change.
             TokenChange::Put { token, .. } => token.is_valid() && token.sha256 != STORED_HASH,
             TokenChange::SetRights { name, read, write } => are_valid_rights(name, read, write),
+            TokenChange::SwapRights { name, expected, new } => {
+                are_valid_rights(name, &expected.read, &expected.write)
+                    && are_valid_rights(name, &new.read, &new.write)
+            }
             TokenChange::Remove { name } => is_valid_name(name) && name != ROOT,
         }
     }
@@ -234,7 +264,16 @@ impl Tokens {
         match change {
             TokenChange::Put { token, replace } => self.check_put(token, *replace),
             TokenChange::SetRights { name, .. } | TokenChange::Remove { name } => self.check_exists(name),
+            TokenChange::SwapRights { name, expected, .. } => self.check_rights(name, expected),
         }
+    }
+
+    fn check_rights(&self, name: &str, expected: &StoredRights) -> Result<(), Refusal> {
+        let Some(token) = self.get(name) else { return Err(Refusal::NoSuchToken { name: name.into() }) };
+        if token.read != expected.read || token.write != expected.write {
+            return Err(Refusal::OtherRights { name: name.into() });
+        }
+        Ok(())
     }
 
     fn check_exists(&self, name: &str) -> Result<(), Refusal> {
@@ -268,7 +307,8 @@ impl Tokens {
 
         match change {
             TokenChange::Put { token, .. } => self.put(index, token, level),
-            TokenChange::SetRights { name, read, write } => {
+            TokenChange::SetRights { name, read, write }
+            | TokenChange::SwapRights { name, new: StoredRights { read, write }, .. } => {
                 let (_, old) = self.0.by_name[&name].as_ref();
                 self.put(index, StoredToken { name, sha256: old.sha256, read, write }, level);
             }
@@ -379,6 +419,16 @@ mod tests {
     fn a_change_of_rights_keeps_its_bytes() {
         let change = TokenChange::SetRights { name: "web".into(), read: vec!["a".into()], write: Vec::new() };
         let bytes = b"\x81\xa3Put\x92\x94\xa3web\xc4\x20the hash that the cluster stores\x91\xa1a\x90\xc2";
+        assert_eq!(pack(&change), bytes);
+        assert_eq!(unpack_compact(bytes).unwrap(), Some(change));
+    }
+
+    #[test]
+    fn a_swap_of_rights_keeps_its_bytes() {
+        let expected = StoredRights { read: vec!["a".into()], write: Vec::new() };
+        let new = StoredRights { read: Vec::new(), write: vec!["b".into()] };
+        let change = TokenChange::SwapRights { name: "web".into(), expected, new };
+        let bytes = b"\x81\xaaSwapRights\x93\xa3web\x92\x91\xa1a\x90\x92\x90\x91\xa1b";
         assert_eq!(pack(&change), bytes);
         assert_eq!(unpack_compact(bytes).unwrap(), Some(change));
     }

@@ -16,7 +16,7 @@ pub(crate) use crate::node::kv::selection::Folder;
 pub use crate::node::kv::selection::{Filter, SelectedPage, Selection, Values};
 pub use crate::node::kv::store::Store;
 pub(crate) use crate::node::kv::tokens::{AddedToken, Tokens};
-pub use crate::node::kv::tokens::{StoredToken, TokenChange};
+pub use crate::node::kv::tokens::{StoredRights, StoredToken, TokenChange};
 pub use crate::node::kv::version::{Before, Position};
 pub use crate::node::kv::views::ScanId;
 use crate::node::raft::members::Member;

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::config::{ROOT, Rights, check_identity};
+use crate::common::config::check::check_token_name;
+use crate::common::config::{ROOT, Rights};
 use crate::common::content_type::JSON;
 use crate::common::limits::{TOKEN_PREFIX_BYTES_MAX, TOKENS_TRUSTED_MS};
 use crate::common::secrets::TokenHash;
@@ -17,16 +18,19 @@ use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::refuse_conditions;
 use crate::node::api::request::headers::{ALLOW_READ, check_body, check_method, idempotency_key};
 use crate::node::api::request::query::{Query, bad_parameter};
+use crate::node::api::request::target::percent_decode;
 use crate::node::api::responder::{Answer, NodeState, Responder};
 use crate::node::http::problem::Problem;
 use crate::node::http::response::Response;
 use crate::node::http::status::Status;
 use crate::node::kv::command::{Command, Write};
-use crate::node::replica::io::{Reply, Request, Store, StoredToken, TokenChange, Tokens};
+use crate::node::replica::io::{Reply, Request, Store, StoredRights, StoredToken, TokenChange, Tokens};
 
 /// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
 /// byte.
 pub(crate) const TOKEN_BODY_BYTES_MAX: usize = 8 * TOKEN_PREFIX_BYTES_MAX;
+/// Longest body with `?rights`, in bytes. It may have both the new and the expected rights.
+const RIGHTS_BODY_BYTES_MAX: usize = 2 * TOKEN_BODY_BYTES_MAX;
 
 /// The body of `PUT`.
 #[derive(Deserialize)]
@@ -38,6 +42,10 @@ struct BodyJson {
     read: Vec<String>,
     #[serde(default)]
     write: Vec<String>,
+    /// With `?rights`: the `read` that the token must have now.
+    if_read: Option<Vec<String>>,
+    /// With `?rights`: the `write` that the token must have now.
+    if_write: Option<Vec<String>>,
 }
 
 /// One token in the response to `GET /v1/access`.
@@ -113,8 +121,8 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     let known: &[&str] = if is_put { &["replace", "rights", "timeout"] } else { &["timeout"] };
     let query = Query::parse(query, known)?;
     refuse_conditions(head, "a token has no revision")?;
-    check_identity(name)
-        .map_err(|problem| bad_token(format!("the name of the token is invalid: {problem}")))?;
+    let name = percent_decode(name, "the token's name")?.into_owned();
+    check_token_name(&name).map_err(bad_token)?;
     if is_put {
         let advice = "the hash and the rights of a token are sent as JSON in the request's body";
         check_body(head, length, advice)?;
@@ -128,8 +136,8 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     let timeout_ms = query.timeout_ms()?;
     client_rights.check_administrator()?;
 
-    let name = name.to_owned();
-    Ok(Routed::needs_body(TOKEN_BODY_BYTES_MAX, move |body| {
+    let body_bytes_max = if is_rights { RIGHTS_BODY_BYTES_MAX } else { TOKEN_BODY_BYTES_MAX };
+    Ok(Routed::needs_body(body_bytes_max, move |body| {
         let change = if is_rights {
             parse_rights(name, &body)?
         } else if is_put {
@@ -151,18 +159,29 @@ fn parse_body(body: &[u8]) -> Result<BodyJson, Problem> {
 }
 
 fn parse_rights(name: String, body: &[u8]) -> Result<TokenChange, Problem> {
-    let BodyJson { sha256, read, write } = parse_body(body)?;
+    let BodyJson { sha256, read, write, if_read, if_write } = parse_body(body)?;
     if sha256.is_some() {
         return Err(bad_token("with ?rights, the body must have no sha256"));
     }
     if name == ROOT {
         return Err(bad_token("root always has all rights"));
     }
-    Ok(TokenChange::SetRights { name, read, write })
+
+    match (if_read, if_write) {
+        (None, None) => Ok(TokenChange::SetRights { name, read, write }),
+        (Some(if_read), Some(if_write)) => {
+            let expected = StoredRights { read: if_read, write: if_write };
+            Ok(TokenChange::SwapRights { name, expected, new: StoredRights { read, write } })
+        }
+        _ => Err(bad_token("the body must have both if_read and if_write, or neither")),
+    }
 }
 
 fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
-    let BodyJson { sha256, read, write } = parse_body(body)?;
+    let BodyJson { sha256, read, write, if_read, if_write } = parse_body(body)?;
+    if if_read.is_some() || if_write.is_some() {
+        return Err(bad_token("if_read and if_write need ?rights"));
+    }
     let hash = sha256.as_deref().and_then(TokenHash::parse);
     let hash = hash.ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
     if name == ROOT && !replace {
@@ -218,6 +237,7 @@ pub(crate) fn check_token_change(
         match change {
             TokenChange::Put { token: StoredToken { name, .. }, .. }
             | TokenChange::SetRights { name, .. }
+            | TokenChange::SwapRights { name, .. }
                 if has_name(name) =>
             {
                 return Err(exists(format!(
