@@ -167,6 +167,30 @@ fn a_node_whose_disk_hangs_is_not_ready() {
     }
 }
 
+#[test]
+fn a_node_without_a_leader_names_the_silent_nodes() {
+    let nodes = [node(1, "a"), node(2, "b"), node(3, "c")];
+    let status = ReplicaStatus { leader: None, peers: Vec::new(), ..status() };
+    let troubles = [2, 3].map(|id| Trouble { silent_ms: Some(4_000), ..Trouble::none(NodeId(id)) });
+    let member = |node| Member::new(Millis(9_000), &status, &nodes, node, Some(LINK)).with(&troubles);
+    let json = json(&cluster::describe(&view(status.clone(), nodes.iter().map(member).collect())));
+
+    assert_eq!(json["summary"], "reads and writes do not work: 1 of 3 voters answer, and a majority needs 2");
+    for (position, name) in ["b", "c"].into_iter().enumerate() {
+        let text = format!("{name} has not answered this node for 4 seconds");
+        let expected = serde_json::json!({ "code": "node-silent", "node": name, "text": text });
+        assert_eq!(json["problem_details"][position], expected);
+        assert_eq!(json["members"][position + 1]["silent_ms"], 4_000);
+    }
+}
+
+#[test]
+fn two_voters_are_advised_to_add_a_third() {
+    let nodes = [node(1, "a"), node(2, "b")];
+    let json = json(&cluster::describe(&view_of(&status(), &nodes, LINK)));
+    assert!(json["notes"][0].as_str().is_some_and(|note| note.contains("add a third node")), "{json}");
+}
+
 /// A fourth vote would make the next failure worse.
 #[test]
 fn a_spare_is_no_problem() {

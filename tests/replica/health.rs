@@ -20,6 +20,10 @@ fn troubles(cluster: &Cluster, id: NodeId) -> Vec<Trouble> {
     cluster.replica(id).troubles(cluster.clock(id))
 }
 
+fn shown_troubles(cluster: &Cluster, id: NodeId) -> Vec<Trouble> {
+    cluster.replica(id).shown_troubles(cluster.clock(id))
+}
+
 /// A majority has committed the write, and the third node has yet to acknowledge it.
 #[test]
 fn a_write_on_its_way_makes_no_member_lag() {
@@ -85,4 +89,56 @@ fn no_voter_is_removed_while_the_disk_of_the_leader_hangs() {
         Outcome::NotRemoved(RemoveError::IsNeeded)
     );
     cluster.write(witness, "k", "again");
+}
+
+/// Transfers leadership, while the new leader gets no answers to its entries.
+fn transfer_without_answers(cluster: &mut Cluster, leader: NodeId, successor: NodeId) {
+    cluster.lose(move |it| it.to == successor && matches!(it.message, Message::AppendEntriesResponse { .. }));
+    let request = Request::TransferLeader { to: Some(successor) };
+    assert_eq!(cluster.ask(leader, request), Outcome::Transferred(successor));
+}
+
+#[test]
+fn a_log_that_a_new_leader_does_not_know_yet_is_no_lag() {
+    let (mut cluster, ids @ [leader, successor, _]) = healthy();
+    transfer_without_answers(&mut cluster, leader, successor);
+    cluster.run(ELECTION_TIMEOUT_MS / 2);
+    for id in ids {
+        assert_eq!(shown_troubles(&cluster, id), [], "{id}");
+    }
+}
+
+#[test]
+fn a_log_that_stays_unknown_is_a_lag() {
+    let (mut cluster, [leader, successor, _]) = healthy();
+    transfer_without_answers(&mut cluster, leader, successor);
+    cluster.run(2 * ELECTION_TIMEOUT_MS);
+    let shown = shown_troubles(&cluster, successor);
+    assert!(shown.len() == 2 && shown.iter().all(|trouble| trouble.lag > Some(0)), "{shown:?}");
+}
+
+/// The links of a paused process stay up.
+#[test]
+fn a_node_without_a_leader_knows_which_nodes_are_paused() {
+    for position in [0, 1] {
+        let (mut cluster, ids) = healthy();
+        let running = ids[position];
+        let paused = cluster.others(running);
+        cluster.lose(move |it| it.from != running);
+        cluster.run(6 * ELECTION_TIMEOUT_MS);
+        assert_eq!(cluster.status(running).leader, None);
+
+        let shown = shown_troubles(&cluster, running);
+        let silent = shown.iter().filter(|trouble| trouble.silent_ms.is_some());
+        assert_eq!(silent.map(|trouble| trouble.id).collect::<Vec<NodeId>>(), paused);
+    }
+}
+
+#[test]
+fn a_node_that_refuses_its_vote_is_not_silent() {
+    let (mut cluster, [leader, _, asking]) = healthy();
+    cluster.lose(move |it| it.to == asking && it.from == leader);
+    cluster.run(6 * ELECTION_TIMEOUT_MS);
+    let shown = shown_troubles(&cluster, asking);
+    assert!(matches!(&shown[..], [trouble] if trouble.id == leader), "{shown:?}");
 }

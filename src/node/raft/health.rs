@@ -5,7 +5,7 @@
 //! space. Safety does not depend on this. It tells operators whether they can stop another node.
 
 use crate::common::util::time::Millis;
-use crate::node::raft::message::Trouble;
+use crate::node::raft::message::{LAG_UNKNOWN, Trouble};
 use crate::node::raft::progress::Progress;
 use crate::node::raft::raft::Raft;
 use crate::node::raft::role::Role;
@@ -43,7 +43,9 @@ impl<S: Storage> Raft<S> {
         if silent_ms >= self.config.election_timeout_ms {
             trouble.silent_ms = Some(silent_ms);
         }
-        if !progress.keeps_up() {
+        if progress.is_log_unknown() {
+            trouble.lag = Some(LAG_UNKNOWN);
+        } else if !progress.keeps_up() {
             trouble.lag = Some(self.entries_after(progress.match_index()));
         }
         trouble

@@ -278,6 +278,10 @@ fn logical_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<LogicalTim
     counter(deserializer).map(LogicalTime)
 }
 
+/// The [`Trouble::lag`] of a peer whose log the leader does not know yet. The peer must not conclude that it has caught
+/// up, so the leader cannot leave the lag out.
+pub(crate) const LAG_UNKNOWN: u64 = 0;
+
 /// Why a member is unhealthy: see [`Raft::troubles`](crate::node::raft::raft::Raft::troubles).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 pub struct Trouble {
@@ -286,7 +290,7 @@ pub struct Trouble {
     /// Milliseconds since its last response, if that is an election timeout or more.
     pub silent_ms: Option<u64>,
     /// The number of entries that it lacks, if writes would have to wait for it. For the leader: the entries
-    /// that its stalled disk has not synced.
+    /// that its stalled disk has not synced. For a peer whose log is not known yet: 0.
     pub lag: Option<u64>,
     /// The member's disk has no space for more data. It still accepts entries while its reserved disk space lasts.
     pub is_full: bool,

@@ -87,6 +87,8 @@ pub struct Progress {
     target_set_at: Millis,
     /// Whether the peer reached the previous `target` within an election timeout.
     met_target: bool,
+    /// See [`Progress::is_log_unknown`].
+    is_log_unknown: bool,
 }
 
 /// How the leader sends to a peer.
@@ -137,6 +139,7 @@ impl Progress {
             target: next_index.prev().max(Index(1)),
             target_set_at: now,
             met_target: false,
+            is_log_unknown: true,
         }
     }
 
@@ -163,6 +166,13 @@ impl Progress {
     #[must_use]
     pub(crate) fn keeps_up(&self) -> bool {
         self.met_target || self.match_index >= self.target
+    }
+
+    /// Whether the leader still awaits the answer to its first probe, for an election timeout at most. Until then,
+    /// `match_index` says nothing about what the peer lacks.
+    #[must_use]
+    pub(crate) fn is_log_unknown(&self) -> bool {
+        self.is_log_unknown
     }
 
     /// Whether entries are pipelined: sent without waiting for responses.
@@ -235,6 +245,7 @@ impl Progress {
     /// signal that the peer has space again.
     pub(super) fn on_accepted(&mut self, now: Millis, index: Index, floor: Index) -> bool {
         self.backoff.resume();
+        self.is_log_unknown = false;
         if index < self.match_index {
             return false;
         }
@@ -291,6 +302,7 @@ impl Progress {
 
     /// Handles the rejection of the latest probe.
     fn on_probe_rejected(&mut self, prev_index: Index, candidate: Index) -> Rejection {
+        self.is_log_unknown = false;
         let mut rejection = Rejection::Retry;
         // A peer that still has the entry at `match_index` neither rejects it nor hints at an earlier one:
         // see `Raft::handle_lost_entries`.
@@ -327,6 +339,7 @@ impl Progress {
         let is_reached = self.match_index >= self.target;
         let is_late = now - self.target_set_at >= timeout;
         if is_reached || is_late {
+            self.is_log_unknown = false;
             self.met_target = is_reached && !is_late;
             self.target = last_index;
             self.target_set_at = now;

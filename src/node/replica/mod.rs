@@ -51,6 +51,7 @@ pub mod snapshots;
 mod status;
 pub mod submission;
 mod token_log;
+mod unanswered;
 mod unapplied_work;
 mod write_cache;
 mod writes;

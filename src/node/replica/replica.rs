@@ -28,6 +28,7 @@ use crate::node::replica::reads::{Reads, before_first_context};
 use crate::node::replica::renewal::outbox::RenewalOutbox;
 use crate::node::replica::restore::{Restoring, restore};
 use crate::node::replica::snapshots::Snapshots;
+use crate::node::replica::unanswered::UnansweredPreVotes;
 use crate::node::replica::writes::Writes;
 
 /// A process's write sequence numbers start at a random value with this many bits, so that they are not
@@ -114,6 +115,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) leadership: Leadership,
     /// The unhealthy members, from the leader's last heartbeat. Cleared when `term_and_leader` changes.
     pub(super) leader_troubles: Vec<Trouble>,
+    /// The peers that do not answer while there is no leader. Cleared when a leader is known.
+    pub(super) unanswered: UnansweredPreVotes,
     /// When the last message from a leader arrived.
     pub(super) leader_heard_at: Option<Millis>,
     /// The leader that was last heard from. Cleared when this node starts leading.
@@ -186,6 +189,7 @@ impl<S: NodeStorage> Replica<S> {
             keys_per_turn: config.keys_per_turn,
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
+            unanswered: UnansweredPreVotes::new(election_timeout_ms),
             leader_heard_at: None,
             last_leader: None,
             memory: None,
@@ -217,6 +221,7 @@ impl<S: NodeStorage> Replica<S> {
     /// contradicts a committed entry.
     pub fn handle_envelope(&mut self, now: Millis, envelope: Envelope) -> Result<(), StorageError> {
         let Envelope { from, term, .. } = envelope;
+        self.unanswered.on_heard(from);
         match envelope.message {
             Message::Forward { payloads } => self.on_forward(now, from, payloads),
             Message::AppendAbridged { prev, last, parts, commit_index } => {
@@ -396,6 +401,10 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.drain_immediate(now, out)?;
         self.complete_heartbeats(now, &mut out[first..]);
         self.leadership.abridge(&mut out[first..]);
+        match self.raft.leader() {
+            Some(_) => self.unanswered.clear(),
+            None => self.unanswered.on_sent(now, &out[first..]),
+        }
         Ok(())
     }
 

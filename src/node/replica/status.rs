@@ -1,7 +1,7 @@
 //! The status that a replica reports to clients and peers.
 
 use crate::common::util::time::{LogicalTime, Millis};
-use crate::node::raft::message::{Envelope, Message, Trouble};
+use crate::node::raft::message::{Envelope, LAG_UNKNOWN, Message, Trouble};
 use crate::node::raft::progress::Progress;
 use crate::node::raft::storage::NodeStorage;
 use crate::node::raft::types::NodeId;
@@ -19,6 +19,7 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let storage = self.raft.storage();
+        let known_peers = self.raft.peers().filter(|(_, progress)| !progress.is_log_unknown());
         ReplicaStatus {
             id: self.raft.id(),
             role: self.raft.role(),
@@ -54,7 +55,7 @@ impl<S: NodeStorage> Replica<S> {
                 waits: self.waits.counts,
             },
             history: self.history_status(),
-            peers: self.raft.peers().map(|(id, progress)| peer_status(id, progress)).collect(),
+            peers: known_peers.map(|(id, progress)| peer_status(id, progress)).collect(),
         }
     }
 
@@ -87,6 +88,22 @@ impl<S: NodeStorage> Replica<S> {
             trouble.is_out_of_memory = true;
             troubles.push(trouble);
         }
+        troubles
+    }
+
+    /// The unhealthy members, as the status shows them. A log that the leader does not know yet is no lag. Without a
+    /// leader, they are the peers that do not answer this node.
+    #[must_use]
+    pub fn shown_troubles(&self, now: Millis) -> Vec<Trouble> {
+        let Some(leader) = self.raft.leader() else { return self.unanswered.silent_peers(now) };
+
+        let mut troubles = self.troubles(now);
+        for trouble in &mut troubles {
+            if trouble.id != leader && trouble.lag == Some(LAG_UNKNOWN) {
+                trouble.lag = None;
+            }
+        }
+        troubles.retain(|trouble| *trouble != Trouble::none(trouble.id));
         troubles
     }
 

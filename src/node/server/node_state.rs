@@ -71,7 +71,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
         // Until the first leader is elected, the founders are in no log.
         let is_founder = raft.is_member() && raft.configuration_index().0 == 0;
         let nodes = if is_founder { raft.configuration().members() } else { self.tracker.members() };
-        let troubles = self.replica.troubles(self.now);
+        let troubles = self.replica.shown_troubles(self.now);
         let own_report = self.peers.own_report(status.role, raft.is_disk_full());
         let report_of = |id| if id == status.id { Some(&own_report) } else { self.peers.report_of(id) };
         let leader_report = status.leader.and_then(report_of);

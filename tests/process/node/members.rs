@@ -381,7 +381,10 @@ fn a_node_is_removed() {
     assert_eq!(members(&cluster, 1).len(), 2);
     assert_eq!(
         page(&cluster, 1)["notes"],
-        json!(["keva.toml of host2 still names host3, which is not a member; this is harmless"])
+        json!([
+            "keva.toml of host2 still names host3, which is not a member; this is harmless",
+            "only two nodes vote, so the loss of either stops reads and writes: add a third node; see keva help cluster"
+        ])
     );
     let directory = cluster.node(2).working_directory().to_str().expect("text").to_owned();
     let (code, text) = run(&["check", "--working-directory", &directory]);

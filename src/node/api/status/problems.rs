@@ -220,7 +220,10 @@ fn trouble<'a>(view: &NodeView<'_>, member: &Member<'a>) -> Option<ClusterProble
         return Some(lost_files(view, name));
     }
     if let Some(silent_ms) = member.trouble.silent_ms {
-        let text = format!("{name} has not answered the leader for {}", in_words(silent_ms));
+        let text = match view.status.leader {
+            Some(_) => format!("{name} has not answered the leader for {}", in_words(silent_ms)),
+            None => format!("{name} has not answered this node for {}", in_words(silent_ms)),
+        };
         return Some(ClusterProblem::of_node(ProblemCode::NodeSilent, name, text));
     }
 

@@ -2,7 +2,7 @@
 
 use crate::node::api::status::links::failures_tolerated;
 use crate::node::api::status::problems::{ClusterProblem, problems};
-use crate::node::api::status::view::NodeView;
+use crate::node::api::status::view::{Member, NodeView};
 use crate::node::api::status::waiting;
 use crate::node::replica::io::{MemberStatus, RoleName};
 
@@ -17,7 +17,7 @@ pub(crate) struct Summary<'a> {
     pub(crate) is_degraded: bool,
     /// What needs the operator's attention. Empty if all is well.
     pub(crate) problems: Vec<ClusterProblem<'a>>,
-    /// Harmless observations: sentences without a final period.
+    /// Observations and advice that raise no alarm: sentences without a final period.
     pub(crate) notes: Vec<String>,
 }
 
@@ -158,6 +158,14 @@ fn notes(view: &NodeView<'_>) -> Vec<String> {
     let spares: Vec<&str> = view.spares().map(|spare| spare.identity).collect();
     if !spares.is_empty() {
         notes.push(note_on_spares(view, &spares));
+    }
+
+    let awaits_vote =
+        |member: &Member<'_>| matches!(member.status, MemberStatus::Learner | MemberStatus::Spare);
+    if view.voters().count() == 2 && !view.members.iter().any(awaits_vote) {
+        notes.push(String::from(
+            "only two nodes vote, so the loss of either stops reads and writes: add a third node; see keva help cluster",
+        ));
     }
 
     if let Some(patience) = view.patience()

@@ -174,6 +174,9 @@ pub struct Member<'a> {
     pub(crate) r#match: Option<u64>,
     pub(crate) lag: Option<u64>,
     pub(crate) last_contact_ms: Option<u64>,
+    /// For how long the member has not answered, although it is connected. Shown only for such a member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) silent_ms: Option<u64>,
     pub(crate) version: Option<&'a str>,
     pub(crate) seen: Seen<'a>,
     #[serde(skip)]
@@ -210,7 +213,7 @@ pub struct Member<'a> {
     /// A node knows this only of itself.
     #[serde(skip)]
     pub(crate) lacks_commit_in_term: bool,
-    /// The problems that the leader reports for the member.
+    /// The problems that the leader reports for the member. Without a leader: whether it answers this node.
     #[serde(skip)]
     pub(crate) trouble: Trouble,
     /// How long the member waits for a silent leader. Known only for this node.
@@ -276,6 +279,7 @@ impl<'a> Member<'a> {
             r#match: match_index.map(|index| index.0),
             lag: match_index.map(|index| status.last_index.0.saturating_sub(index.0)),
             last_contact_ms: last_contact.map(|time| now - time),
+            silent_ms: None,
             version: if is_own { Some(env!("KEVA_VERSION")) } else { link.and_then(|link| link.version) },
             seen: Seen::default(),
             status: member_status,
@@ -299,11 +303,14 @@ impl<'a> Member<'a> {
         member_address(self.identity, self.address, self.user_port)
     }
 
-    /// Adds the leader's report on this member, if `troubles` has one.
+    /// Adds the report on this member, if `troubles` has one.
     #[must_use]
     pub fn with(mut self, troubles: &[Trouble]) -> Member<'a> {
         if let Some(trouble) = troubles.iter().find(|trouble| trouble.id == self.number) {
             self.trouble = *trouble;
+            if self.connected {
+                self.silent_ms = trouble.silent_ms;
+            }
         }
         self
     }
@@ -321,7 +328,7 @@ impl<'a> Member<'a> {
         let Some(report) = report else { return self };
         let is_silent = self.trouble.silent_ms.is_some();
         // The links of a frozen process or a vanished host stay up for a while, and so does its last report.
-        if is_silent && leader.is_some_and(|leader| report.reaches.contains(&leader.id)) {
+        if is_silent && leader.is_none_or(|leader| report.reaches.contains(&leader.id)) {
             return self;
         }
 
@@ -336,7 +343,7 @@ impl<'a> Member<'a> {
         self
     }
 
-    /// Whether the member is connected and answers the leader.
+    /// Whether the member is connected and not silent.
     pub(crate) fn is_up(&self) -> bool {
         self.connected && self.trouble.silent_ms.is_none()
     }

@@ -182,6 +182,8 @@ impl<S: NodeStorage> Replica<S> {
     /// A higher incarnation than before means that the peer was restarted. A lower one, or the same one with
     /// another process, means that its disk was replaced by an older copy.
     pub fn handle_peer_connected(&mut self, now: Millis, peer: NodeId, process_id: ProcessId) {
+        self.unanswered.on_heard(peer);
+
         // Only the peer's own disk can tell whether its process succeeds the known one, or runs on an older
         // copy.
         let latest = self.raft.last_met(peer).map(|member| member.process_id).unwrap_or_default();
