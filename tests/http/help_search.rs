@@ -3,6 +3,75 @@
 use support::http::Client;
 
 const HTML: &str = "Accept: text/html\r\n";
+/// Whole lines of the program, below the headings of the page `troubleshooting` that explain them.
+const MESSAGES: &str = include_str!("troubleshooting.txt");
+
+/// The lines of the results. Each search has its own node, because a node limits its searches.
+fn results(query: &str) -> Vec<String> {
+    let encoded: Vec<String> = query.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    let answer = Client::new().tell("GET", &format!("/help?search={}", encoded.concat()), "", "");
+    answer.text().lines().map(String::from).collect()
+}
+
+/// Each heading of a text, with the lines below it.
+fn sections(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split("## ").skip(1).map(|section| section.split_once('\n').expect("a heading"))
+}
+
+#[test]
+fn each_message_finds_its_section_among_the_first_three() {
+    for (heading, lines) in sections(MESSAGES) {
+        for message in lines.lines().filter(|line| !line.is_empty()) {
+            let found = results(message);
+            let is_wanted =
+                |line: &String| line.starts_with("/help/troubleshooting#") && line.ends_with(heading);
+            assert!(found.iter().take(3).any(is_wanted), "{message}: {found:#?}");
+        }
+    }
+}
+
+/// A single word in code is the name of a state, and no message.
+#[test]
+fn each_message_of_the_troubleshooting_page_has_a_sample() {
+    for (heading, text) in sections(keva::common::help::text("troubleshooting").unwrap()) {
+        let (_, samples) = sections(MESSAGES).find(|(other, _)| *other == heading).expect(heading);
+        let rows = text.lines().filter(|line| line.starts_with("| `") && !line.ends_with("| What to do |"));
+        for (cell, _) in rows.filter_map(|row| row.split_once(" | ")) {
+            for message in cell.split('`').skip(1).step_by(2).filter(|code| code.contains(' ')) {
+                let is_sample = |line: &str| message.split("...").all(|part| line.contains(part));
+                assert!(samples.lines().any(is_sample), "troubleshooting.txt lacks: {message}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_long_question_finds_a_section_that_lacks_some_of_its_words() {
+    let found = results("which ports must I open in the firewall between the nodes of my cluster at home");
+    assert!(found.iter().take(3).any(|line| line.ends_with("Ports and the firewall")), "{found:#?}");
+}
+
+#[test]
+fn nonsense_finds_nothing() {
+    for query in [
+        "the xylophone is in the garden",
+        "lorem ipsum dolor sit amet",
+        "my cat has eaten a purple banana and now it sings",
+        "<img src=x onerror='document.title = \"run\"'>",
+        "--wait-for-the-leader",
+    ] {
+        let found = results(query);
+        assert!(found[0].starts_with("The manual has nothing"), "{query}: {found:#?}");
+    }
+}
+
+#[test]
+fn a_browser_gets_a_page_for_a_missing_topic() {
+    let answer = Client::new().tell("GET", "/help/nope", HTML, "");
+    assert_eq!((answer.status, answer.header("content-type")), (404, Some("text/html; charset=utf-8")));
+    assert!(answer.text().contains("<a href=\"/help\">all pages of the help</a>"));
+    assert_eq!(Client::new().tell("GET", "/help/nope", "", "").problem(), (404, "no-such-path".into()));
+}
 
 #[test]
 fn a_search_lists_links_to_sections() {
@@ -14,7 +83,6 @@ fn a_search_lists_links_to_sections() {
     assert!(search("Backup").starts_with("/help/backup#"), "the name of a page");
     assert_eq!(search("the").lines().count(), 20);
     assert!(search("xylophone").starts_with("The manual has nothing"));
-    assert!(search(&"the-".repeat(11)).starts_with("The manual has nothing"));
     assert!(search("+").contains("Help pages at /help/TOPIC"));
 }
 

@@ -460,7 +460,7 @@ fn plaintext_is_never_asked_for_a_token() {
                 let expected = match &private[9..12] {
                     "401" if is_page => "307",
                     "401" => "403",
-                    "200" if is_page && target.starts_with("/help") && anonymous.is_none() => "307",
+                    "200" | "404" if is_page && target.starts_with("/help") && anonymous.is_none() => "307",
                     status => status,
                 };
                 assert_eq!(&plaintext[9..12], expected, "{bytes}");

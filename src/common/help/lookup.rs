@@ -9,7 +9,7 @@ const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
 pub(crate) struct Found {
     /// The sections that the index has for the query.
     pub(crate) meanings: Vec<Section>,
-    /// The other sections with the query's words, best first.
+    /// The other sections that match the query, best first.
     pub(crate) mentions: Vec<Section>,
 }
 

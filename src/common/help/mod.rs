@@ -4,8 +4,10 @@
 //! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
 //! at run time. `commands.md` and `settings.md` are generated: see `tests/process/command_line/generated_pages.rs`.
 
+mod bm25;
 mod index;
 pub(crate) mod lookup;
+mod messages;
 pub(crate) mod search;
 mod terminal;
 

@@ -1,9 +1,16 @@
 //! The full-text search of the manual.
+//!
+//! Exact matches come first: see [`Match`]. If no section has all words of the query, [`bm25`] ranks those that have some.
 
 use std::cmp::Reverse;
 
-use crate::common::help::{HelpPage, PAGES, terminal};
+use crate::common::help::{HelpPage, PAGES, bm25, messages, terminal};
 
+/// The maximum number of words of a query that count. It bounds the work of a search, and a message says what has
+/// happened in its first words.
+const QUERY_WORDS_MAX: usize = 100;
+/// The maximum number of distinct words for a [`Match::AllWords`]. Each word is one more pass over the manual.
+const ALL_WORDS_MAX: usize = 10;
 /// The score of a word in the heading of a section. In its text, each occurrence counts 1, except in examples.
 const HEADING_SCORE: usize = 8;
 /// The maximum number of occurrences of a word that count towards a section's score. A long section must not win only
@@ -18,6 +25,17 @@ const SECTION_BYTES_MAX: usize = 32 << 10;
 const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
 /// Shortest stem that may remain without an ending. A shorter one would match too many words.
 const STEM_BYTES_MIN: usize = 4;
+
+/// How a section matches a query exactly. A later variant is better, and so is a higher number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    /// The section has all words of the query, with this score.
+    AllWords(usize),
+    /// The query contains a message of the program, of which the section quotes this many words.
+    Message(usize),
+    /// The query is the whole heading.
+    Heading,
+}
 
 /// A heading, and the text up to the next one.
 #[derive(Clone, Copy, Debug)]
@@ -62,11 +80,16 @@ impl Section {
         terminal::fit(self.cells, columns)
     }
 
+    /// The part of the section that is searched, in lower case.
+    pub(super) fn searched_text(&self) -> String {
+        let is_source = self.markdown.len() > SECTION_BYTES_MAX;
+        if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() }
+    }
+
     /// How well the section matches the query. `None` if the section lacks one of the words. If the query is an option
     /// or a setting, such as `wait_time`, it is also passed as `name`, and the section must contain exactly that text.
     fn score(&self, name: &str, query: &[String]) -> Option<usize> {
-        let is_source = self.markdown.len() > SECTION_BYTES_MAX;
-        let text = if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() };
+        let text = self.searched_text();
         if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
             return None;
         }
@@ -96,41 +119,67 @@ fn occurrences(text: &str, wanted: &str) -> usize {
     matches.take(OCCURRENCES_MAX).count()
 }
 
-/// The sections of `page`, or of all pages, that have all words of the query. The best one comes first, and
-/// none is better than a section whose whole heading is the query.
+/// The sections that match the query, best first. In one `page`, only exact matches count.
 pub(super) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     // The parts of a name such as --if-changed or wait_time are common words.
     let is_name = !query.contains(' ') && (query.starts_with("--") || query.contains('_'));
     let name = if is_name { query.to_lowercase() } else { String::new() };
-    let query = words(query);
+    let mut query = words(query);
+    query.truncate(QUERY_WORDS_MAX);
     if query.is_empty() {
         return Vec::new();
     }
 
+    let matches = exact_matches(&name, &query, page);
+    let has_all_words = matches.iter().any(|(found, _)| !matches!(found, Match::Message(_)));
+    let mut found: Vec<Section> = matches.into_iter().map(|(_, section)| section).collect();
+    if has_all_words || is_name || query.len() == 1 || page.is_some() {
+        return found;
+    }
+
+    let mut partial = bm25::rank(&query);
+    partial.retain(|section| found.iter().all(|exact| exact.markdown != section.markdown));
+    found.extend(partial);
+    found
+}
+
+/// The sections of `page`, or of all pages, that have a [`Match`], best first. For `name`, see [`Section::score`].
+fn exact_matches(name: &str, query: &[String], page: Option<&HelpPage>) -> Vec<(Match, Section)> {
     // Across all pages, one word is a subject, and no heading.
     let may_be_heading = page.is_some() || query.len() > 1;
+    // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
+    let heading = query.concat();
 
-    let mut distinct = query.clone();
+    let mut distinct = query.to_vec();
     distinct.sort();
     distinct.dedup();
 
     let pages = PAGES.iter().filter(|other| page.is_none_or(|page| page.name == other.name));
     let mut found = Vec::new();
     for section in pages.flat_map(sections) {
-        // The anchor of a link has lost the heading's punctuation, so it may have other gaps between words.
-        if may_be_heading && words(&section.title()).concat() == query.concat() {
-            found.push((usize::MAX, section));
-        } else if let Some(score) = section.score(&name, &distinct) {
-            found.push((score, section));
+        if may_be_heading && words(&section.title()).concat() == heading {
+            found.push((Match::Heading, section));
+        } else if name.is_empty()
+            && let Some(length) = messages::longest_quotation(&section, query)
+        {
+            found.push((Match::Message(length), section));
+        } else if distinct.len() <= ALL_WORDS_MAX
+            && let Some(score) = section.score(name, &distinct)
+        {
+            found.push((Match::AllWords(score), section));
         }
     }
-    found.sort_by_key(|(score, _)| Reverse(*score));
-    found.into_iter().map(|(_, section)| section).collect()
+    found.sort_by_key(|(found, _)| Reverse(*found));
+    found
 }
 
-pub(crate) fn words(text: &str) -> Vec<String> {
-    let parts = text.split(|character: char| !character.is_alphanumeric());
-    parts.filter(|part| !part.is_empty()).map(str::to_lowercase).collect()
+/// The words of a text, in lower case.
+pub(super) fn words(text: &str) -> Vec<String> {
+    split_words(text).map(str::to_lowercase).collect()
+}
+
+pub(super) fn split_words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|character: char| !character.is_alphanumeric()).filter(|part| !part.is_empty())
 }
 
 fn is_form_of(word: &str, wanted: &str) -> bool {
@@ -198,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_section_needs_every_word_in_some_form() {
+    fn a_word_is_found_in_any_form() {
         let best = |query| search(query, None).first().map(Section::title);
         assert_eq!(best("Replacing hosts").as_deref(), Some("Replace a host"));
         assert!(best("cas").is_some_and(|title| title.contains("compare and swap")));

@@ -113,7 +113,7 @@ fn not_found(query: &str) -> Failure {
     let commands = COMMAND_GROUPS.iter().flat_map(|(_, names)| names.iter().copied());
     let mut advice = suggestion(query, pages.chain(commands));
     if advice.is_empty() {
-        advice = String::from("; try another word, or fewer words; keva help lists the pages");
+        advice = String::from("; try other words; keva help lists the pages");
     }
     Failure::usage(format!("the manual has nothing about {}{advice}", quoted(query)))
 }

@@ -41,6 +41,12 @@ fn the_index_comes_before_a_search_of_the_text() {
 }
 
 #[test]
+fn a_message_can_be_pasted_without_quotes() {
+    let section = help_text("reads and writes do not work: 1 of 3 voters answer, and a majority needs 2");
+    assert!(section.starts_with("## The status is not healthy\n"), "{section}");
+}
+
+#[test]
 fn a_link_of_a_page_can_be_looked_up() {
     assert_eq!(help_text("members.md"), help_text("members"));
     let section = help_text("members.md#run-a-cluster-with-a-kevatoml");

@@ -2,7 +2,7 @@
 
 use crate::common::help;
 use crate::common::help::lookup::look_up;
-use crate::common::help::search::{Section, words};
+use crate::common::help::search::Section;
 use crate::node::api::request::query::Query;
 use crate::node::api::request::target::Target;
 use crate::node::api::status::page::{escaped, manual, text};
@@ -18,11 +18,9 @@ pub(super) const PARAMETERS: [&str; 2] = ["search", "timeout"];
 /// The maximum number of searches of the help per second, for all clients together. The limit is needed because a
 /// search requires no token, and blocks the poll loop while it reads the whole manual.
 const SEARCHES_PER_SECOND_MAX: u32 = 8;
-/// The maximum number of words in a search. Each word is one more pass over the manual.
-const WORDS_MAX: usize = 10;
 const RESULTS_MAX: usize = 20;
 const EXCERPT_WORDS_MAX: usize = 30;
-const NOTHING_FOUND: &str = "The manual has nothing about that. Try another word, or fewer words.";
+const NOTHING_FOUND: &str = "The manual has nothing about that. Try other words.";
 
 /// Refuses a search if this node has had too many in this second. Other requests pass.
 pub(crate) fn limit_searches(head: &RequestHead<'_, '_>, responses: &Responses) -> Result<(), Problem> {
@@ -53,10 +51,6 @@ pub(super) fn results(query: &str, is_html: bool) -> Response {
 /// The sections of the help that match the query, best first. A query that is the name of a page finds the beginning of
 /// that page.
 fn find(query: &str) -> Vec<Section> {
-    if words(query).len() > WORDS_MAX {
-        return Vec::new();
-    }
-
     let mut sections = look_up(query).all();
     if let Some(page) = help::find(&query.to_lowercase()) {
         let beginning = Section::first_of(page);

@@ -190,6 +190,13 @@ pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
     Some(manual(&format!("help {topic}"), "", help::html(topic)?))
 }
 
+/// `GET /help/TOPIC` in a browser, if there is no such topic.
+pub(crate) fn missing_help_topic() -> Response {
+    let article = "<article id=\"help\">\n<h1>No such page</h1>\n<p>The manual has no page of this name. Search it, or \
+                   see <a href=\"/help\">all pages of the help</a>.</p>\n</article>";
+    Response { status: Status::NOT_FOUND, ..manual("no such page", "", article) }
+}
+
 /// The console. It states the cluster's health even without its script.
 #[must_use]
 pub fn console(view: &NodeView<'_>) -> Response {

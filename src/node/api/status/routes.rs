@@ -74,10 +74,12 @@ pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Acti
 
 /// The route for `/help/TOPIC`.
 pub(crate) fn help_topic(head: &RequestHead<'_, '_>, topic: &str, query: &str) -> Result<Action, Problem> {
-    let Some(response) = page::help_topic(topic, prefers_html(head)) else {
-        return Err(no_such_path(&format!("/help/{topic}")));
-    };
-    constant(head, query, response)
+    let is_html = prefers_html(head);
+    match page::help_topic(topic, is_html) {
+        Some(response) => constant(head, query, response),
+        None if is_html => constant(head, query, page::missing_help_topic()),
+        None => Err(no_such_path(&format!("/help/{topic}"))),
+    }
 }
 
 /// The route for `/v1/version`.
