@@ -7,7 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 
 use crate::common::help::PAGES;
-use crate::common::help::search::{Section, sections, split_words, stem};
+use crate::common::help::section::{Section, sections};
+use crate::common::help::words::{split_words, stem};
 
 /// BM25's `k1`, with its usual value: how soon further occurrences of a word stop raising the score.
 const SATURATION: f64 = 1.2;

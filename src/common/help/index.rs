@@ -4,7 +4,8 @@
 //! is in many sections that are about something else.
 
 use crate::common::help::find;
-use crate::common::help::search::{Section, sections, stem, words};
+use crate::common::help::section::{Section, sections};
+use crate::common::help::words::{stem, words};
 use crate::common::util::compressed::{CompressedText, compressed_text};
 
 /// The text of the index. Each line has a page, the heading of one of its sections, and the terms that lead there. A

@@ -1,6 +1,7 @@
 //! Answers a query, for `keva help` and for `/help`: first from the index, then from the text.
 
-use crate::common::help::search::{Section, search};
+use crate::common::help::search::search;
+use crate::common::help::section::Section;
 use crate::common::help::{find, index};
 
 const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];

@@ -2,7 +2,8 @@
 //!
 //! Counting words cannot do that: most words of a pasted message are names and advice, which other sections have too.
 
-use crate::common::help::search::{Section, words};
+use crate::common::help::section::Section;
+use crate::common::help::words::words;
 
 /// The page whose tables begin each row with the messages that the row explains.
 const PAGE: &str = "troubleshooting";

@@ -8,8 +8,10 @@ mod bm25;
 mod index;
 pub(crate) mod lookup;
 mod messages;
-pub(crate) mod search;
+mod search;
+pub(crate) mod section;
 mod terminal;
+mod words;
 
 use crate::common::util::compressed::{CompressedText, compressed_text};
 

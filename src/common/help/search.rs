@@ -4,7 +4,9 @@
 
 use std::cmp::Reverse;
 
-use crate::common::help::{HelpPage, PAGES, bm25, messages, terminal};
+use crate::common::help::section::{Section, sections};
+use crate::common::help::words::{is_form_of, stem, words};
+use crate::common::help::{HelpPage, PAGES, bm25, messages};
 
 /// The maximum number of words of a query that count. It bounds the work of a search, and a message says what has
 /// happened in its first words.
@@ -18,13 +20,6 @@ const HEADING_SCORE: usize = 8;
 const OCCURRENCES_MAX: usize = 3;
 /// The bonus for a section of a guide. A guide answers the usual question, and the reference the rare ones.
 const GUIDE_SCORE: usize = 4;
-/// Longest section whose text is searched, in bytes. A longer section is the source of a program, which has all sorts
-/// of words. Only its heading is searched.
-const SECTION_BYTES_MAX: usize = 32 << 10;
-/// The endings that are removed from a search word, so that "backups" finds "backup", and "deleting" finds "delete".
-const ENDINGS: [&str; 5] = ["ing", "ed", "es", "s", "e"];
-/// Shortest stem that may remain without an ending. A shorter one would match too many words.
-const STEM_BYTES_MIN: usize = 4;
 
 /// How a section matches a query exactly. A later variant is better, and so is a higher number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,74 +32,24 @@ enum Match {
     Heading,
 }
 
-/// A heading, and the text up to the next one.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Section {
-    pub(crate) page: &'static HelpPage,
-    pub(crate) markdown: &'static str,
-    cells: &'static str,
-}
-
-impl Section {
-    /// The title of a page, and its introduction.
-    pub(crate) fn first_of(page: &'static HelpPage) -> Section {
-        sections(page)[0]
+/// How well a section matches the query. `None` if the section lacks one of the words. If the query is an option
+/// or a setting, such as `wait_time`, it is also passed as `name`, and the section must contain exactly that text.
+fn score(section: &Section, name: &str, query: &[String]) -> Option<usize> {
+    let text = section.searched_text();
+    if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
+        return None;
     }
 
-    /// The heading, without Markdown marks.
-    pub(crate) fn title(&self) -> String {
-        let heading = self.markdown.lines().next().unwrap_or_default();
-        heading.trim_start_matches(['#', ' ']).replace('`', "")
-    }
-
-    /// The ID that `build.rs` gives the heading in HTML.
-    pub(crate) fn anchor(&self) -> String {
-        let mut anchor = self.title().to_lowercase().replace(' ', "-");
-        anchor.retain(|character| character.is_alphanumeric() || matches!(character, '-' | '_'));
-        anchor
-    }
-
-    /// The beginning of the first paragraph, as plain text. Empty if there are only tables, lists and code.
-    pub(crate) fn excerpt(&self, words_max: usize) -> String {
-        let paragraph = self.cells.lines().skip(1).find(|line| line.matches('\t').count() == 1);
-        let mut words: Vec<&str> = paragraph.unwrap_or_default().split_whitespace().collect();
-        if words.len() > words_max {
-            words.truncate(words_max);
-            words.push("…");
+    let title = section.title().to_lowercase();
+    let prose: String = text.split("```").step_by(2).collect();
+    let mut score = if section.page.group.has_guides() { GUIDE_SCORE } else { 0 };
+    for wanted in query {
+        score += occurrences(&prose, wanted);
+        if occurrences(&title, wanted) > 0 {
+            score += HEADING_SCORE;
         }
-        words.join(" ")
     }
-
-    /// The section, laid out for a terminal: see [`for_terminal`](super::for_terminal).
-    pub(crate) fn for_terminal(&self, columns: usize) -> String {
-        terminal::fit(self.cells, columns)
-    }
-
-    /// The part of the section that is searched, in lower case.
-    pub(super) fn searched_text(&self) -> String {
-        let is_source = self.markdown.len() > SECTION_BYTES_MAX;
-        if is_source { self.title().to_lowercase() } else { self.markdown.to_lowercase() }
-    }
-
-    /// How well the section matches the query. `None` if the section lacks one of the words. If the query is an option
-    /// or a setting, such as `wait_time`, it is also passed as `name`, and the section must contain exactly that text.
-    fn score(&self, name: &str, query: &[String]) -> Option<usize> {
-        let text = self.searched_text();
-        if !text.contains(name) || query.iter().any(|wanted| occurrences(&text, wanted) == 0) {
-            return None;
-        }
-
-        let title = self.title().to_lowercase();
-        let prose: String = text.split("```").step_by(2).collect();
-        let mut score = if self.page.group.has_guides() { GUIDE_SCORE } else { 0 };
-        for wanted in query {
-            score += occurrences(&prose, wanted);
-            if occurrences(&title, wanted) > 0 {
-                score += HEADING_SCORE;
-            }
-        }
-        Some(score)
-    }
+    Some(score)
 }
 
 /// How often a text in lower case has a form of the word, up to [`OCCURRENCES_MAX`]. It looks for the word's stem,
@@ -143,7 +88,7 @@ pub(super) fn search(query: &str, page: Option<&HelpPage>) -> Vec<Section> {
     found
 }
 
-/// The sections of `page`, or of all pages, that have a [`Match`], best first. For `name`, see [`Section::score`].
+/// The sections of `page`, or of all pages, that have a [`Match`], best first. For `name`, see [`score`].
 fn exact_matches(name: &str, query: &[String], page: Option<&HelpPage>) -> Vec<(Match, Section)> {
     // Across all pages, one word is a subject, and no heading.
     let may_be_heading = page.is_some() || query.len() > 1;
@@ -164,65 +109,13 @@ fn exact_matches(name: &str, query: &[String], page: Option<&HelpPage>) -> Vec<(
         {
             found.push((Match::Message(length), section));
         } else if distinct.len() <= ALL_WORDS_MAX
-            && let Some(score) = section.score(name, &distinct)
+            && let Some(score) = score(&section, name, &distinct)
         {
             found.push((Match::AllWords(score), section));
         }
     }
     found.sort_by_key(|(found, _)| Reverse(*found));
     found
-}
-
-/// The words of a text, in lower case.
-pub(super) fn words(text: &str) -> Vec<String> {
-    split_words(text).map(str::to_lowercase).collect()
-}
-
-pub(super) fn split_words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|character: char| !character.is_alphanumeric()).filter(|part| !part.is_empty())
-}
-
-fn is_form_of(word: &str, wanted: &str) -> bool {
-    if wanted.len() < STEM_BYTES_MIN {
-        return word == wanted || word.strip_suffix('s') == Some(wanted);
-    }
-    word.starts_with(stem(wanted))
-}
-
-pub(super) fn stem(word: &str) -> &str {
-    let mut stems = ENDINGS.iter().filter_map(|ending| word.strip_suffix(ending));
-    stems.find(|stem| stem.len() >= STEM_BYTES_MIN).unwrap_or(word)
-}
-
-/// Splits a page at its headings, which are the same in its Markdown and its plain text.
-pub(super) fn sections(page: &'static HelpPage) -> Vec<Section> {
-    let mut is_code = false;
-    let markdown_parts = split_before(page.markdown(), |line| {
-        is_code ^= line.trim_start().starts_with("```");
-        !is_code && line.starts_with('#')
-    });
-    // The head of a table is bold too, but has several cells.
-    let cell_parts =
-        split_before(page.cells(), |line| line.starts_with('\x1b') && line.matches('\t').count() == 1);
-
-    let parts = markdown_parts.into_iter().zip(cell_parts);
-    parts.map(|(markdown, cells)| Section { page, markdown, cells }).collect()
-}
-
-/// Splits a text before each heading but the first.
-fn split_before(text: &str, mut is_heading: impl FnMut(&str) -> bool) -> Vec<&str> {
-    let mut parts = Vec::new();
-    let mut start = 0;
-    let mut end = 0;
-    for line in text.split_inclusive('\n') {
-        if is_heading(line) && end > 0 {
-            parts.push(&text[start..end]);
-            start = end;
-        }
-        end += line.len();
-    }
-    parts.push(&text[start..]);
-    parts
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::io::{Write as _, stdout};
 use rustix::termios::tcgetwinsize;
 
 use crate::common::help::lookup::{self, Found};
-use crate::common::help::search::Section;
+use crate::common::help::section::Section;
 use crate::common::help::{self, HelpPage, PAGES};
 use crate::tools::command_line::arguments::command_line;
 use crate::tools::command_line::command_groups::COMMAND_GROUPS;

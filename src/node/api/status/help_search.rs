@@ -2,7 +2,7 @@
 
 use crate::common::help;
 use crate::common::help::lookup::look_up;
-use crate::common::help::search::Section;
+use crate::common::help::section::Section;
 use crate::node::api::request::query::Query;
 use crate::node::api::request::target::Target;
 use crate::node::api::status::page::{escaped, manual, text};
