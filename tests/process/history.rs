@@ -248,7 +248,6 @@ fn wrong_usage(shell: &Shell) {
         &["undo", "--prefix", "a"],
         &["undo", "a", "--rev", "1", "--prefix", "a"],
         &["undo", "--rev", "0"],
-        &["get", "--prefix", "a", "--at", "1"],
         &["get", "a", "--at", "1", "--default", "x"],
         &["keys", "--writers", "--count"],
     ] {

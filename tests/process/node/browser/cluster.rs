@@ -82,6 +82,26 @@ fn a_node_without_a_majority_shows_its_copy_and_the_way_out() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn paused_nodes_are_named() {
+    let mut cluster = Cluster::start(3);
+    let leader = cluster.leader();
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, leader))) else { return };
+    console.sees("Healthy");
+
+    for follower in cluster.others(leader) {
+        cluster.node(follower).pause();
+    }
+    console.sees("Reads and writes do not work");
+    for follower in cluster.others(leader) {
+        console
+            .browser
+            .wait(&format!("/{} [^.]*(not answer|silent|sent nothing)/.test(pageText())", name(follower)));
+    }
+    console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn the_cluster_is_named_and_a_version_takes_one_line() {
     let cluster = Cluster::start_with(&ClusterOptions::new(1).settings("cluster = 'home'\n"));
     let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, 0))) else { return };

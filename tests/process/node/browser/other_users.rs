@@ -41,7 +41,7 @@ fn a_right_that_was_revoked_during_the_dialog_does_not_come_back() {
 
     console.click("Change the rights of web");
     console.fill(READ_FIELD, "app/\nother/");
-    access(&cluster, "change web --read app/");
+    access(&cluster, "change web --read app/ --force");
     console.answer("Change the rights of web", "Save");
     console.sees("Not changed: the rights of web were changed meanwhile.");
     let list = access(&cluster, "list");
@@ -63,13 +63,13 @@ fn an_open_page_follows_its_token() {
     console.sees("a 1 1 B");
     assert!(console.offers("New key") && console.offers("Changes"));
 
-    access(&cluster, "change web --read other/");
+    access(&cluster, "change web --read other/ --force");
     console.sees("other/");
     assert!(!console.offers("New key") && !console.offers("Changes") && !console.shows("app/"));
 
     console.browser.cancel_logins();
     access(&cluster, "remove web");
-    console.sees("this node no longer knows your token");
+    console.sees("This node no longer knows your token");
     assert!(console.offers("Log in") && !console.offers("web") && !console.shows("other/"));
     console.check_view();
 }
@@ -121,6 +121,7 @@ fn a_save_keeps_the_type_and_the_time_to_live_that_the_key_has() {
     console.browser.wait("/^(30d|29d23h)/.test(control('Time to live').value)");
 
     console.fill("Value", "mine");
+    assert!(!console.shows("Saved."));
     client.ask("DELETE", "/v1/storage/key/a", &[], b"");
     console.sees("It had a time to live, and would have none.");
     console.check_view();

@@ -3,11 +3,14 @@
 use std::net::{SocketAddr, TcpListener};
 
 use super::{Console, get, put, put_many, url, version_count};
-use support::cluster::{Cluster, ClusterOptions, wait_until};
+use support::cluster::{Cluster, wait_until};
+use support::network::{self, Host};
 use support::relay::Relays;
 
 const BROWSER: usize = 0;
 const NODE: usize = 1;
+/// Lets routing rules drop the packets between local addresses.
+const RULES_BEFORE_LOCAL: &str = "ip rule add priority 2 lookup local; ip rule delete priority 0";
 
 /// A relay between the browser and the first node, and the console's URL behind it.
 fn relay(cluster: &Cluster) -> (Relays, String) {
@@ -102,38 +105,47 @@ fn a_save_at_a_paused_node_ends_and_can_be_given_up() {
     console.sees("Not known yet whether it was saved");
     console.click("Stop asking");
     console.sees("Possibly saved:");
+    console.sees("This node has not answered since");
     console.check_view();
 
-    // The node finds the request in its socket, and may or may not apply it. The page shows which.
+    // Whether or not the node applies the request that it finds in its socket, the key gets one new version.
     cluster.node(0).resume();
     console.sees("Healthy");
     console.click("Save");
+    console.sees("Undo - old + new");
     console.loses("Unsaved");
-    wait_until("the write", || get(&mut cluster.client(0), "a") == "new");
     assert_eq!(version_count(&mut cluster.client(0), "a"), 2);
 }
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
 fn a_node_that_is_cut_off_refuses_a_save_and_keeps_the_draft() {
-    let mut cluster = Cluster::start_with(&ClusterOptions::new(3).relayed());
+    if !network::isolate_test(&[RULES_BEFORE_LOCAL]) {
+        return;
+    }
+    let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let own = cluster.others(leader)[0];
     put(&mut cluster.client(own), "a", "old");
     let Some(mut console) = edit(&url(&cluster, own)) else { return };
 
-    for other in cluster.others(own) {
-        cluster.relays().cut(own, other);
-    }
+    let ports = format!("{}-{}", cluster.peer_address(0).port(), cluster.peer_address(2).port());
+    let change_rules = |verb: &str| {
+        for side in ["sport", "dport"] {
+            Host::local().run(&format!("ip rule {verb} priority 1 ipproto tcp {side} {ports} blackhole"));
+        }
+    };
+    Host::local().run(RULES_BEFORE_LOCAL);
+    change_rules("add");
     console.sees("You see its own copy");
     console.click("Save");
     console.sees("Not saved: this node reached no majority");
     assert!(console.shows("Unsaved") && console.asks_before_leaving());
-    assert_eq!(get(&mut cluster.client(leader), "a"), "old");
     console.check_view();
 
-    cluster.relays().heal();
-    cluster.wait_ready(own);
+    change_rules("delete");
+    cluster.wait_all_ready();
+    assert_eq!(get(&mut cluster.client(own), "a"), "old");
     console.click("Save");
     check_saved_once(&mut console, &cluster);
 }

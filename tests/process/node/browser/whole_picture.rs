@@ -75,7 +75,7 @@ fn the_oldest_version_has_its_value_and_marks_the_gap() {
     }
     let Some(mut console) = open_key(&cluster, "a") else { return };
     console.sees("Changes may be missing here");
-    assert!(console.shows("+ value-6") && !console.shows("This value is not kept"));
+    assert!(console.shows("+ value-5") && !console.shows("This value is not kept"));
     console.browser.run("scrollTo(0, document.body.scrollHeight)");
     console.check_view();
 }

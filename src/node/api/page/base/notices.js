@@ -11,6 +11,11 @@ export function clearNotice() {
   byId("notice").replaceChildren();
 }
 
+/** "Saved." must not stand beside a newer edit. */
+export function clearSuccess() {
+  byId("notice").querySelector(".good")?.remove();
+}
+
 /**
  * A failure stays until it is closed. `extras` are buttons, or a list.
  * @param {string} text @param {"good" | "warn" | "bad" | "busy"} kind @param {Child[]} extras

@@ -75,7 +75,7 @@ function hasGap({ previous }, older) {
   if (previous === null) {
     return older?.event === "put";
   }
-  return older === undefined ? previous !== undefined : previous?.revision !== older.revision;
+  return older === undefined || previous?.revision !== older.revision;
 }
 
 /** @param {Change} change @param {Change[]} changes @param {Item} item @param {() => void} refresh */

@@ -5,7 +5,7 @@ import { conditionOn, isConflict, keyPath } from "../base/api.js";
 import { button, field, make, nameInput, renew } from "../base/dom.js";
 import { durationText } from "../base/format.js";
 import { hasLevel5 } from "../base/health.js";
-import { confirmAction, tell } from "../base/notices.js";
+import { clearSuccess, confirmAction, tell } from "../base/notices.js";
 import { mayWrite } from "../base/session.js";
 import { act, write } from "../base/write.js";
 import { diffView } from "../history/diff.js";
@@ -126,6 +126,7 @@ export class Editor {
 
   listen() {
     this.form.addEventListener("input", ({ target }) => {
+      clearSuccess();
       this.isTtlEdited ||= target === this.ttl;
       this.replaceText(this.text.value);
     });
