@@ -241,7 +241,8 @@ fn parse_form(key: String, body: &[u8], value_bytes_max: usize) -> Result<(Comma
     let requirements = requirements(&form)?;
 
     let is_new = requirements.contains(&Requirement::Absent);
-    let put = Operation::Put { key: key.clone(), value: value.into(), content_type: None, ttl: ttl_ms.into() };
+    let put =
+        Operation::Put { key: key.clone(), value: value.into(), content_type: None, ttl: ttl_ms.into() };
     let mut command = transaction(requirements.clone(), put);
     check_transaction(&command)?;
 

@@ -29,7 +29,7 @@ use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
 use crate::node::http::response::{Response, SANDBOX};
 use crate::node::http::status::Status;
-use crate::node::kv::command::{Command, Operation, Requirement, Transaction, Write, Ttl};
+use crate::node::kv::command::{Command, Operation, Requirement, Transaction, Ttl, Write};
 use crate::node::replica::io::{
     Applied, Consistency, OperationResult, Outcome, ReadResult, Reply, Request, Store, TransactionResult,
 };
