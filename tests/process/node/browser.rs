@@ -87,7 +87,7 @@ impl Console {
         self.browser.wait(&format!("control({})?.value === {}", json!(label), json!(text)));
     }
 
-    /// Presses Tab until the control has the focus.
+    /// Presses Tab or Shift-Tab until the control has the focus.
     fn tab_to(&mut self, label: &str) {
         let label = json!(label);
         self.browser.wait(&format!("control({label}) !== undefined"));
@@ -95,7 +95,10 @@ impl Console {
             if self.browser.run(&format!("document.activeElement === control({label})")) == true {
                 return;
             }
-            self.browser.press("Tab");
+            let position = format!("document.activeElement.compareDocumentPosition(control({label}))");
+            let is_behind =
+                self.browser.run(&format!("{position} === Node.DOCUMENT_POSITION_PRECEDING")) == true;
+            self.browser.press(if is_behind { "Shift-Tab" } else { "Tab" });
         }
         panic!("the keyboard does not reach {label}");
     }

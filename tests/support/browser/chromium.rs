@@ -9,6 +9,9 @@ use serde_json::{Value, json};
 use super::{Driver, HEIGHT, downloads_in};
 use crate::launch;
 
+/// The bit of the key Shift among the modifiers of an event.
+const SHIFT: u8 = 8;
+
 pub(super) struct Chromium {
     process: Child,
     input: Option<ChildStdin>,
@@ -125,6 +128,7 @@ impl Driver for Chromium {
     }
 
     fn press(&mut self, key: &str) {
+        let (key, modifiers) = if key == "Shift-Tab" { ("Tab", SHIFT) } else { (key, 0) };
         let (code, text) = match key {
             "Tab" => (9, ""),
             "Enter" => (13, "\r"),
@@ -133,7 +137,7 @@ impl Driver for Chromium {
             _ => panic!("there is no key {key} here"),
         };
         for kind in ["keyDown", "keyUp"] {
-            let event = json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text });
+            let event = json!({ "type": kind, "key": key, "windowsVirtualKeyCode": code, "text": text, "modifiers": modifiers });
             self.call("Input.dispatchKeyEvent", event);
         }
     }

@@ -1,4 +1,4 @@
-//! Headless Firefox, controlled through WebDriver BiDi.
+//! Headless Firefox, controlled through the protocol `WebDriver BiDi`.
 
 use std::net::TcpStream;
 use std::path::Path;
@@ -86,6 +86,15 @@ impl Firefox {
         }
     }
 
+    /// Each character stands for a key, by the table of the protocol.
+    fn press_together(&mut self, keys: &str) {
+        let presses = keys.chars().map(|key| json!({ "type": "keyDown", "value": key }));
+        let releases = keys.chars().rev().map(|key| json!({ "type": "keyUp", "value": key }));
+        let keyboard =
+            json!({ "type": "key", "id": "keyboard", "actions": Vec::from_iter(presses.chain(releases)) });
+        self.call("input.performActions", json!({ "context": self.context, "actions": [keyboard] }));
+    }
+
     fn answer_login(&mut self, request: &Value) {
         let mut answer = json!({ "request": request, "action": "cancel" });
         if let Some(token) = &self.token {
@@ -139,8 +148,9 @@ impl Driver for Firefox {
     }
 
     fn press(&mut self, key: &str) {
-        self.type_text(match key {
+        self.press_together(match key {
             "Tab" => "\u{e004}",
+            "Shift-Tab" => "\u{e008}\u{e004}",
             "Enter" => "\u{e006}",
             "Escape" => "\u{e00c}",
             character => character,
@@ -148,11 +158,9 @@ impl Driver for Firefox {
     }
 
     fn type_text(&mut self, text: &str) {
-        let strokes = text
-            .chars()
-            .flat_map(|key| ["keyDown", "keyUp"].map(|kind| json!({ "type": kind, "value": key })));
-        let keyboard = json!({ "type": "key", "id": "keyboard", "actions": Vec::from_iter(strokes) });
-        self.call("input.performActions", json!({ "context": self.context, "actions": [keyboard] }));
+        for character in text.chars() {
+            self.press_together(&character.to_string());
+        }
     }
 
     fn picture(&mut self) -> Value {

@@ -39,7 +39,7 @@ pub trait Driver {
     /// Sets the width of the window, and `light` or `dark`.
     fn emulate(&mut self, width: u32, scheme: &str);
 
-    /// Presses `Tab`, `Enter`, `Escape` or `/`.
+    /// Presses `Tab`, `Shift-Tab`, `Enter`, `Escape` or `/`.
     fn press(&mut self, key: &str);
 
     /// Types into the element that has the focus.
