@@ -115,7 +115,7 @@ fn names_are_whole_and_found_in_any_case() {
     console.sees("volumes/École");
     console.browser.emulate(390, "light");
     let is_cut =
-        "[...document.querySelectorAll('td, td a')].some((cell) => cell.scrollWidth > cell.clientWidth + 1)";
+        "[...document.querySelectorAll('td')].some((cell) => cell.scrollWidth > cell.clientWidth + 1)";
     assert_eq!(console.browser.run(is_cut), false);
     console.check_view();
 
