@@ -23,7 +23,7 @@ TEXT
 }
 
 readonly TRIPLE=aarch64-apple-darwin
-# The first version from Cargo.toml's rust-version on for which conda-forge has that standard library.
+# The newest version for which conda-forge has that standard library. It may be older than Cargo.toml's rust-version.
 readonly COMPILER_VERSION=1.96.0
 readonly directory=$CARGO_TARGET_DIR/macos
 
@@ -49,12 +49,12 @@ install_compiler
 export CARGO_TARGET_DIR=$directory/build
 if [[ ${1:-} == --lint ]]; then
     # This compiler's new lints are no concern of Keva's version, so only those of rustc count.
-    cargo-zigbuild clippy --locked --lib --bins --tests --target "$TRIPLE" -- --allow clippy::all --deny warnings
+    cargo-zigbuild clippy --locked --ignore-rust-version --lib --bins --tests --target "$TRIPLE" -- --allow clippy::all --deny warnings
     exit
 fi
 
 # rustc warns that it finds no SDK. Zig has the headers and the list of symbols that the linker needs.
 # The paths inside the program are the same on all machines.
 CARGO_ENCODED_RUSTFLAGS="--remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=/cargo"$'\x1f'"--remap-path-prefix=$PWD=/keva" \
-    cargo-zigbuild zigbuild --release --locked --bin keva --target "$TRIPLE" >&2
+    cargo-zigbuild zigbuild --release --locked --ignore-rust-version --bin keva --target "$TRIPLE" >&2
 printf '%s\n' "$CARGO_TARGET_DIR/$TRIPLE/release/keva"

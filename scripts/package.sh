@@ -76,7 +76,8 @@ done
 if $is_release && ! $is_packaged; then usage_error '--all makes packages, so it does not go with --no-package'; fi
 
 # No distribution or registry has Rust's standard library for musl, so it is built too, with a compiler and source of
-# the same version from Debian testing. Zig provides the linker, the C compiler and musl.
+# the same version from Debian testing, which may be older than Cargo.toml's rust-version.
+# Zig provides the linker, the C compiler and musl.
 make_compiler() {
     local root=$1 requirements
     mapfile -t requirements < <(grep -v '^#' scripts/package/zig.txt)
@@ -115,7 +116,7 @@ build_static() {
             CARGO_TARGET_DIR=/build CARGO_ZIGBUILD_ZIG_PATH=/opt/zig/ziglang/zig RUSTC_BOOTSTRAP=1 KEVA_VERSION="$3" \
             RUST_LIBC_UNSTABLE_MUSL_V1_2_3=1 \
             RUSTFLAGS="-C link-self-contained=no -C target-feature=+crt-static -C strip=$4 --cfg libc_unstable_musl_v1_2" \
-            cargo-zigbuild zigbuild --release --locked --bin keva --target "$2" -Zbuild-std=std,panic_abort
+            cargo-zigbuild zigbuild --release --locked --ignore-rust-version --bin keva --target "$2" -Zbuild-std=std,panic_abort
     ' - "$compiler" "$triple" "$version" "$strip" >&2
     printf '%s\n' "$compiler/build/$triple/release/keva"
 }

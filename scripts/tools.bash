@@ -7,13 +7,15 @@ install=1
 PATH=$PATH:${CARGO_HOME:-${HOME:-}/.cargo}/bin
 ROOT=$(cd -- "${BASH_SOURCE[0]%/*}/.." && pwd -P)
 RUST_VERSION=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")
+# What src/packages/node/package.json requires.
+NODE_VERSION=26
 # Overrides a target directory in the user's cargo configuration.
 export CARGO_TARGET_DIR
 CARGO_TARGET_DIR=$(cd -- "$ROOT" && realpath -m -- "${CARGO_TARGET_DIR:-target}")
 # The system's package manager.
 MANAGER=$(type -P apt-get dnf apk pacman | head -n 1) || true
 MANAGER=${MANAGER##*/}
-readonly ROOT RUST_VERSION MANAGER
+readonly ROOT RUST_VERSION NODE_VERSION MANAGER
 
 # Incremental compilation and line numbers for backtraces help while editing, but Keva takes 40 % longer to compile with them.
 # A plain cargo command still uses both, in a build of its own. So this is for README's first commands and .ci/run.
@@ -25,23 +27,25 @@ may_install() { [[ -n $install ]]; }
 
 # Installs whatever is missing, and exits if that fails. Each argument is a command, `certificates` or `rust`.
 need() {
-    local tool packages=() rust=''
+    local tool packages=() languages=()
     for tool in "$@"; do
         if has "$tool"; then
             continue
         elif [[ $tool == rust ]]; then
-            rust="Rust $RUST_VERSION or later: https://rustup.rs, or rustup update"
+            languages+=("Rust $RUST_VERSION or later: https://rustup.rs, or rustup update")
+        elif [[ $tool == node ]]; then
+            languages+=("Node.js $NODE_VERSION or later: https://nodejs.org")
         else
             # shellcheck disable=SC2207 # names without spaces
             packages+=($(packages_of "$tool"))
         fi
     done
     if ((${#packages[@]} > 0)) && install_packages "${packages[@]}"; then packages=(); fi
-    [[ -n ${packages[*]}$rust ]] || return 0
+    [[ -n ${packages[*]}${languages[*]} ]] || return 0
     {
         printf '%s: programs are missing. Install them, and start this again:\n' "${0##*/}"
         if ((${#packages[@]} > 0)); then printf '  %s\n' "$(install_command "${packages[@]}")"; fi
-        if [[ -n $rust ]]; then printf '  %s\n' "$rust"; fi
+        if ((${#languages[@]} > 0)); then printf '  %s\n' "${languages[@]}"; fi
     } >&2
     exit 2
 }
@@ -61,6 +65,7 @@ has() {
     # cargo cannot download without them. Other systems always have them, at other paths.
     certificates) [[ -e ${SSL_CERT_FILE:-/etc/ssl/certs/ca-certificates.crt} || $MANAGER != apt-get ]] ;;
     rust) printf 'cargo %s\n%s\n' "$RUST_VERSION" "$(cargo --version 2>/dev/null)" | sort -c -V 2>/dev/null ;;
+    node) printf 'v%s\n%s\n' "$NODE_VERSION" "$(node --version 2>/dev/null)" | sort -c -V 2>/dev/null ;;
     # The name server for containers: podman only recommends it.
     aardvark-dns) [[ -x /usr/lib/podman/aardvark-dns || -x /usr/libexec/podman/aardvark-dns ]] ;;
     # Look for a program, because bash has a builtin `kill`.
@@ -86,7 +91,6 @@ packages_of() {
     *:ip) echo iproute2 ;;
     *:nft) echo nftables ;;
     *:systemd-analyze) echo systemd ;;
-    *:node) echo nodejs ;;
     apt-get:etcd) echo etcd-server ;;
     apt-get:redis-server) echo redis-server ;;
     *:redis-server) echo redis ;;

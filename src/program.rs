@@ -12,7 +12,6 @@ use crate::tools::{self, Failure, Invocation, NodeCommands, Signals, stopped};
 /// Runs the program, and prints the reason for a failure to standard error. Printing must not panic if standard error
 /// is closed, or block if it is full, because a supervisor waits for the exit to restart the process. Only a log file
 /// on a hanging disk delays the exit.
-#[must_use]
 pub fn run_program() -> ExitCode {
     let result = run();
     tools::flush_warnings();

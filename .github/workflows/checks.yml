@@ -39,7 +39,7 @@ jobs:
             stages: packages api browser alerts doors install upgrade
     name: ${{ matrix.job }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # --init collects the processes whose parents the tests kill.
       options: --privileged --init
     steps:
@@ -72,7 +72,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: sh src/version.sh
       - run: cargo test --locked --no-fail-fast --lib --test=config --test=http --test=kv --test=raft --test=watch
       # The tests with processes need more loopback addresses than macOS has.
@@ -119,7 +119,7 @@ jobs:
             options: --cgroupns host --volume /lib/modules:/lib/modules:ro
     name: night, ${{ matrix.job }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The stage "powercut" creates loop devices, which appear only in the host's /dev.
       options: --privileged --init --volume /dev:/dev ${{ matrix.options }}
     steps:

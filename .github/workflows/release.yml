@@ -21,7 +21,7 @@ jobs:
       contents: read
     # The static programs are built in a chroot, which needs root, mounts and Debian's debootstrap.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6

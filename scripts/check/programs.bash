@@ -39,7 +39,9 @@ fetch() {
     case $1 in
     network-namespace) get ip && has_namespaces ;;
     python-tools) install_python_tools tests/requirements.txt "$FETCHED/python" ;;
-    javascript-tools) get npm && install_javascript_tools tests/javascript/package.json "$FETCHED/javascript" ;;
+    # The distributions' versions are too old.
+    node) return 1 ;;
+    javascript-tools) has node && has npm && install_javascript_tools tests/javascript/package.json "$FETCHED/javascript" ;;
     web-frameworks)
         install_python_tools tests/integrations/packages/web/requirements.txt "$FETCHED/web/python" &&
             install_javascript_tools tests/integrations/packages/web/package.json "$FETCHED/web/javascript"
@@ -62,7 +64,8 @@ advice_for() {
     *:?*) echo 'install it, or micromamba' ;;
     network-namespace:) echo 'that needs root and iproute2' ;;
     python-tools:) echo 'that needs python3-venv and PyPI' ;;
-    javascript-tools:) echo 'that needs npm and its registry' ;;
+    node:) echo "install Node.js $NODE_VERSION or later: https://nodejs.org" ;;
+    javascript-tools:) echo "that needs Node.js $NODE_VERSION or later, npm and its registry" ;;
     web-frameworks: | socket-libraries:) echo 'that needs PyPI and the registry of npm' ;;
     container-engines:) echo "that needs Debian's packages" ;;
     *) echo "install it: $(install_command "$(packages_of "$1")")" ;;

@@ -13,6 +13,11 @@ runs:
         # The clone belongs to the runner's user, and the checks run as root.
         git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
+    - name: Install Node.js
+      uses: actions/setup-node@v6
+      with:
+        node-version: 26
+
     # For Terraform, OpenTofu, actionlint and Rust for macOS, which Debian does not have.
     - name: Install micromamba
       uses: mamba-org/setup-micromamba@v3

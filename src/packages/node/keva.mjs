@@ -1229,9 +1229,9 @@ class Exchange {
       this.throwIfCancelled();
       this.startAttempt({ isFirst: true });
       while (true) {
-        await new Promise((resolve) => {
-          this.wake = () => resolve(null);
-        });
+        const { promise: woken, resolve } = Promise.withResolvers();
+        this.wake = () => resolve(null);
+        await woken;
         this.throwIfCancelled();
         for (const attempt of this.finished.splice(0)) {
           if (this.state instanceof Asking && attempt === this.state.probe) {
@@ -1835,9 +1835,6 @@ class Transfer {
     if (body.length > 0 && !this.request.headersSent) {
       this.request.setHeader("Content-Length", body.length);
     }
-    if (body.length > SEND_BYTES) {
-      this.request.setNoDelay(); // With TLS, older versions of Node.js would delay the last piece.
-    }
     this.upload(body, now() + GRACE_MS);
   }
 
@@ -1943,7 +1940,7 @@ class Host {
       });
     });
     await this.lookup;
-    return [...this.addresses].sort(
+    return this.addresses.toSorted(
       (a, b) => this.doubtful.indexOf(a.address) - this.doubtful.indexOf(b.address),
     );
   }
@@ -1959,7 +1956,7 @@ class Host {
   }
 
   /**
-   * Moves an address to the end of the order, because Node.js 18 connects only to the first.
+   * Moves an address to the end of the order, so that the next connection does not wait for it.
    * @param {string} address
    */
   tryLast(address) {

@@ -6,5 +6,5 @@ set -euo pipefail
 tools=${1:?give the directory of the JavaScript tools, which has node_modules}
 package=$(dirname -- "${BASH_SOURCE[0]}")/../../../src/packages/node
 "$tools/node_modules/.bin/tsc" --allowJs --declaration --emitDeclarationOnly --strict --skipLibCheck \
-    --module nodenext --target es2022 --lib es2022 --types node --typeRoots "$tools/node_modules/@types" \
+    --module nodenext --target es2025 --lib es2025 --types node --typeRoots "$tools/node_modules/@types" \
     --outDir "${2:-$package}" "$package/keva.mjs"

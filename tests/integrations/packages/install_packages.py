@@ -133,7 +133,7 @@ def install_for_node() -> Path:
 def check_with_typescript(project: Path, names: set[str]) -> None:
     for name in names:
         shutil.copy(project / f"{name}.mjs", project / f"typed-{name}.mts")
-    options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2022", "--lib", "es2022"]
+    options = ["--strict", "--noEmit", "--module", "nodenext", "--target", "es2025", "--lib", "es2025"]
     types = ["--types", "node", "--typeRoots", str(JAVASCRIPT_TOOLS / "node_modules/@types")]
     typed = [f"typed-{name}.mts" for name in names]
     run([str(JAVASCRIPT_TOOLS / "node_modules/.bin/tsc"), *options, *types, *typed], project)

@@ -16,6 +16,8 @@ const ADDITIONS: u64 = 5;
 struct Language {
     interpreter: &'static str,
     /// The info string of its blocks on the page.
+    /// Arguments with which the interpreter fails if it is too old for the client.
+    version_check: [&'static str; 2],
     fence: &'static str,
     extension: &'static str,
     driver: &'static str,
@@ -24,20 +26,29 @@ struct Language {
 #[test]
 fn the_client_for_python_writes_once_while_the_leader_is_killed() {
     let driver = include_str!("clients/drive.py");
-    check_client(&Language { interpreter: "python3", fence: "python", extension: "py", driver });
+    let version_check = ["-c", "import sys; sys.exit(sys.version_info < (3, 11))"];
+    check_client(&Language {
+        interpreter: "python3",
+        version_check,
+        fence: "python",
+        extension: "py",
+        driver,
+    });
 }
 
 #[test]
 fn the_client_for_node_writes_once_while_the_leader_is_killed() {
     let driver = include_str!("clients/drive.mjs");
-    check_client(&Language { interpreter: "node", fence: "js", extension: "mjs", driver });
+    let version_check = ["-e", "process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)"];
+    check_client(&Language { interpreter: "node", version_check, fence: "js", extension: "mjs", driver });
 }
 
 fn check_client(language: &Language) {
     let interpreter = language.interpreter;
-    if Command::new(interpreter).arg("--version").output().is_err() {
+    let probe = Command::new(interpreter).args(language.version_check).output();
+    if !probe.is_ok_and(|output| output.status.success()) {
         return report(&format!(
-            "SKIPPED: {interpreter} is missing, and its client was NOT tried; install it"
+            "SKIPPED: {interpreter} is missing or too old, and its client was NOT tried; install it"
         ));
     }
 

@@ -103,7 +103,8 @@ impl World {
     /// Runs `keva recover`. After a power cut during it, the directory belongs to either the old or the new cluster.
     fn recover_data(&mut self, node: usize, rng: &mut Rng) {
         let disk = &self.disks[node];
-        let crash_at = Some(disk.operations() + rng.u64(..40)).filter(|_| rng.bool());
+        let operation = disk.operations() + rng.u64(..40);
+        let crash_at = rng.bool().then_some(operation);
         disk.update_faults(|faults| faults.crash_at = crash_at);
         let number = |rng: &mut Rng| keva::common::util::rng::Rng::new(rng.u64(..));
         for _ in 0..2 {

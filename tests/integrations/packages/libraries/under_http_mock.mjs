@@ -71,7 +71,7 @@ async function checkRealNodes() {
 async function checkUnverifiedServer() {
   const newKey = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout other.key";
   execFileSync("openssl", `req -x509 ${newKey} -subj /CN=other -out other.pem`.split(" "), { stdio: "pipe" });
-  /** @type {Buffer[]} */
+  /** @type {(Buffer | string)[]} */
   const received = [];
   const server = createServer(
     { key: readFileSync("other.key"), cert: readFileSync("other.pem") },
