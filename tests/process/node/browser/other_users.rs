@@ -69,7 +69,7 @@ fn an_open_page_follows_its_token() {
 
     console.browser.cancel_logins();
     access(&cluster, "remove web");
-    console.sees("This node no longer knows your token");
+    console.sees("this node no longer knows the token web");
     assert!(console.offers("Log in") && !console.offers("web") && !console.shows("other/"));
     console.check_view();
 }

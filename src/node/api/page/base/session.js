@@ -2,7 +2,7 @@
 
 import { ApiError, ask, messageOf } from "./api.js";
 import { button, byId, make, renew } from "./dom.js";
-import { tell } from "./notices.js";
+import { clearNotice, tell } from "./notices.js";
 
 /** The answer of `/v1/whoami`. */
 export const viewer = {
@@ -43,7 +43,12 @@ export function readableParts(prefix) {
 /** Takes the viewer's name and rights. If they have changed, the window gets the event "viewer". @param {object} caller */
 function setViewer(caller) {
   const before = JSON.stringify(viewer);
+  const { name } = viewer;
   Object.assign(viewer, caller);
+  // Firefox drops a refused token, and then asks without one. So the page may never see the refusal.
+  if (name !== null && viewer.name === null) {
+    tell(`You are logged out: this node no longer knows the token ${name}. Choose Log in.`, "bad");
+  }
   showViewer();
   if (JSON.stringify(viewer) !== before) {
     dispatchEvent(new Event("viewer"));
@@ -74,6 +79,7 @@ function showViewer() {
 export async function logIn() {
   try {
     const response = await ask("/v1/whoami", { login: "" });
+    clearNotice();
     setViewer(await response.json());
   } catch (error) {
     if (error instanceof ApiError && error.code === "https-needed") {
