@@ -15,7 +15,7 @@
 //! | `transport` | requests, retries and failover |
 //! | `keys` | the calls for single keys and prefixes |
 //! | `listing`, `listing_stream` | the keys of a range, in pages or as a stream |
-//! | `scan` | chosen keys, without the ranges between them |
+//! | `scan`, `values` | chosen keys and their values, without the ranges between them |
 //! | `transaction`, `batch` | writes of many keys |
 //! | `history` | earlier changes and values |
 //! | `cluster`, `access` | status, members and snapshots; tokens and rights |
@@ -41,6 +41,7 @@ pub mod system;
 pub(crate) mod transaction;
 pub mod transport;
 pub(crate) mod value_json;
+pub(crate) mod values;
 pub mod watch;
 pub(crate) mod write_count;
 

@@ -7,16 +7,12 @@ use serde::de::DeserializeOwned;
 
 use crate::client::call::Call;
 use crate::client::error::Error;
-use crate::client::listing::{ListedKey, Listing, PageJson, Preview, ValuedKey};
-use crate::client::listing_stream::ListingSink;
+use crate::client::listing::{ListedKey, Listing, PageJson, Preview};
 use crate::client::transaction::PrefixState;
 use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TRANSACTION_PREFIX_KEYS_MAX};
 
 /// The size of a page for each target that is still to be read. It weighs needless keys against round trips.
 const PAGE_KEYS_PER_TARGET: usize = 100;
-/// The maximum number of bytes of values that are read in pages. More are read as a stream, which takes one round
-/// trip, but also a new connection.
-const PAGED_BYTES_MAX: u64 = 512 << 10;
 
 /// What a scan reads. The names are sorted.
 #[derive(Clone, Copy)]
@@ -28,12 +24,12 @@ pub(crate) enum Targets<'a> {
     All,
 }
 
-/// A range of keys whose values are read with one listing.
-pub(crate) struct ValueRange {
-    pub(crate) first: String,
-    pub(crate) last: String,
-    /// The size of all keys and values in the range.
-    pub(crate) bytes: u64,
+/// Sorted keys that one listing can read.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyGroup<'a> {
+    /// All keys begin with it.
+    pub(crate) prefix: &'a str,
+    pub(crate) keys: &'a [&'a str],
 }
 
 impl<'a> Targets<'a> {
@@ -78,22 +74,27 @@ pub(crate) fn key_range<'a>(prefix: &'a str, first: &str, last: &str) -> Listing
     listing
 }
 
+fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
+    let length = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
+    &one[..one.floor_char_boundary(length)]
+}
+
 impl Call<'_> {
-    /// Calls `take` with the existing keys among the targets, and with some other keys between them.
+    /// Calls `take` with each page. The pages have the existing keys among the targets, and some other keys between them.
+    /// Any number of keys may lie between two pages, unless the targets are [`Targets::All`].
     pub(crate) fn scan_keys(
         &mut self,
         prefix: &str,
         targets: Targets<'_>,
-        mut take: impl FnMut(ListedKey),
+        mut take: impl FnMut(Vec<ListedKey>),
     ) -> Result<(), Error> {
         self.scan(prefix, targets, false, |page: PageJson<ListedKey>| {
-            page.keys.into_iter().for_each(&mut take);
+            take(page.keys);
             Ok(())
         })
     }
 
-    /// Like [`Call::scan_keys`], but calls `take` with each page of previews, and the revision of that page. Any number
-    /// of keys may lie between two pages, unless the targets are [`Targets::All`].
+    /// Like [`Call::scan_keys`], but calls `take` with each page of previews, and the revision of that page.
     pub(crate) fn scan_previews(
         &mut self,
         prefix: &str,
@@ -134,6 +135,24 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Splits sorted keys into groups whose common prefix the client may list. A token may have several prefixes, and no
+    /// right to list what they have in common.
+    pub(crate) fn listable_groups<'a>(&mut self, keys: &'a [&'a str]) -> Result<Vec<KeyGroup<'a>>, Error> {
+        let mut groups = Vec::new();
+        let mut unchecked = vec![keys];
+        while let Some(keys) = unchecked.pop() {
+            let (Some(first), Some(last)) = (keys.first(), keys.last()) else { continue };
+            let prefix = common_prefix(first, last);
+            if first == last || self.may_list(prefix)? {
+                groups.push(KeyGroup { prefix, keys });
+                continue;
+            }
+            let branch = |key: &str| key[prefix.len()..].chars().next();
+            unchecked.extend(keys.chunk_by(|one, other| branch(one) == branch(other)));
+        }
+        Ok(groups)
+    }
+
     /// The present state of a prefix. `None` if it has too many keys for the condition of a transaction.
     pub(crate) fn prefix_state(&mut self, prefix: &str) -> Result<Option<PrefixState>, Error> {
         let request = Listing::limited(prefix, PAGE_KEYS_MAX).request();
@@ -147,54 +166,6 @@ impl Call<'_> {
             state.count += page.keys.len();
         }
         Ok(None)
-    }
-
-    /// Calls `take` with each key of the range, its value, and its content type. A node of release 0.8.0 lists no
-    /// content types.
-    pub(crate) fn scan_values(
-        &mut self,
-        prefix: &str,
-        range: &ValueRange,
-        take: impl FnMut(&str, Vec<u8>, Option<String>),
-    ) -> Result<(), Error> {
-        let listing = key_range(prefix, &range.first, &range.last);
-        let mut sink = ValueSink { take, error: None };
-        if range.bytes > PAGED_BYTES_MAX {
-            return self.stream_keys(Listing { with_values: true, ..listing }, &mut sink);
-        }
-        self.each_valued_key(listing, |valued| sink.add(valued))?;
-        Ok(())
-    }
-}
-
-/// Decodes the values of a listing.
-struct ValueSink<F> {
-    take: F,
-    /// The first error since the last flush.
-    error: Option<Error>,
-}
-
-impl<F: FnMut(&str, Vec<u8>, Option<String>)> ValueSink<F> {
-    fn add(&mut self, valued: ValuedKey) -> Result<(), Error> {
-        (self.take)(&valued.key, valued.value.decode().map_err(Error::bad_reply)?, valued.content_type);
-        Ok(())
-    }
-}
-
-impl<F: FnMut(&str, Vec<u8>, Option<String>)> ListingSink for ValueSink<F> {
-    type Error = Error;
-
-    fn begin(&mut self, _: u64) {}
-
-    fn key(&mut self, _: &ListedKey, json: &str) {
-        let parsed = serde_json::from_str(json).map_err(Error::bad_reply);
-        if let Err(error) = parsed.and_then(|valued| self.add(valued)) {
-            self.error.get_or_insert(error);
-        }
-    }
-
-    fn flush(&mut self) -> Result<(), Error> {
-        self.error.take().map_or(Ok(()), Err)
     }
 }
 
@@ -222,6 +193,12 @@ mod tests {
     fn a_scan_jumps_to_the_next_key_that_is_not_read_yet() {
         let queries = queries(Targets::Keys(&["a", "b", "z"]), &["\"m\"", "null"]);
         assert_eq!(queries, ["limit=300&start=a&end=z%20", "limit=100&start=z&end=z%20"]);
+    }
+
+    #[test]
+    fn a_common_prefix_ends_at_a_whole_character() {
+        assert_eq!(common_prefix("app/é", "app/è"), "app/");
+        assert_eq!(common_prefix("app", "app/a"), "app");
     }
 
     #[test]

@@ -277,9 +277,11 @@ fn first_changed_key<'a>(
     steps.sort_by_key(|step| &step.key);
     let keys: Vec<&str> = steps.iter().map(|step| &*step.key).collect();
     let mut states = vec![Condition::Absent; keys.len()];
-    client.call().scan_keys(prefix, Targets::Keys(&keys), |listed| {
-        if let Ok(position) = keys.binary_search(&listed.key.as_str()) {
-            states[position] = Condition::Revision(listed.revision);
+    client.call().scan_keys(prefix, Targets::Keys(&keys), |page| {
+        for listed in page {
+            if let Ok(position) = keys.binary_search(&listed.key.as_str()) {
+                states[position] = Condition::Revision(listed.revision);
+            }
         }
     })?;
 

@@ -7,15 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::client::listing::Preview;
-use crate::client::scan::{Targets, ValueRange};
+use crate::client::scan::Targets;
+use crate::client::values::{KeyValue, ValueRanges};
 use crate::client::watch::SET_BYTES_MAX;
 use crate::client::{Client, Error};
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::bulk::usage::{Usage, usage_of};
 use crate::tools::failure::Failure;
-
-/// The maximum number of bytes of needless keys and values that are read to save a round trip.
-const GAP_BYTES_MAX: u64 = 1 << 20;
 
 /// A key as a directory or a file has it.
 #[derive(Clone, Copy, Debug)]
@@ -82,9 +80,7 @@ pub(super) struct Comparison<'a> {
     /// The memory that `found` takes, without values.
     found_bytes: usize,
     /// The ranges whose values must still be read.
-    ranges: Vec<ValueRange>,
-    /// The size of the keys and values since the end of the last range. `None` if it is unknown.
-    gap_bytes: Option<u64>,
+    ranges: ValueRanges,
 }
 
 impl<'a> Comparison<'a> {
@@ -96,8 +92,7 @@ impl<'a> Comparison<'a> {
             keeps_old_values: mode == Mode::Diff,
             found: ExistingKeys::default(),
             found_bytes: 0,
-            ranges: Vec::new(),
-            gap_bytes: None,
+            ranges: ValueRanges::default(),
         }
     }
 
@@ -122,7 +117,7 @@ impl<'a> Comparison<'a> {
         client.call().scan_previews(prefix, targets, |previews, revision| {
             first_revision.get_or_insert(revision);
             if !is_folder {
-                self.gap_bytes = None;
+                self.ranges.note_jump();
             }
             for preview in previews {
                 let is_target = is_folder || names.binary_search(&preview.listed.key.as_str()).is_ok();
@@ -132,12 +127,11 @@ impl<'a> Comparison<'a> {
         })?;
         self.found.revision = first_revision.unwrap_or_default();
 
-        for range in std::mem::take(&mut self.ranges) {
-            client.call().scan_values(prefix, &range, |key, value, content_type| {
-                self.compare(key, value);
-                self.compare_type(key, content_type.as_deref());
-            })?;
-        }
+        let ranges = std::mem::take(&mut self.ranges);
+        client.call().read_ranges(prefix, &ranges, |KeyValue { key, value, content_type, .. }| {
+            self.compare(&key, value);
+            self.compare_type(&key, content_type.as_deref());
+        })?;
         Ok(self.found)
     }
 
@@ -157,7 +151,7 @@ impl<'a> Comparison<'a> {
             |text: &Vec<u8>| text.len() as u64 == listed.size && !self.task.compares_type(listed.revision);
         let whole_value = text.map(String::into_bytes).filter(is_preview_enough);
         let is_value_missing = whole_value.is_none() && self.needs_value(&listed.key, listed.size);
-        self.extend_ranges(&listed.key, listed.size, is_value_missing);
+        self.ranges.add(&listed, is_value_missing);
         if !is_target {
             return;
         }
@@ -184,26 +178,6 @@ impl<'a> Comparison<'a> {
             Some(wanted) => self.keeps_old_values || wanted.value.len() as u64 == size,
             None => self.keeps_old_values && self.reach.deletes(key),
         }
-    }
-
-    /// Adds a key whose value is missing to the last range, or begins a new range. Any other key widens the gap.
-    fn extend_ranges(&mut self, key: &str, size: u64, is_value_missing: bool) {
-        let bytes = key.len() as u64 + size;
-        if !is_value_missing {
-            self.gap_bytes = self.gap_bytes.map(|gap_bytes| gap_bytes + bytes);
-            return;
-        }
-
-        if let Some(range) = self.ranges.last_mut()
-            && let Some(gap_bytes) = self.gap_bytes
-            && gap_bytes <= GAP_BYTES_MAX
-        {
-            key.clone_into(&mut range.last);
-            range.bytes += gap_bytes + bytes;
-        } else {
-            self.ranges.push(ValueRange { first: key.to_owned(), last: key.to_owned(), bytes });
-        }
-        self.gap_bytes = Some(0);
     }
 
     fn compare(&mut self, key: &str, value: Vec<u8>) {

@@ -84,7 +84,6 @@ impl Folders {
 
 /// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
 pub(crate) struct InUse {
-    prefix: String,
     /// The directories in which a tool such as Patroni has a running member, each with the reason to skip its keys.
     /// Each directory ends with a slash.
     live_directories: BTreeMap<String, &'static str>,
@@ -104,12 +103,8 @@ impl InUse {
         InUse::within(client, prefix, folders).map(Some)
     }
 
-    /// Asks the cluster what is in use below `prefix`. Unlike `find`, it makes no exception for an empty cluster.
-    pub(crate) fn below(client: &mut Client, prefix: &str) -> Result<InUse, Failure> {
-        InUse::within(client, prefix, &Folders::All)
-    }
-
-    fn within(client: &mut Client, prefix: &str, folders: &Folders) -> Result<InUse, Failure> {
+    /// Like [`InUse::find`], but makes no exception for an empty cluster.
+    pub(crate) fn within(client: &mut Client, prefix: &str, folders: &Folders) -> Result<InUse, Failure> {
         let mut live_directories = BTreeMap::new();
         for tool in &LIVE_KEYS {
             if let ToolKeys::Directories(directories) = &tool.keys {
@@ -118,23 +113,7 @@ impl InUse {
                 }
             }
         }
-        Ok(InUse { prefix: prefix.to_owned(), live_directories })
-    }
-
-    /// The keys among `keys` that exist now.
-    pub(crate) fn existing(
-        &self,
-        client: &mut Client,
-        keys: &BTreeSet<&str>,
-    ) -> Result<BTreeMap<String, ListedKey>, Failure> {
-        let mut existing = BTreeMap::new();
-        let names: Vec<&str> = keys.iter().copied().collect();
-        client.call().scan_keys(&self.prefix, Targets::Keys(&names), |listed| {
-            if keys.contains(listed.key.as_str()) {
-                existing.insert(listed.key.clone(), listed);
-            }
-        })?;
-        Ok(existing)
+        Ok(InUse { live_directories })
     }
 
     /// A directory in which a tool such as Patroni has a running member.
@@ -277,13 +256,15 @@ impl Directories {
         targets: Targets<'_>,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let mut members = BTreeMap::new();
-        client.call().scan_keys(prefix, targets, |ListedKey { key, ttl, .. }| {
-            let parent = key.trim_end_matches(|character| character != '/');
-            if let Some(directory) = parent.strip_suffix(self.members)
-                && directory.ends_with('/')
-                && ttl.is_some()
-            {
-                members.insert(directory.to_owned(), key.clone());
+        client.call().scan_keys(prefix, targets, |page| {
+            for ListedKey { key, ttl, .. } in page {
+                let parent = key.trim_end_matches(|character| character != '/');
+                if let Some(directory) = parent.strip_suffix(self.members)
+                    && directory.ends_with('/')
+                    && ttl.is_some()
+                {
+                    members.insert(directory.to_owned(), key.clone());
+                }
             }
         })?;
         Ok(members)

@@ -13,10 +13,11 @@ use crate::common::config::units::{parse_bytes, show_bytes};
 use crate::common::rollout::is_stop_key;
 use crate::common::util::columns::aligned;
 use crate::tools::failure::Failure;
+use crate::tools::history::change_diff::Differ;
 use crate::tools::history::changes::{TTL_NOTE, nothing_found, scope_of, warn_of_dropped};
 use crate::tools::history::filter::Filter;
 use crate::tools::history::moment::Moment;
-use crate::tools::history::{change_diff, next_command};
+use crate::tools::history::next_command;
 use crate::tools::terminal::output::{has_colours, print, print_json, print_line, warn};
 use crate::tools::terminal::table::{UNKNOWN, counted, quoted};
 
@@ -198,16 +199,14 @@ fn print_json_lines(
 }
 
 fn print_diffs(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) -> Result<Printed, Failure> {
-    let has_colours = has_colours();
+    let mut differ = Differ::new(query.scope, has_colours());
     let mut count = 0;
     let dropped = each_page(client, query, filter, |call, changes: Vec<HistoryChange>| {
-        for change in &changes {
+        differ.describe_page(call, &changes, |texts| {
             let gap = if count == 0 { "" } else { "\n" };
-            let text = change_diff::describe(call, change, has_colours)?;
-            print(format!("{gap}{text}").as_bytes())?;
-            count += 1;
-        }
-        Ok(())
+            count += texts.len();
+            print(format!("{gap}{}", texts.join("\n")).as_bytes())
+        })
     })?;
     Ok(Printed { count, dropped })
 }

@@ -1,18 +1,16 @@
 //! Decides for each change of a write whether an undo takes it back, or leaves its key alone.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use crate::client::Client;
 use crate::client::history::{Event, HistoryChange, OldValue, Previous};
 use crate::client::keys::Item;
 use crate::client::listing::ListedKey;
+use crate::client::scan::{KeyGroup, Targets};
+use crate::client::values::{KeyValue, ValueRanges};
 use crate::common::content_type::guessed_content_type;
-use crate::tools::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_state};
+use crate::tools::bulk::in_use::{Folders, InUse, LockState, Skip, guarding_lock, lock_state};
 use crate::tools::failure::Failure;
-
-/// The maximum number of keys that are examined one by one, instead of by listing their common prefix. That prefix may
-/// have a million other keys.
-const SINGLE_KEYS_MAX: usize = 8;
 
 /// What an undo is to take back.
 pub(super) struct Selection {
@@ -86,121 +84,142 @@ impl Step {
 /// Plans the undo of the changes of one write, which were read with their values. The steps have the order of the
 /// write: if the undo's own writes push changes out of the history, they push out those that are undone already.
 pub(super) fn plan(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
-    let to_step = |change| Step { change, state: StepState::Pending, guard: Guard::None };
-    let mut steps: Vec<Step> = changes.into_iter().rev().map(to_step).collect();
-
-    let mut by_key: Vec<&mut Step> = steps.iter_mut().collect();
-    by_key.sort_by(|one, other| one.change.key.cmp(&other.change.key));
-    // An empty group would have the empty prefix, which needs the right to read all keys.
-    let mut groups = if by_key.is_empty() { Vec::new() } else { vec![by_key.as_mut_slice()] };
-    while let Some(group) = groups.pop() {
-        let prefix = common_prefix(group);
-        let is_one_key = group.iter().all(|step| step.change.key == prefix);
-        if is_one_key || (group.len() > SINGLE_KEYS_MAX && client.call().may_list(&prefix)?) {
-            examine(client, &prefix, group)?;
-            continue;
-        }
-
-        // A token may have several prefixes, and no right to list what they have in common.
-        let branch = |step: &Step| step.change.key[prefix.len()..].chars().next();
-        groups.extend(group.chunk_by_mut(|one, other| branch(one) == branch(other)));
-    }
-    Ok(steps)
+    plan_steps(client, changes, Writes::One)
 }
 
 /// Plans an undo like [`plan`], for changes that each stand for several writes. If those writes have cancelled each
 /// other out, the key counts as already undone.
 pub(super) fn plan_merged(client: &mut Client, changes: Vec<HistoryChange>) -> Result<Vec<Step>, Failure> {
-    let mut steps = plan(client, changes)?;
-    for Step { change, state, .. } in &mut steps {
-        let is_as_before = match (&*state, &change.previous) {
-            (StepState::LeftAlone(Obstacle::ValueGone), Previous::Unknown) => {
-                *state = StepState::LeftAlone(Obstacle::PastUnknown);
-                continue;
-            }
-            (StepState::LeftAlone(Obstacle::ChangedSince(_)), _) => false,
-            (_, Previous::Absent) => change.event == Event::Delete,
-            (StepState::Pending | StepState::LeftAlone(Obstacle::Locked(_)), Previous::Kept(old)) => {
-                change.size == Some(old.size) && has_value(client, &change.key, old)?
-            }
-            _ => false,
-        };
-        if is_as_before {
-            *state = StepState::AlreadyUndone;
+    plan_steps(client, changes, Writes::Several)
+}
+
+/// How many writes a change stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writes {
+    One,
+    Several,
+}
+
+/// What the cluster has of a changed key now.
+#[derive(Default)]
+struct Present {
+    /// `None` if the key does not exist.
+    listed: Option<ListedKey>,
+    /// The key has the value that the change has replaced. It is only compared if that can change the plan.
+    has_previous_value: bool,
+}
+
+fn plan_steps(
+    client: &mut Client,
+    changes: Vec<HistoryChange>,
+    writes: Writes,
+) -> Result<Vec<Step>, Failure> {
+    let by_key: BTreeMap<&str, &HistoryChange> =
+        changes.iter().map(|change| (change.key.as_str(), change)).collect();
+    let keys: Vec<&str> = by_key.keys().copied().collect();
+
+    let mut decisions = BTreeMap::new();
+    let groups = client.call().listable_groups(&keys)?;
+    for group in groups {
+        let mut folders = Folders::none();
+        for key in group.keys {
+            folders.add_key(key);
         }
+        let in_use = InUse::within(client, group.prefix, &folders)?;
+        let mut present = read_present(client, group, &by_key, writes)?;
+        for &key in group.keys {
+            let present = present.remove(key).unwrap_or_default();
+            decisions.insert(key.to_owned(), decide(by_key[key], present, &in_use, writes));
+        }
+    }
+
+    let mut steps = Vec::new();
+    for change in changes.into_iter().rev() {
+        let state = decisions.remove(&change.key).expect("each key has one change");
+        let mut step = Step { change, state, guard: Guard::None };
+        if step.is_pending() {
+            add_guard(client, &mut step)?;
+        }
+        steps.push(step);
     }
     Ok(steps)
 }
 
-/// The longest common prefix of the keys of `steps`, which must be sorted by key.
-fn common_prefix(steps: &[&mut Step]) -> String {
-    let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return String::new() };
-    let pairs = first.change.key.chars().zip(last.change.key.chars());
-    pairs.take_while(|(one, other)| one == other).map(|(character, _)| character).collect()
-}
-
-/// Decides for each step whether its key is written or left alone. All keys must begin with `prefix`.
-fn examine(client: &mut Client, prefix: &str, steps: &mut [&mut Step]) -> Result<(), Failure> {
-    let in_use = InUse::below(client, prefix)?;
-    let keys: BTreeSet<&str> = steps.iter().map(|step| step.change.key.as_str()).collect();
-    let mut existing = in_use.existing(client, &keys)?;
-
-    for step in steps {
-        let now = existing.remove(&step.change.key);
-        step.state = decide(client, &step.change, now, &in_use)?;
-        if step.is_pending() {
-            add_guard(client, step)?;
-        }
-    }
-    Ok(())
-}
-
-/// Decides whether a change is to be undone, is undone already, or must be left alone. `now` is the current state of
-/// its key, if the key exists.
-fn decide(
+/// Reads the existing keys of a group.
+fn read_present<'a>(
     client: &mut Client,
-    change: &HistoryChange,
-    now: Option<ListedKey>,
-    in_use: &InUse,
-) -> Result<StepState, Failure> {
-    let is_unchanged = match (change.event, &now) {
-        (Event::Put, Some(now)) => now.revision == change.revision,
-        (Event::Delete, None) => true,
+    group: KeyGroup<'_>,
+    changes: &BTreeMap<&'a str, &HistoryChange>,
+    writes: Writes,
+) -> Result<BTreeMap<&'a str, Present>, Failure> {
+    let mut present = BTreeMap::new();
+    let mut ranges = ValueRanges::default();
+    client.call().scan_keys(group.prefix, Targets::Keys(group.keys), |page| {
+        ranges.note_jump();
+        for listed in page {
+            let Some((&key, change)) = changes.get_key_value(listed.key.as_str()) else {
+                ranges.add(&listed, false);
+                continue;
+            };
+            let matters = writes == Writes::Several || !is_unchanged(change, Some(&listed));
+            ranges.add(&listed, matters && may_have_previous_value(change, &listed));
+            present.insert(key, Present { listed: Some(listed), has_previous_value: false });
+        }
+    })?;
+
+    client.call().read_ranges(group.prefix, &ranges, |KeyValue { key, value, content_type, .. }| {
+        if let Some(present) = present.get_mut(key.as_str())
+            && let Some(listed) = &present.listed
+            && let change = changes[key.as_str()]
+            && let Previous::Kept(old) = &change.previous
+            && may_have_previous_value(change, listed)
+        {
+            present.has_previous_value = is_old_value(&value, content_type.as_deref(), old);
+        }
+    })?;
+    Ok(present)
+}
+
+fn may_have_previous_value(change: &HistoryChange, now: &ListedKey) -> bool {
+    let Previous::Kept(old) = &change.previous else { return false };
+    now.size == old.size && now.ttl.is_none()
+}
+
+/// Whether the key is as the change has left it. `now` is `None` if the key does not exist.
+fn is_unchanged(change: &HistoryChange, now: Option<&ListedKey>) -> bool {
+    match (change.event, now) {
+        (Event::Put, Some(now)) => change.latest && now.revision == change.revision,
+        (Event::Delete, None) => change.latest,
         _ => false,
-    };
-    if !change.latest || !is_unchanged {
-        let is_undone = match &now {
-            Some(now) => has_previous_value(client, change, now)?,
-            None => matches!(change.previous, Previous::Absent),
-        };
-        return Ok(if is_undone {
-            StepState::AlreadyUndone
-        } else {
-            StepState::LeftAlone(Obstacle::ChangedSince(now))
-        });
+    }
+}
+
+/// Decides whether a change is to be undone, is undone already, or must be left alone.
+fn decide(change: &HistoryChange, present: Present, in_use: &InUse, writes: Writes) -> StepState {
+    let Present { listed: now, has_previous_value } = present;
+    let was_absent = matches!(change.previous, Previous::Absent);
+    let is_as_before = has_previous_value || (was_absent && now.is_none());
+    let is_unchanged = is_unchanged(change, now.as_ref());
+    if is_as_before && (writes == Writes::Several || !is_unchanged) {
+        return StepState::AlreadyUndone;
     }
 
     let has_previous =
-        matches!(change.previous, Previous::Absent | Previous::Kept(OldValue { bytes: Some(_), .. }));
-    let obstacle = if let Some(skip) = in_use.reason_to_skip(&change.key) {
+        was_absent || matches!(change.previous, Previous::Kept(OldValue { bytes: Some(_), .. }));
+    let obstacle = if !is_unchanged {
+        Obstacle::ChangedSince(now)
+    } else if let Some(skip) = in_use.reason_to_skip(&change.key) {
         Obstacle::InUse(skip)
+    } else if writes == Writes::Several && !change.is_recorded() {
+        Obstacle::PastUnknown
     } else if !has_previous {
         Obstacle::ValueGone
     } else if now.is_some_and(|now| now.ttl.is_some()) {
         Obstacle::HasTtl
     } else {
-        return Ok(StepState::Pending);
+        return StepState::Pending;
     };
-    Ok(StepState::LeftAlone(obstacle))
-}
-
-/// Whether the key again has the value that `change` replaced. `now` is the key's current entry in a listing.
-fn has_previous_value(client: &mut Client, change: &HistoryChange, now: &ListedKey) -> Result<bool, Failure> {
-    let Previous::Kept(old) = &change.previous else { return Ok(false) };
-    if now.size != old.size || now.ttl.is_some() {
-        return Ok(false);
-    }
-    has_value(client, &change.key, old)
+    StepState::LeftAlone(obstacle)
 }
 
 /// Whether the key has this value now.
@@ -210,9 +229,16 @@ pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Res
 }
 
 pub(super) fn is_same_value(item: &Item, value: &OldValue) -> bool {
-    let expected_type = value.content_type.as_deref().unwrap_or(guessed_content_type(&item.value));
-    let has_type = item.content_type.as_deref() == Some(expected_type);
-    has_type && value.bytes.as_ref() == Some(&item.value)
+    is_old_value(&item.value, item.content_type.as_deref(), value)
+}
+
+/// Whether a value and its type are those of `old`. Without a type, a value is served with the guessed one.
+fn is_old_value(value: &[u8], content_type: Option<&str>, old: &OldValue) -> bool {
+    if old.bytes.as_deref() != Some(value) {
+        return false;
+    }
+    let guessed = guessed_content_type(value);
+    content_type.unwrap_or(guessed) == old.content_type.as_deref().unwrap_or(guessed)
 }
 
 /// Makes the step conditional on a free lock, if a tool such as Terraform protects its key with one. A holder of that

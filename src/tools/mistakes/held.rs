@@ -7,7 +7,7 @@ use crate::client::listing::Listing;
 use crate::client::scan::key_range;
 use crate::common::limits::PAGE_KEYS_MAX;
 use crate::common::services::FOLDER;
-use crate::tools::bulk::in_use::{InUse, LockState, guarding_lock, lock_state};
+use crate::tools::bulk::in_use::{Folders, InUse, LockState, guarding_lock, lock_state};
 use crate::tools::bulk::usage::{Usage, usage_of};
 use crate::tools::failure::Failure;
 use crate::tools::terminal::table::quoted;
@@ -85,7 +85,9 @@ fn held_in(client: &mut Client, listing: Listing<'_>) -> Result<Option<String>, 
     if let Some(suspicion) = guarded.suspicion(client)? {
         return Ok(Some(suspicion));
     }
-    if has_expiring && let Some(directory) = InUse::below(client, prefix)?.first_live_directory() {
+    if has_expiring
+        && let Some(directory) = InUse::within(client, prefix, &Folders::All)?.first_live_directory()
+    {
         return Ok(Some(format!(
             "a running Patroni uses the keys in {}; stop Patroni on all hosts first",
             quoted(directory)
