@@ -44,7 +44,8 @@ pub(super) fn own_children(unrelated: &[Pid]) -> Vec<Pid> {
 
 /// The [`descendants`] of this process, with the children that the mount option `hidepid` hides.
 pub(super) fn own_descendants(unrelated: &[Pid]) -> Vec<Pid> {
-    if !has_children() {
+    // A list of all processes is slow on a busy host.
+    if !has_children() || processes::has_only_children(unrelated) {
         return Vec::new();
     }
 

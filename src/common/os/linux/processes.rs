@@ -67,7 +67,25 @@ fn read_process(entry: &DirEntry) -> Option<Process> {
 /// The children of the main thread, which also adopts the orphans. This reads only one file.
 pub(crate) fn own_children() -> Vec<Pid> {
     let list = fs::read_to_string(format!("/proc/self/task/{}/children", getpid())).unwrap_or_default();
-    list.split_whitespace().filter_map(|number| Pid::from_raw(number.parse().ok()?)).collect()
+    parse_children(&list).collect()
+}
+
+/// Whether each child of this process is certainly among `known`. Some kernels do not list children.
+pub(crate) fn has_only_children(known: &[Pid]) -> bool {
+    let Ok(threads) = fs::read_dir("/proc/self/task") else { return false };
+    for thread in threads {
+        let Ok(list) = thread.and_then(|thread| fs::read_to_string(thread.path().join("children"))) else {
+            return false;
+        };
+        if !parse_children(&list).all(|child| known.contains(&child)) {
+            return false;
+        }
+    }
+    true
+}
+
+fn parse_children(list: &str) -> impl Iterator<Item = Pid> {
+    list.split_whitespace().filter_map(|number| Pid::from_raw(number.parse().ok()?))
 }
 
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {

@@ -207,6 +207,11 @@ pub(crate) fn list() -> Vec<Process> {
     processes(&follower(LIST_AGE_MAX).rows)
 }
 
+/// Always false: only a list of all processes shows the orphans.
+pub(crate) fn has_only_children(_known: &[Pid]) -> bool {
+    false
+}
+
 pub(crate) fn own_children() -> Vec<Pid> {
     let follower = follower(IDLE_LIST_AGE_MAX);
     let children = follower.descendants.iter().filter(|row| row.parent == getpid());
