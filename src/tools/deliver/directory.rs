@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
-use std::fs::{self, File, Permissions, TryLockError};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::fs::{self, File, Metadata, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use rustix::process::geteuid;
 use crate::common::os::files::{copy_access_list, create_unnamed, give_name, is_mount_root};
 use crate::common::util::cache_folder::cache_folder;
 use crate::common::util::files::sync;
+use crate::tools::deliver::file_reader::FileReader;
 use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
@@ -38,6 +39,11 @@ const SCAN_ENTRIES_MAX: usize = 1_000_000;
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
 /// The mode bits that a file keeps when its content is replaced. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
+
+/// The permissions of a file.
+pub(super) fn mode_of(file: &Metadata) -> u32 {
+    file.mode() & KEPT_MODE_BITS
+}
 
 pub(super) fn temp_name(number: usize) -> String {
     format!("{TEMP_NAME}-{number}")
@@ -180,11 +186,7 @@ impl Directory {
 
     /// Reads a file, but at most one byte more than `bytes_max`.
     pub(super) fn read(&self, path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
-        let mut bytes = Vec::new();
-        let file = self.parent(path).and_then(|(folder, name)| open_existing(&folder, name));
-        let read = file.and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(&mut bytes));
-        read.map_err(|error| self.failure("read", path, &error))?;
-        Ok(bytes)
+        Ok(FileReader::new(self).read(path, bytes_max)?.content)
     }
 
     /// The type of the entry at `path`, or `None` if it does not exist.
@@ -212,15 +214,12 @@ impl Directory {
 
     /// The permissions of a file.
     pub(super) fn mode(&self, path: &Path) -> Result<u32, Failure> {
-        let metadata = self.full_path(path).symlink_metadata();
-        Ok(metadata.map_err(|error| self.failure("read", path, &error))?.mode() & KEPT_MODE_BITS)
+        Ok(mode_of(&self.metadata(path)?))
     }
 
-    /// Who may read a file.
-    pub(super) fn readers(&self, path: &Path) -> Result<Readers, Failure> {
-        let cannot_read = |error| self.failure("read", path, &error);
-        let file = self.full_path(path).symlink_metadata().map_err(cannot_read)?;
-        Ok(Readers::of(&file, &self.handle.metadata().map_err(cannot_read)?))
+    /// The metadata of the entry at `path`, or of the directory if `path` is empty.
+    pub(super) fn metadata(&self, path: &Path) -> Result<Metadata, Failure> {
+        self.full_path(path).symlink_metadata().map_err(|error| self.failure("read", path, &error))
     }
 
     /// Whether a file system, or a part of one, is mounted at this path.
@@ -326,7 +325,7 @@ impl Directory {
         quoted(&self.path.join(path).to_string_lossy())
     }
 
-    fn failure(&self, verb: &str, path: &Path, error: &io::Error) -> Failure {
+    pub(super) fn failure(&self, verb: &str, path: &Path, error: &io::Error) -> Failure {
         Failure::failed(format!("cannot {verb} {}: {error}", self.shown(path)))
     }
 
@@ -364,7 +363,7 @@ impl Directory {
         Ok((folder, name))
     }
 
-    fn open_folder(&self, path: &Path) -> io::Result<File> {
+    pub(super) fn open_folder(&self, path: &Path) -> io::Result<File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let mut folder = self.handle.try_clone()?;
         for name in path {
@@ -376,7 +375,7 @@ impl Directory {
 }
 
 /// Opens a file for reading. It follows no link, and does not block if the file has become a named pipe.
-fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
+pub(super) fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(openat(folder, name, flags, Mode::empty())?.into())
 }

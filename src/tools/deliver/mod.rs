@@ -10,6 +10,7 @@
 //! | `rules` | the decisions of a rollout: which host tries a change, and when it stops the others |
 //! | `template` | one file from many keys |
 //! | `fallback` | the first read, during an outage |
+//! | `directory`, `file_reader`, `parallel` | the files below one directory, and their syncs |
 //! | `push`, `push_files`, `push_link` | `keva push`, which writes files as keys |
 
 mod delivery;
@@ -18,7 +19,9 @@ pub(super) mod env;
 mod exclude;
 mod fallback;
 mod file_names;
+mod file_reader;
 mod follow;
+mod parallel;
 mod periodic_check;
 pub(super) mod prefix;
 pub(super) mod pull;

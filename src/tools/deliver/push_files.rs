@@ -10,8 +10,11 @@ use crate::client::watch::SET_BYTES_MAX;
 use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::node::storage::names::is_node_file;
 use crate::tools::bulk::existing::ExistingKeys;
-use crate::tools::deliver::directory::{Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary};
+use crate::tools::deliver::directory::{
+    Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary, mode_of,
+};
 use crate::tools::deliver::exclude::{Exclude, without_root};
+use crate::tools::deliver::file_reader::{FileReader, ReadFile};
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::deliver::push_link::{SourceFile, read_target};
 use crate::tools::failure::Failure;
@@ -74,6 +77,7 @@ impl FileSelection {
             ))
         })?;
 
+        let mut reader = FileReader::new(&directory);
         let mut files = Files::default();
         let mut confidential = NameList::default();
         let mut total_bytes = 0;
@@ -86,7 +90,7 @@ impl FileSelection {
                 continue;
             }
 
-            let (key, source) = self.read_file(&directory, &path, kind)?;
+            let (key, source) = self.read_file(&mut reader, &path, kind)?;
             total_bytes += key.len() + source.content.len();
             if total_bytes > SET_BYTES_MAX {
                 let size = SET_BYTES_MAX >> 30;
@@ -145,10 +149,11 @@ impl FileSelection {
     /// Reads one file, and returns its key and its content. Fails if the file cannot become a key.
     fn read_file(
         &self,
-        directory: &Directory,
+        reader: &mut FileReader<'_>,
         path: &Path,
         kind: Kind,
     ) -> Result<(String, SourceFile), Failure> {
+        let directory = reader.directory;
         let refuse = |problem: &str| Err(Failure::failed(format!("{} {problem}", directory.shown(path))));
         // A link in a checked-out repository could publish any file of this host.
         if kind == Kind::Link && !self.follow_links {
@@ -171,8 +176,8 @@ impl FileSelection {
                 Err(problem) => return refuse(&problem),
             }
         } else {
-            let content = directory.read(path, VALUE_BYTES_MAX)?;
-            SourceFile { path: full_path, content, mode: directory.mode(path)? }
+            let ReadFile { content, metadata } = reader.read(path, VALUE_BYTES_MAX)?;
+            SourceFile { path: full_path, content, mode: mode_of(&metadata) }
         };
         if source.content.len() > VALUE_BYTES_MAX {
             return refuse(&format!(

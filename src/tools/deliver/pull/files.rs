@@ -9,6 +9,7 @@ use crate::common::services::{Reason, ReportedState};
 use crate::tools::deliver::directory::Directory;
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::pull::command::Reloader;
+use crate::tools::deliver::pull::comparer::KnownFiles;
 use crate::tools::deliver::pull::contents::Contents;
 use crate::tools::deliver::pull::guard::{check_directory, check_plan, check_writable};
 use crate::tools::deliver::pull::options::FileOptions;
@@ -37,6 +38,7 @@ pub(super) struct Files<'a> {
     /// Asks whether the keys need a token.
     client: Client,
     finder: CredentialFinder,
+    known: KnownFiles,
     mount_warnings: Warnings,
     empty_warnings: Warnings,
 
@@ -107,6 +109,7 @@ impl<'a> Files<'a> {
             signals,
             client: client.another(),
             finder: CredentialFinder::new(client),
+            known: KnownFiles::new(options.watch),
             mount_warnings: Warnings::default(),
             empty_warnings: Warnings::default(),
             spares_surplus: false,
@@ -236,7 +239,8 @@ impl<'a> Files<'a> {
             check_directory(&options.directory, directory, &options.prefix, entries)
                 .map_err(PullError::Keys)?;
         }
-        let mut plan = PullPlan::new(entries, self.locked.as_ref(), self.deletes(), options.mode)?;
+        let deletes = self.deletes();
+        let mut plan = PullPlan::new(entries, self.locked.as_ref(), deletes, options.mode, &mut self.known)?;
         if let Some(directory) = &self.locked
             && !options.force
         {

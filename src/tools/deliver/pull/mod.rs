@@ -10,6 +10,7 @@
 //! | `files`, `command` | the order of these steps, and the reload |
 
 mod command;
+mod comparer;
 mod contents;
 mod files;
 mod guard;

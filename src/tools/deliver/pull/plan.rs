@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::tools::deliver::directory::{
-    Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary,
+    Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary, mode_of,
 };
 use crate::tools::deliver::prefix::Entry;
+use crate::tools::deliver::pull::comparer::{Compared, Comparer, KnownFiles};
 use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::changes::{Action, ChangeSummary};
@@ -26,8 +27,8 @@ pub(super) struct PullPlan<'a> {
     /// The mount points in the directory. Nothing is deleted there.
     pub(super) mounts: BTreeSet<PathBuf>,
     pub(super) report: ChangeSummary,
-    /// The files of keys that exist already.
-    pub(super) existing: Vec<&'a Path>,
+    /// The different readers of the keys' files that exist already.
+    pub(super) existing_readers: BTreeSet<Readers>,
     /// Who may read all files of earlier pulls, if that is known and decides about new files.
     pub(super) earlier_readers: Option<Readers>,
     /// The new files are private, and the user cannot know that from the earlier ones.
@@ -54,10 +55,12 @@ impl<'a> PullPlan<'a> {
         directory: Option<&Directory>,
         deletes: bool,
         mode: Option<u32>,
+        known: &mut KnownFiles,
     ) -> Result<PullPlan<'a>, PullError> {
         let wanted = wanted(entries);
         let mut plan = PullPlan { mode, ..PullPlan::default() };
         let mut tree = Tree::new();
+        let mut comparer = None;
         if let Some(directory) = directory {
             let should_enter = |folder: &Path| {
                 wanted.contains_key(folder)
@@ -69,13 +72,14 @@ impl<'a> PullPlan<'a> {
             if deletes {
                 plan.add_removals(directory, &mut tree, &wanted);
             }
+            comparer = Some(Comparer::new(directory, known).map_err(PullError::Io)?);
         }
 
         for (path, (kind, entry)) in wanted {
-            match directory.zip(tree.get(path)) {
+            match comparer.as_mut().zip(tree.get(path)) {
                 None if kind == Kind::Folder => plan.new_folders.push(path),
                 None => plan.add_write(Action::Create, entry),
-                Some((directory, found)) if *found != kind => {
+                Some((comparer, found)) if *found != kind => {
                     let advice = if deletes {
                         "it holds .git or the cache of keva, or belongs to another file system: move it"
                     } else {
@@ -84,13 +88,13 @@ impl<'a> PullPlan<'a> {
                     let problem = format!(
                         "needs {} at {}, which is {}; {advice}",
                         kind.text(),
-                        directory.shown(path),
+                        comparer.directory().shown(path),
                         found.text()
                     );
                     return Err(PullError::Keys(entry.failure(&problem)));
                 }
                 Some(_) if kind == Kind::Folder => {}
-                Some((directory, _)) => plan.compare(directory, entry)?,
+                Some((comparer, _)) => plan.compare(comparer, entry)?,
             }
         }
         Ok(plan)
@@ -146,15 +150,16 @@ impl<'a> PullPlan<'a> {
         }
     }
 
-    fn compare(&mut self, directory: &Directory, entry: Entry<'a>) -> Result<(), PullError> {
-        let path = Path::new(entry.name);
-        self.existing.push(path);
-        let has_mode = self.mode.is_none() || self.mode == Some(directory.mode(path).map_err(PullError::Io)?);
-        if has_mode && directory.read(path, entry.value.len()).map_err(PullError::Io)? == entry.value {
+    fn compare(&mut self, comparer: &mut Comparer<'_>, entry: Entry<'a>) -> Result<(), PullError> {
+        let Compared { is_equal, metadata } = comparer.compare(entry).map_err(PullError::Io)?;
+        self.existing_readers.insert(Readers::of(&metadata, &comparer.top));
+        if is_equal && self.mode.is_none_or(|mode| mode == mode_of(&metadata)) {
             self.report.unchanged += 1;
             return Ok(());
         }
 
+        let path = Path::new(entry.name);
+        let directory = comparer.directory();
         if directory.is_mount(path) {
             let shown = directory.shown(path);
             let problem = format!("cannot replace {shown}, which is mounted; mount its folder instead");

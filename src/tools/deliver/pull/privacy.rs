@@ -91,17 +91,21 @@ fn earlier_readers(
 ) -> Result<BTreeSet<Readers>, Failure> {
     // A placeholder from a package is no earlier file. Some file systems keep no notes, so an equal file counts too.
     let was_pulled = pulled_revision(&options.directory, &options.prefix).is_some();
-    let mut paths: Vec<&Path> = Vec::new();
+    let mut readers = BTreeSet::new();
     if was_pulled || plan.report.unchanged > 0 {
-        paths.extend(&plan.existing);
+        readers.extend(&plan.existing_readers);
     }
-    if was_pulled && paths.is_empty() {
-        let deleted = plan.obstacles.iter().chain(&plan.surplus);
-        paths.extend(deleted.filter(|(_, kind)| **kind == Kind::File).map(|(path, _)| path.as_path()));
+    if was_pulled && readers.is_empty() {
+        let top = directory.metadata(Path::new(""))?;
+        for (path, kind) in plan.obstacles.iter().chain(&plan.surplus) {
+            if *kind == Kind::File {
+                readers.insert(Readers::of(&directory.metadata(path)?, &top));
+            }
+        }
     }
 
-    if paths.is_empty() {
-        return Ok(BTreeSet::from_iter(noted_readers(&options.directory, &options.prefix)));
+    if readers.is_empty() {
+        readers.extend(noted_readers(&options.directory, &options.prefix));
     }
-    paths.into_iter().map(|path| directory.readers(path)).collect()
+    Ok(readers)
 }

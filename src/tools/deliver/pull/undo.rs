@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::client::watch::SET_BYTES_MAX;
 use crate::tools::deliver::directory::{Directory, Kind, NewFile, Tree, UNDO_FOLDER};
 use crate::tools::deliver::pull::plan::PullPlan;
-use crate::tools::deliver::pull::writer::{Renames, rename_all};
+use crate::tools::deliver::pull::writer::{Renames, rename_all, sync_folders};
 use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
@@ -276,12 +276,13 @@ fn remove_created(directory: &Directory, list: &UndoList) -> Result<(), Failure>
 }
 
 fn sync_parents<'a>(directory: &Directory, paths: impl Iterator<Item = &'a Path>) -> Result<(), Failure> {
+    let mut existing = BTreeSet::new();
     for folder in paths.filter_map(Path::parent).collect::<BTreeSet<_>>() {
         if folder.as_os_str().is_empty() || directory.kind(folder)? == Some(Kind::Folder) {
-            directory.sync_folder(folder)?;
+            existing.insert(folder);
         }
     }
-    Ok(())
+    sync_folders(directory, existing)
 }
 
 /// Deletes a pull's files in the undo folder, and the folder if it is then empty. The undo list must be gone already.

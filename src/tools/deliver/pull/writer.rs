@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 use crate::tools::deliver::directory::{Directory, Kind, Tree, temp_name};
+use crate::tools::deliver::parallel::for_each_index;
 use crate::tools::deliver::pull::plan::PullPlan;
 use crate::tools::failure::Failure;
 use crate::tools::process::signals::Signals;
@@ -59,21 +61,20 @@ impl<'a> Staging<'a> {
             directory.create_folder(&self.add(path, Kind::Folder))?;
         }
 
-        let mut progress = ProgressMeter::start("writing files");
-        for (done, file) in (0..).zip(&plan.writes) {
+        let temps: Vec<PathBuf> = plan.writes.iter().map(|file| self.add(file.path, Kind::File)).collect();
+        let progress = Mutex::new(ProgressMeter::start("writing files"));
+        for_each_index(temps.len(), &|index| {
             if signals.is_pending() {
                 return Err(Failure::failed("a signal has stopped the pull"));
             }
-            progress.report(done, plan.writes.len() as u64);
-            directory.write_aside(file, &self.add(file.path, Kind::File))?;
-        }
-
-        for (path, kind) in &self.created {
-            if *kind == Kind::Folder {
-                directory.sync_folder(path)?;
+            if let Ok(mut progress) = progress.try_lock() {
+                progress.report(index as u64, temps.len() as u64);
             }
-        }
-        Ok(())
+            directory.write_aside(&plan.writes[index], &temps[index])
+        })?;
+
+        let folders = self.created.iter().filter(|(_, kind)| **kind == Kind::Folder);
+        sync_folders(directory, folders.map(|(path, _)| path.as_path()).collect())
     }
 
     /// Chooses the temporary path for a new file or folder.
@@ -112,10 +113,7 @@ pub(super) fn rename_all(directory: &Directory, renames: &Renames<'_>) -> Result
         folders.extend(path.parent());
     }
     // Otherwise a power cut could keep the later deletions, and lose the new files.
-    for folder in folders {
-        directory.sync_folder(folder)?;
-    }
-    Ok(())
+    sync_folders(directory, folders)
 }
 
 fn remove_all(directory: &Directory, tree: &Tree) -> Result<(), Failure> {
@@ -125,8 +123,10 @@ fn remove_all(directory: &Directory, tree: &Tree) -> Result<(), Failure> {
         folders.remove(path.as_path());
         folders.extend(path.parent());
     }
-    for folder in folders {
-        directory.sync_folder(folder)?;
-    }
-    Ok(())
+    sync_folders(directory, folders)
+}
+
+pub(super) fn sync_folders(directory: &Directory, folders: BTreeSet<&Path>) -> Result<(), Failure> {
+    let folders = Vec::from_iter(folders);
+    for_each_index(folders.len(), &|index| directory.sync_folder(folders[index]))
 }

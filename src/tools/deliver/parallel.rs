@@ -1,0 +1,78 @@
+//! Lets many files wait for the disk at the same time.
+//!
+//! A sync takes milliseconds, but a file system commits all syncs that wait together. One `syncfs` would be simpler, but
+//! it also waits for the data of other programs, and does not reach the disk through FUSE.
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use crate::tools::failure::Failure;
+
+/// The most syncs that are in progress at a time. Each has a thread, and a few open files.
+const THREADS_MAX: usize = 32;
+/// A few syncs take too little time to need another thread.
+const CALLS_PER_THREAD: usize = 8;
+const STACK_BYTES: usize = 256 << 10;
+
+/// Calls `work` with each number below `count`, in several threads. After a failure, no further call begins.
+pub(super) fn for_each_index(
+    count: usize,
+    work: &(dyn Fn(usize) -> Result<(), Failure> + Sync),
+) -> Result<(), Failure> {
+    let next = AtomicUsize::new(0);
+    let first_failure = OnceLock::new();
+    let run = || {
+        while first_failure.get().is_none() {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if index >= count {
+                return;
+            }
+            if let Err(failure) = work(index) {
+                first_failure.get_or_init(|| failure);
+            }
+        }
+    };
+
+    thread::scope(|scope| {
+        for _ in 1..count.div_ceil(CALLS_PER_THREAD).min(THREADS_MAX) {
+            // With fewer threads, the work only takes longer.
+            let _ = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, run);
+        }
+        run();
+    });
+    first_failure.into_inner().map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Barrier, Mutex};
+
+    use super::*;
+
+    #[test]
+    fn calls_wait_together_and_each_happens_once() {
+        let together = Barrier::new(THREADS_MAX);
+        let seen = Mutex::new(Vec::new());
+        let result = for_each_index(10 * THREADS_MAX, &|index| {
+            together.wait();
+            seen.lock().unwrap().push(index);
+            Ok(())
+        });
+
+        let mut seen = seen.into_inner().unwrap();
+        seen.sort_unstable();
+        assert_eq!((result, seen), (Ok(()), Vec::from_iter(0..10 * THREADS_MAX)));
+    }
+
+    #[test]
+    fn a_failure_ends_the_work() {
+        let calls = AtomicUsize::new(0);
+        let result = for_each_index(1000, &|_| {
+            calls.fetch_add(1, Ordering::Relaxed);
+            Err(Failure::failed("the disk is full"))
+        });
+        assert_eq!(result, Err(Failure::failed("the disk is full")));
+        assert!(calls.into_inner() <= THREADS_MAX);
+    }
+}
