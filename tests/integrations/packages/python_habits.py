@@ -465,3 +465,33 @@ def read_with_late_thread(keva: Keva, key: str) -> int:
 
     with mock.patch.object(package._Reply, "judge", judge_late):
         return len(keva.request("GET", key_path(key)).value)
+
+
+async def jobs_of_async_watch(keva: Keva, key: str) -> bool:
+    """Whether many events need only a few changes of threads."""
+    keva.transaction([], [{"put": f"{key}/{number}", "value": ""} for number in range(500)])
+    with mock.patch.object(aio, "_Job", wraps=aio._Job) as jobs:
+        async with aio.Keva(keva).watch(prefix=key) as events:
+            kinds = [(await anext(events)).kind for _ in range(502)]
+    return kinds == ["reset", *["put"] * 500, "sync"] and jobs.call_count < 50
+
+
+def copies_of_mapping(keva: Keva, key: str) -> int:
+    """How often ten changes copy a mapping of 900 keys. It must equal a dict that has had the same changes."""
+    expected = {f"{number}": b"" for number in range(900)}
+    keva.transaction([], [{"put": f"{key}/{name}", "value": ""} for name in expected])
+    with keva.mapping(f"{key}/") as mapping:
+        first = mapping.snapshot()
+        with mock.patch.object(package, "_Snapshot", wraps=package._Snapshot) as copies:
+            for number in range(5):
+                revision = mapping.revision
+                keva.put(f"{key}/new{number}", "1")
+                mapping.wait_for_change(revision)
+                revision = mapping.revision
+                keva.delete(f"{key}/{number}")
+                mapping.wait_for_change(revision)
+                expected[f"new{number}"] = b"1"
+                del expected[f"{number}"]
+                assert (mapping[f"new{number}"], f"{number}" in mapping, len(mapping)) == (b"1", False, 900)
+        assert mapping.snapshot() == expected and "0" in first
+    return copies.call_count

@@ -5,6 +5,7 @@
 #   Keva                  the client; it turns each request into a _Call
 #   _LockBlock, Lock      acquire a lock, renew it, and release it
 #   Watch, LiveMapping    a stream of changes, and a local copy of the keys that such a stream updates
+#   _Version              the keys of a LiveMapping at one revision
 #   _Exchange             runs one _Call, with retries, failover and hedged requests
 #   _Attempt, _Reply      one request to one node, and its result
 #   _Connection, _Stream  HTTP on one socket
@@ -46,6 +47,7 @@ import traceback
 import uuid
 import warnings
 import weakref
+from collections import deque
 from collections.abc import (
     Callable,
     Generator,
@@ -758,6 +760,17 @@ class Watch(Iterator[Event]):
                 self._opened.close()
             self._mutex.release()
 
+    def _next_events(self) -> list[Event]:
+        """Waits for an event, and returns it with the changes that have arrived after it."""
+        events = []
+        for event in self:
+            events.append(event)
+            assert self._stream is not None
+            arrived = self._stream.arrived
+            if not arrived or arrived[0].get("event") not in ("put", "delete", "expire", "sync"):
+                break
+        return events
+
     def _open_early(self) -> None:
         """Opens the stream now, so that no change is missed if the iteration begins later."""
 
@@ -865,6 +878,42 @@ class _Snapshot(dict[str, bytes]):
     __setitem__ = __delitem__ = __ior__ = clear = pop = popitem = setdefault = update = _refuse
 
 
+class _Version:
+    """The keys at one revision: an earlier snapshot, and the changes since. None stands for a deleted key.
+
+    Its keys never change, so readers need no mutex. A change need not copy all keys either.
+    """
+
+    def __init__(self, base: _Snapshot, changes: dict[str, bytes | None], size: int) -> None:
+        self.parts = base, changes  # Threads replace both in one step.
+        self.size = size
+
+    def get(self, key: str) -> bytes | None:
+        base, changes = self.parts
+        return changes[key] if key in changes else base.get(key)
+
+    def snapshot(self) -> _Snapshot:
+        base, changes = self.parts
+        if changes:
+            base = _Snapshot(base)
+            for key, value in changes.items():
+                if value is None:
+                    dict.pop(base, key, None)
+                else:
+                    dict.__setitem__(base, key, value)
+            self.parts = base, {}
+        return base
+
+    def after(self, newer: dict[str, bytes | None]) -> _Version:
+        base, changes = self.parts
+        growth = sum((value is not None) - (self.get(key) is not None) for key, value in newer.items())
+        version = _Version(base, changes | newer, self.size + growth)
+        # With this bound, copying the changes costs as much as the rare copies of all keys.
+        if (len(changes) + len(newer)) ** 2 > len(base):
+            version.snapshot()
+        return version
+
+
 class LiveMapping(Mapping[str, bytes]):
     """A local, read-only copy of the keys below a prefix, which a watch keeps up to date.
 
@@ -876,8 +925,7 @@ class LiveMapping(Mapping[str, bytes]):
         self._trouble = _Trouble(f"the mapping of {prefix}")
         self._keva = keva
         self._prefix = prefix
-        self._items = _Snapshot()  # Replaced and never changed, so readers need no mutex.
-        self._next_items: dict[str, bytes] = {}
+        self._version = _Version(_Snapshot(), {}, 0)
         self._forked_until = 0.0  # Until then, lookups wait for the current keys.
         self._is_closed = False
         self._may_lack_slash = prefix != "" and not prefix.endswith("/")
@@ -901,13 +949,18 @@ class LiveMapping(Mapping[str, bytes]):
         return self._trouble.error
 
     def __getitem__(self, key: str) -> bytes:
-        return self.snapshot()[key]
+        self._restart_after_fork()
+        value = self._version.get(key)
+        if value is None:
+            raise KeyError(key)
+        return value
 
     def __iter__(self) -> Iterator[str]:
         return iter(self.snapshot())
 
     def __len__(self) -> int:
-        return len(self.snapshot())
+        self._restart_after_fork()
+        return self._version.size
 
     def items(self) -> ItemsView[str, bytes]:
         return self.snapshot().items()
@@ -924,7 +977,7 @@ class LiveMapping(Mapping[str, bytes]):
     def snapshot(self) -> Mapping[str, bytes]:
         """All keys at one revision. It never changes."""
         self._restart_after_fork()
-        return self._items
+        return self._version.snapshot()
 
     def is_current(self) -> bool:
         """Whether a node has confirmed the keys in the last few seconds."""
@@ -984,7 +1037,8 @@ class LiveMapping(Mapping[str, bytes]):
                         self._watch = self._new_watch()
 
     def _apply_revision(self) -> None:
-        items = self._next_items
+        version = self._version
+        changes: dict[str, bytes | None] = {}
         process = os.getpid()
         watch = self._watch
         for event in watch:
@@ -997,14 +1051,16 @@ class LiveMapping(Mapping[str, bytes]):
                 advice = f'use the prefix "{self._prefix}/"'
                 warnings.warn(f'the mapping of "{self._prefix}" has the key "{key}"; {advice}', stacklevel=4)
             if event.kind == "reset":
-                items.clear()
+                version = _Version(_Snapshot(), {}, 0)
+                changes = {}
             elif event.kind == "put":
-                items[key] = event.value
+                changes[key] = event.value
             elif event.kind == "delete":
-                items.pop(key, None)
+                changes[key] = None
             if not event.more:
+                version = version.after(changes)
                 with self._changed:
-                    self._items = _Snapshot(items)
+                    self._version = version
                     self._revision = event.revision
                     self._forked_until = 0
                     self._changed.notify_all()
@@ -1534,6 +1590,7 @@ class _Attempt:
         self.connection: _Connection | None = None
         self.last_progress_at = -math.inf  # Of the connection that has delivered the whole answer.
         self.reply = _Reply.missing(node, "no answer")
+        self.arrived: deque[dict[str, Any]] = deque()  # The events that `lines` gives without waiting.
 
     def start(
         self,
@@ -1712,9 +1769,10 @@ class _Attempt:
         connection = self.connection
         with _Suppress(OSError, HTTPException):
             while connection is not None and connection.process == os.getpid() and not self.is_aborted():
-                line = connection.read_line(silence)
-                event = _fields(line)
-                if not line.endswith(b"\n") or "event" not in event:
+                if not self.arrived:
+                    self.arrived.extend(map(_fields, connection.read_lines(silence)))
+                event = self.arrived.popleft()
+                if "event" not in event:
                     return
                 yield event
 
@@ -1773,6 +1831,7 @@ class _Connection:
         self.has_asked = False
         self.progress_at = -math.inf  # When an upload or an answer's body last progressed.
         self.idle_until = 0.0
+        self.partial_line = bytearray()
 
     def open(self, timeout: float, is_aborted: Callable[[], bool]) -> None:
         try:
@@ -1889,11 +1948,19 @@ class _Connection:
             raise OSError("the answer is incomplete")
         return bytes(body)
 
-    def read_line(self, silence: float) -> bytes:
+    def read_lines(self, silence: float) -> list[bytes]:
+        """Waits for the next line of a stream, and returns all that are complete."""
         assert self.stream is not None and self.response is not None
         if self.stream.socket.gettimeout() != silence and self.stream.owns_descriptor():
             self.stream.socket.settimeout(silence)
-        return self.response.readline(ANSWER_BYTES_MAX)
+        while len(self.partial_line) <= ANSWER_BYTES_MAX and (piece := self.response.read1(READ_BYTES)):
+            *lines, rest = piece.split(b"\n")
+            if lines:
+                lines[0] = bytes(self.partial_line) + lines[0]
+                self.partial_line = bytearray(rest)
+                return lines
+            self.partial_line += rest
+        raise OSError("the stream has ended")
 
     def is_usable(self) -> bool:
         """Whether it is idle: the node has neither closed it, nor sent anything."""

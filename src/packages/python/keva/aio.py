@@ -24,6 +24,7 @@ import inspect
 import os
 import queue
 import threading
+from collections import deque
 from collections.abc import (
     AsyncIterator,
     Callable,
@@ -220,23 +221,29 @@ class Watch(AsyncIterator[Event]):
 
     def __init__(self, watch: keva.Watch) -> None:
         self._watch = watch
-        self._next: _Job[Event | None] | None = None
+        self._next: _Job[list[Event]] | None = None
+        self._arrived: deque[Event] = deque()  # A change of threads for each event would be slow.
         self._mutex = asyncio.Lock()
         self._reader = _Worker()
 
     async def __anext__(self) -> Event:
-        async with self._mutex:
-            if self._next is None:
-                self._next = _Job(functools.partial(next, self._watch, None), self._reader)
-            await asyncio.wait([self._next.done])
-            job = self._next
-            self._next = None
-            if job.future.exception() is not None or job.future.result() is None:
-                self._reader.stop()
-            event = await job.result()
-        if event is None:
+        if not self._arrived:
+            async with self._mutex:
+                if not self._arrived:
+                    self._arrived.extend(await self._read())
+        if not self._arrived or self._watch._closed.is_set():
             raise StopAsyncIteration
-        return event
+        return self._arrived.popleft()
+
+    async def _read(self) -> list[Event]:
+        if self._next is None:
+            self._next = _Job(self._watch._next_events, self._reader)
+        await asyncio.wait([self._next.done])
+        job = self._next
+        self._next = None
+        if job.future.exception() is not None or not job.future.result():
+            self._reader.stop()
+        return await job.result()
 
     async def __aenter__(self) -> Self:
         await _Job(self._watch._open_early).result_or_undo(lambda _: self.close())
