@@ -1,6 +1,7 @@
 //! What `keva push`, `import` and `restore` share: they write only differences, and notice concurrent writes.
 
 mod conflicts;
+mod costs;
 mod deletion;
 mod differences;
 mod proxy;

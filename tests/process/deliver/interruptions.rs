@@ -79,6 +79,12 @@ impl Bench {
         output
     }
 
+    /// Creates the empty file system that [`WITH_POWER_CUT`] needs.
+    fn create_image(&self) {
+        let script = "truncate -s 4M empty.img; PATH=$PATH:/usr/sbin mkfs.ext4 -q -b 1024 -j empty.img";
+        self.run(&["sh"], script, "", "");
+    }
+
     /// `fault` has `#` for the number of the call.
     fn try_each_call(&self, shell: &[&str], script: &str, fault: &str) {
         let old = self.run(&["sh"], "prepare work; show", "", "");
@@ -122,13 +128,22 @@ fn a_disk_that_begins_to_fail_leaves_all_old_files_or_all_new_ones() {
 #[ignore = "needs root, loop devices and ext4: scripts/check.sh powercut runs it"]
 fn a_power_cut_leaves_all_old_files_or_all_new_ones() {
     let Some(bench) = Bench::new() else { return };
-    bench.run(
-        &["sh"],
-        "truncate -s 4M empty.img; PATH=$PATH:/usr/sbin mkfs.ext4 -q -b 1024 -j empty.img",
-        "",
-        "",
-    );
+    bench.create_image();
     bench.try_each_call(&["unshare", "--mount", "sh"], WITH_POWER_CUT, "signal=KILL:when=#");
+}
+
+/// Several threads write and sync so many files.
+#[test]
+#[ignore = "needs root, loop devices and ext4: scripts/check.sh powercut runs it"]
+fn a_power_cut_after_a_large_pull_loses_no_file() {
+    let Some(bench) = Bench::new() else { return };
+    let keys = Vec::from_iter((0..300).map(|number| format!("app/many/{}/{number}", number % 20)));
+    change(&bench.caller, &Vec::from_iter(keys.iter().map(|key| (key.as_str(), Some("new\n")))));
+    bench.create_image();
+
+    let new = bench.run(&["sh"], "prepare work; pull; show", "true", "");
+    let no_fault = "fsync:delay_exit=1";
+    assert_eq!(bench.run(&["unshare", "--mount", "sh"], WITH_POWER_CUT, "true", no_fault), new);
 }
 
 #[test]
