@@ -63,6 +63,22 @@ fn a_write_whose_answer_is_lost_is_reported_as_saved() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_refused_retry_says_nothing_about_the_first_attempt() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let (relays, url) = relay(&cluster);
+    let Some(mut console) = edit(&url) else { return };
+
+    relays.hold_answers(NODE);
+    console.click("Save");
+    wait_until("the write", || get(&mut client, "a") == "new");
+    console.browser.run("refuse('/v1/storage/key/a', 403, 'forbidden')");
+    console.sees("Possibly saved:");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn a_save_without_a_majority_resolves_itself() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
@@ -110,11 +126,14 @@ fn a_save_at_a_paused_node_ends_and_can_be_given_up() {
 
     // Whether or not the node applies the request that it finds in its socket, the key gets one new version.
     cluster.node(0).resume();
+    // For a moment, the node refuses each write that may have timed out during the pause.
+    let mut client = cluster.client(0);
+    wait_until("a write", || client.ask("PUT", "/v1/storage/key/b?timeout=5s", &[], b"").status == 200);
     console.sees("Healthy");
     console.click("Save");
     console.sees("Undo - old + new");
     console.loses("Unsaved");
-    assert_eq!(version_count(&mut cluster.client(0), "a"), 2);
+    assert_eq!(version_count(&mut client, "a"), 2);
 }
 
 #[test]

@@ -82,6 +82,20 @@ fn the_oldest_version_has_its_value_and_marks_the_gap() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_gap_between_two_versions_is_marked() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    // The history has no change from one value with a time to live to another.
+    for (target, value) in [("a", "one"), ("a?ttl=1h", "two"), ("a?ttl=1h", "three"), ("a", "four")] {
+        put(&mut client, target, value);
+    }
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.sees("created it");
+    assert!(console.shows("+ four Changes may be missing here"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn an_undo_and_a_filter_name_what_the_history_has_dropped() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
