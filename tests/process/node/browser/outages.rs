@@ -138,6 +138,20 @@ fn a_save_at_a_paused_node_ends_and_can_be_given_up() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn an_action_ends_if_a_paused_node_does_not_answer_its_read() {
+    let mut cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a/1", "old");
+    let Some(mut console) = Console::open(&format!("{}#/keys?prefix=a/", url(&cluster, 0))) else { return };
+    console.sees("1 old");
+
+    cluster.node(0).pause();
+    cluster.node(0).wait_paused();
+    console.click("Delete folder");
+    console.sees("Not deleted: this node does not answer.");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn a_node_that_is_cut_off_refuses_a_save_and_keeps_the_draft() {
     if !network::isolate_test(&[RULES_BEFORE_LOCAL]) {
         return;

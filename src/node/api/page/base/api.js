@@ -31,6 +31,8 @@
 export const KEYS_PATH = "/v1/storage/keys";
 export const TRANSACTION_PATH = "/v1/storage/txn";
 const ACCEPT_JSON = { Accept: "application/json" };
+/** Twice the time that a node gives a request by default. */
+const ANSWER_TIMEOUT_MS = 10_000;
 
 /** A refusal by the node. */
 export class ApiError extends Error {
@@ -73,9 +75,20 @@ export function urlOf(target) {
   return location.origin + target;
 }
 
-/** Throws an `ApiError` for a refusal. @param {string} path @param {Query} query @param {RequestInit} options */
+/** Limits only the wait for the answer's head, because a backup may take long. @param {string} url @param {RequestInit} options */
+function fetchInTime(url, options) {
+  const wait = new AbortController();
+  const timer = setTimeout(() => wait.abort(new DOMException("", "TimeoutError")), ANSWER_TIMEOUT_MS);
+  return fetch(url, { ...options, signal: wait.signal }).finally(() => clearTimeout(timer));
+}
+
+/**
+ * Throws an `ApiError` for a refusal. A request without a signal has a time limit.
+ * @param {string} path @param {Query} query @param {RequestInit} options
+ */
 export async function ask(path, query = {}, options = {}) {
-  const response = await fetch(urlOf(path + queryText(query)), options);
+  const url = urlOf(path + queryText(query));
+  const response = await (options.signal ? fetch(url, options) : fetchInTime(url, options));
   const date = response.headers.get("Date");
   if (date) {
     connection.clockOffsetMs = Date.parse(date) - Date.now();

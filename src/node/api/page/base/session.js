@@ -78,7 +78,8 @@ function showViewer() {
 /** The node answers 401, so the browser asks for a token, and sends it from then on. */
 export async function logIn() {
   try {
-    const response = await ask("/v1/whoami", { login: "" });
+    // The signal lifts the time limit: the viewer may need long to find the token.
+    const response = await ask("/v1/whoami", { login: "" }, { signal: new AbortController().signal });
     clearNotice();
     setViewer(await response.json());
   } catch (error) {
