@@ -134,6 +134,27 @@ fn a_save_keeps_the_type_and_the_time_to_live_that_the_key_has() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_save_keeps_a_time_to_live_that_the_page_has_not_read_yet() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let Some(mut console) = Console::open(&format!("{}#/key?key=a", url(&cluster, 0))) else { return };
+    console.has_value("Value", "old");
+
+    console.browser.run("stallReads()");
+    console.fill("Time to live", "1h");
+    console.click("Save");
+    console.sees("Saved.");
+    console.fill("Value", "new");
+    console.click("Save");
+    console.sees("Saved.");
+    let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
+    assert_eq!(saved.text(), "new");
+    assert!(saved.header("keva-ttl").is_some());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn a_second_click_on_save_writes_nothing() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);

@@ -51,10 +51,11 @@ export function missingItem(key) {
 
 /** The parameter `ttl` with which a write leaves the key's time to live as it is. @param {Item} item */
 export function keptTtl({ ttl }) {
-  if (ttl === null) {
-    return undefined;
+  // The key may have a time to live that the page has not read yet.
+  if (hasLevel5()) {
+    return "keep";
   }
-  return hasLevel5() ? "keep" : `${Math.max(1, ttl)}s`;
+  return ttl === null ? undefined : `${Math.max(1, ttl)}s`;
 }
 
 /** Whether the viewer may change the key in a text field, which would damage other values. @param {Item} item */
