@@ -152,6 +152,46 @@ fn an_action_ends_if_a_paused_node_does_not_answer_its_read() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_slow_save_keeps_what_was_typed_after_a_visit_to_another_view() {
+    let cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a", "old");
+    let Some(mut console) = edit(&url(&cluster, 0)) else { return };
+
+    console.browser.run("holdWritesAfter(0)");
+    console.click("Save");
+    console.browser.wait("'releaseWrite' in window");
+    console.click("Keys");
+    console.click("a");
+    console.has_value("Value", "new");
+    console.fill("Value", "newer");
+    console.browser.run("releaseWrite()");
+    console.sees("Saved.");
+    console.sees("Undo - old + new");
+    assert_eq!(console.browser.run("control('Value').value"), "newer");
+    assert!(console.asks_before_leaving());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_slow_save_of_a_new_key_leaves_the_viewer_in_another_view() {
+    let cluster = Cluster::start(1);
+    let Some(mut console) = Console::open(&format!("{}#/new", url(&cluster, 0))) else { return };
+    console.fill("Key", "a");
+    console.fill("Value", "new");
+
+    console.browser.run("holdWritesAfter(0)");
+    console.click("Save");
+    console.browser.wait("'releaseWrite' in window");
+    console.click("Cluster");
+    console.sees("Download a backup");
+    console.browser.run("releaseWrite()");
+    console.sees("Saved.");
+    assert_eq!(console.browser.run("location.hash"), "#/cluster");
+    assert!(!console.asks_before_leaving());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn a_node_that_is_cut_off_refuses_a_save_and_keeps_the_draft() {
     if !network::isolate_test(&[RULES_BEFORE_LOCAL]) {
         return;

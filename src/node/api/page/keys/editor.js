@@ -298,6 +298,14 @@ export class Editor {
     return this.current.ttl === null || confirmAction(`Change ${this.key}?`, "Save", LOCK_WARNING);
   }
 
+  /** Whether the viewer has left this editor, and has changed its draft in a later one. */
+  isSuperseded() {
+    const draft = drafts.get(this.base.key);
+    const ttl = this.isTtlEdited ? this.ttl.value : null;
+    const isOwn = draft?.name === this.name.value && draft.text === this.text.value && draft.ttl === ttl;
+    return draft !== undefined && !isOwn;
+  }
+
   /** @param {string} key @param {number} revision */
   async put(key, revision) {
     const headers = conditionOn(revision);
@@ -311,6 +319,10 @@ export class Editor {
     const body = this.bytes();
     const ttl = typedTtl === null ? keptTtl(this.current) : typedTtl || undefined;
     const saved = await write(keyPath(key), { ttl }, { method: "PUT", headers, body });
+    if (this.isSuperseded()) {
+      return;
+    }
+
     this.base = { ...this.current, bytes: body, revision: saved.revision, storedType };
     if (this.current.revision <= saved.revision) {
       this.current = this.base;

@@ -204,9 +204,14 @@ export function showKey(view, parameters, viewSignal) {
   view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, value, versions);
 }
 
-/** @param {HTMLElement} view @param {URLSearchParams} parameters */
-export function showNewKey(view, parameters) {
-  const editor = new Editor(missingItem(""), (key) => location.replace(addressOf("key", { key })));
+/** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
+export function showNewKey(view, parameters, viewSignal) {
+  const editor = new Editor(missingItem(""), (key) => {
+    // A save can take minutes, and the viewer may have gone to another view.
+    if (!viewSignal.aborted) {
+      location.replace(addressOf("key", { key }));
+    }
+  });
   if (!editor.isEdited) {
     editor.name.value = parameters.get("prefix") ?? "";
   }
