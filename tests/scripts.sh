@@ -39,7 +39,8 @@ enter_new_copy() {
     export XDG_CACHE_HOME=$PWD/cache
     stub_cargo
     # The scripts must find what they need, and install nothing.
-    for program in busybox curl ip jq kill nft node openssl ps python3 strace wget; do stub "$program" ''; done
+    for program in busybox curl ip jq kill nft openssl ps python3 strace wget; do stub "$program" ''; done
+    stub node 'echo v99.0.0'
     stub apt-get 'exit 1'
 }
 
