@@ -84,7 +84,7 @@ fn an_edit_overwrites_no_other_change() {
     console.browser.run("history.back()");
     console.has_value("Value", "mine\n2\n");
     console.click("Save my text anyway");
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert_eq!(get(&mut client, "a"), "mine\r\n2\r\n");
 
     console.sees("Undo - theirs + mine");
@@ -98,7 +98,7 @@ fn an_edit_overwrites_no_other_change() {
     console.click("Indent JSON");
     let double_click = "click('Save'), click('Save'), getComputedStyle(control('Save')).cursor";
     assert_eq!(console.browser.run(double_click), "progress");
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert_eq!(get(&mut client, "a"), "[\r\n  {\r\n    \"n\": 12345678901234567890\r\n  }\r\n]");
 
     console.fill("Value", "{\"n\": }");
@@ -139,7 +139,7 @@ fn drafts_are_kept_and_saved_with_the_latest_type_and_time_to_live() {
     console.click("a");
     console.has_value("Value", "mine");
     console.click("Save my text anyway");
-    console.sees("Saved.");
+    console.sees("Saved:");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     assert_eq!(
         (saved.text().as_str(), saved.header("content-type"), saved.header("keva-ttl")),
@@ -190,7 +190,7 @@ fn the_keyboard_is_enough() {
     console.browser.press("Enter");
     console.sees("Delete b/first?");
     console.enter("Delete");
-    console.sees("Key deleted.");
+    console.sees("Key deleted:");
     console.browser.wait("document.activeElement.matches('h1')");
 
     console.enter("Help");
@@ -337,9 +337,9 @@ fn a_key_can_be_deleted_before_the_page_has_read_its_own_save() {
     console.browser.run("stallReads()");
     console.fill("Value", "two");
     console.click("Save");
-    console.sees("Saved.");
+    console.sees("Saved:");
     console.click("Delete");
     console.answer("Delete a?", "Delete");
-    console.sees("Key deleted.");
+    console.sees("Key deleted:");
     assert_eq!(get(&mut client, "a"), "");
 }

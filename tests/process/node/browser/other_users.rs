@@ -114,20 +114,20 @@ fn a_save_keeps_the_type_and_the_time_to_live_that_the_key_has() {
     assert_eq!(client.ask("POST", "/v1/storage/key/a?renew&ttl=30d", &[], b"").status, 200);
     console.click("Save");
     console.answer("Change a?", "Save");
-    console.sees("Saved.");
+    console.sees("Saved:");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     let seconds: u64 = saved.header("keva-ttl").expect("it has one").parse().expect("a number");
     assert_eq!((saved.header("content-type"), seconds.div_ceil(86_400)), (Some(plain), 30));
     console.browser.wait("/^(30d|29d23h)/.test(control('Time to live').value)");
 
     console.fill("Value", "mine");
-    assert!(!console.shows("Saved."));
+    assert!(!console.shows("Saved:"));
     client.ask("DELETE", "/v1/storage/key/a", &[], b"");
     console.sees("It had a time to live, and would have none.");
     console.check_view();
     console.click("Save my text anyway");
     console.loses("while you were editing");
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert_eq!(get(&mut client, "a"), "mine");
     assert_eq!(client.ask("GET", "/v1/storage/key/a", &[], b"").header("content-type"), Some(plain));
 }
@@ -144,10 +144,10 @@ fn a_save_keeps_a_time_to_live_that_the_page_has_not_read_yet() {
     console.browser.run("stallReads()");
     console.fill("Time to live", "1h");
     console.click("Save");
-    console.sees("Saved.");
+    console.sees("Saved:");
     console.fill("Value", "new");
     console.click("Save");
-    console.sees("Saved.");
+    console.sees("Saved:");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     assert_eq!(saved.text(), "new");
     assert!(saved.header("keva-ttl").is_some());
@@ -164,11 +164,32 @@ fn a_second_click_on_save_writes_nothing() {
 
     console.fill("Value", "new");
     console.click("Save");
-    console.sees("Saved.");
+    console.sees("Saved:");
     console.click("Save");
     console.sees("Undo - old + new");
     console.click("Undo");
     console.answer("a gets its earlier value: old", "Undo");
     console.has_value("Value", "old");
     assert_eq!(version_count(&mut client, "a"), 3);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn the_file_of_a_new_token_follows_its_rights_and_its_removal() {
+    if !network::avoid_default_node() {
+        return;
+    }
+    let (cluster, root) = start("");
+    let Some(mut console) = log_in(&cluster, root.as_str()) else { return };
+    console.click("root");
+    console.fill("Name", "web");
+    console.fill(READ_FIELD, "app/");
+    console.click("Add token");
+    console.sees("The token web is ready");
+
+    access(&cluster, "change web --read other/ --force");
+    console.sees("It may read other/");
+    access(&cluster, "remove web");
+    console.loses("The token web is ready");
+    assert!(!console.asks_before_leaving());
 }

@@ -33,7 +33,7 @@ fn edit(url: &str) -> Option<Console> {
 
 /// Waits until the page knows that the edit is saved, and checks that it was written once.
 fn check_saved_once(console: &mut Console, cluster: &Cluster) {
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert!(!console.shows("not saved") && !console.shows("Unsaved") && !console.shows("Not known"));
     assert!(!console.asks_before_leaving());
     assert_eq!(get(&mut cluster.client(0), "a"), "new");
@@ -165,7 +165,7 @@ fn a_slow_save_keeps_what_was_typed_after_a_visit_to_another_view() {
     console.has_value("Value", "new");
     console.fill("Value", "newer");
     console.browser.run("releaseWrite()");
-    console.sees("Saved.");
+    console.sees("Saved:");
     console.sees("Undo - old + new");
     assert_eq!(console.browser.run("control('Value').value"), "newer");
     assert!(console.asks_before_leaving());
@@ -185,7 +185,7 @@ fn a_slow_save_of_a_new_key_leaves_the_viewer_in_another_view() {
     console.click("Cluster");
     console.sees("Download a backup");
     console.browser.run("releaseWrite()");
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert_eq!(console.browser.run("location.hash"), "#/cluster");
     assert!(!console.asks_before_leaving());
 }

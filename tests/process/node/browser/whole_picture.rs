@@ -158,3 +158,54 @@ fn the_help_finds_a_message_and_comes_back_to_the_same_place() {
     console.browser.run("history.back()");
     console.browser.wait("scrollY === 3000");
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn going_back_cancels_a_question_about_another_key() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "first");
+    put(&mut client, "b", "second");
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.has_value("Value", "first");
+    console.browser.run("location.hash = '#/key?key=b'");
+    console.has_value("Value", "second");
+
+    console.click("Delete");
+    console.sees("Delete b?");
+    console.browser.run("history.back()");
+    console.has_value("Value", "first");
+    console.loses("Delete b?");
+    assert_eq!(super::get(&mut client, "b"), "second");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_draft_stays_visible_when_its_key_can_no_longer_be_edited() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.has_value("Value", "old");
+    console.fill("Value", "my draft");
+    console.click("Keys");
+    console.sees("Unsaved");
+    console.check_view();
+
+    put(&mut client, "a", "mixed\r\nline\nends");
+    console.browser.run("location.hash = '#/key?key=a'");
+    console.sees("you can no longer edit this key my draft");
+    assert!(console.shows("This text has mixed line ends"));
+    console.check_view();
+    console.click("Discard my text");
+    assert!(!console.asks_before_leaving());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_key_with_a_time_to_live_has_no_versions() {
+    let cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a?ttl=1h", "1");
+    let Some(mut console) = open_key(&cluster, "a") else { return };
+    console.sees("Keys with a time to live, such as locks, have no history.");
+}

@@ -140,7 +140,11 @@ export async function refreshHealth() {
     health.cluster = cluster;
     health.lostAt = null;
     health.isRefused = false;
+    const hasRecovered = connection.isCutOff && cluster.leader !== null;
     connection.isCutOff = cluster.leader === null;
+    if (hasRecovered) {
+      dispatchEvent(new Event("majority"));
+    }
     showClusterName(cluster);
     health.overview = await readOverview();
 

@@ -89,6 +89,7 @@ export function keepCurrent(viewSignal, refresh) {
   };
 
   viewSignal.addEventListener("abort", () => round.abort());
+  addEventListener("majority", restart, { signal: viewSignal });
   restart();
   return restart;
 }

@@ -11,7 +11,7 @@ export function clearNotice() {
   byId("notice").replaceChildren();
 }
 
-/** "Saved." must not stand beside a newer edit. */
+/** "Saved" must not stand beside a newer edit. */
 export function clearSuccess() {
   byId("notice").querySelector(".good")?.remove();
 }
@@ -44,8 +44,12 @@ export function confirmAction(question, label, ...details) {
 
   document.body.append(dialog);
   dialog.showModal();
+  // After Back, the question would seem to be about another view.
+  const cancelOnLeaving = () => dialog.close();
+  addEventListener("hashchange", cancelOnLeaving);
   return new Promise((resolve) => {
     dialog.addEventListener("close", () => {
+      removeEventListener("hashchange", cancelOnLeaving);
       dialog.remove();
       resolve(dialog.returnValue === "yes");
     });

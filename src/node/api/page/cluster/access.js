@@ -178,9 +178,9 @@ function accessFilePanel(name, rights, text) {
   const download = button(`Download ${file}`, save, { class: "primary" });
   const panel = make(
     "section",
-    { class: "card good" },
+    { class: "card good", "data-token": name },
     make("h2", {}, `The token ${name} is ready`),
-    make("p", {}, `It may ${describeRights(rights)}.`),
+    make("p", { class: "new-rights" }, `It may ${describeRights(rights)}.`),
     make(
       "p",
       {},
@@ -201,6 +201,19 @@ function accessFilePanel(name, rights, text) {
   );
   unsavedFiles.add(panel);
   return panel;
+}
+
+/** Shows the present rights of each new token, and drops the file of a removed one. @param {Token[]} tokens */
+function updateNewFiles(tokens) {
+  for (const panel of [...newFiles.children]) {
+    const token = tokens.find(({ name }) => name === panel.getAttribute("data-token"));
+    if (token) {
+      panel.querySelector(".new-rights")?.replaceChildren(`It may ${describeRights(token)}.`);
+    } else {
+      unsavedFiles.delete(panel);
+      panel.remove();
+    }
+  }
 }
 
 /** @param {() => Token[]} knownTokens @param {() => void} refresh */
@@ -292,6 +305,7 @@ export function showAccess(view, _parameters, viewSignal) {
     }
 
     known = await readTokens(signal);
+    updateNewFiles(known);
     const rows = known.map((token) => tokenRow(token, refresh));
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;

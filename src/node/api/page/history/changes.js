@@ -271,6 +271,8 @@ export function showChanges(view, parameters, viewSignal) {
       routineNote(filter, seen),
       content,
       hasMore && button("Show more", showMore, { class: "more" }),
+      rows.length > 0 &&
+        make("p", { class: "quiet" }, "Keys with a time to live are neither listed nor counted."),
     );
     renew(writers, ...suggestionsOf(seen.map(({ writer }) => writer).sort()));
     return { prefix: "", revision };

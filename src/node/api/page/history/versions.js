@@ -103,6 +103,10 @@ function versionCard(change, changes, item, refresh) {
 
 /** @param {Change[]} changes @param {Item} item @param {() => void} refresh */
 export function versionList(changes, item, refresh) {
+  if (item.ttl !== null && changes.length === 1 && changes[0].previous === undefined) {
+    return make("p", { class: "quiet" }, "Keys with a time to live, such as locks, have no history.");
+  }
+
   const entries = [];
   for (const [position, change] of changes.entries()) {
     entries.push(versionCard(change, changes, item, refresh));

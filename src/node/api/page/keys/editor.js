@@ -2,7 +2,7 @@
 // What the viewer has not touched stays as the cluster has it.
 
 import { conditionOn, isConflict, keyPath } from "../base/api.js";
-import { button, field, make, nameInput, renew } from "../base/dom.js";
+import { button, field, focusHeading, make, nameInput, renew } from "../base/dom.js";
 import { durationText } from "../base/format.js";
 import { hasLevel5 } from "../base/health.js";
 import { clearSuccess, confirmAction, tell } from "../base/notices.js";
@@ -67,6 +67,32 @@ export function isEditable({ key, bytes }) {
 /** The value as a text field has it. @param {Item} item */
 function fieldText({ bytes }) {
   return (textOf(bytes) ?? "").replaceAll("\r\n", "\n");
+}
+
+/** A badge for a key that has a draft. @param {string} key */
+export function draftBadge(key) {
+  return drafts.has(key) && make("span", { class: "badge warn" }, "Unsaved");
+}
+
+/** Shows the draft of a key that can no longer be edited. @param {string} key */
+export function strandedDraft(key) {
+  const draft = drafts.get(key);
+  if (!draft || key === "") {
+    return false;
+  }
+  const discard = button("Discard my text", () => {
+    drafts.delete(key);
+    panel.remove();
+    focusHeading();
+  });
+  const panel = make(
+    "div",
+    { class: "card warn conflict" },
+    make("h2", {}, "Your text is not saved, and you can no longer edit this key"),
+    make("pre", { tabindex: 0, role: "region", "aria-label": "Your text" }, draft.text),
+    make("div", { class: "toolbar" }, discard),
+  );
+  return panel;
 }
 
 export class Editor {
@@ -285,7 +311,7 @@ export class Editor {
         this.follow(this.current);
       }
       this.afterSave(key);
-      return "Saved.";
+      return `Saved: ${key}`;
     });
   }
 

@@ -11,9 +11,17 @@ import { confirmAction, tell } from "../base/notices.js";
 import { mayRead, mayWrite } from "../base/session.js";
 import { act, write } from "../base/write.js";
 import { readVersions, versionList } from "../history/versions.js";
-import { Editor, isEditable, keptTtl, LOCK_WARNING, missingItem, TEXT_BYTES_MAX } from "./editor.js";
+import {
+  Editor,
+  isEditable,
+  keptTtl,
+  LOCK_WARNING,
+  missingItem,
+  strandedDraft,
+  TEXT_BYTES_MAX,
+} from "./editor.js";
 import { putFile, uploadButton } from "./upload.js";
-import { hexDump, textOf } from "./value.js";
+import { hexDump, lineEndOf, textOf } from "./value.js";
 
 const DUMP_BYTES_MAX = 4096;
 
@@ -82,11 +90,19 @@ function valueView({ bytes }) {
   return make("pre", attributes, shown + rest);
 }
 
-/** Runs a write that needs the key unchanged. @param {string} outcome @param {Promise<unknown>} writing */
-async function unlessChanged(outcome, writing) {
+/** Explains why a text has no editor. @param {Item} item */
+function lineEndNote({ key, bytes }) {
+  const text = textOf(bytes);
+  const isMixed = mayWrite(key) && text !== null && lineEndOf(text) === null;
+  const note = "This text has mixed line ends, which a browser would change. To replace it, upload a file.";
+  return isMixed && make("p", { class: "quiet" }, note);
+}
+
+/** Runs a write that needs the key unchanged. @param {string} key @param {string} outcome @param {Promise<unknown>} writing */
+async function unlessChanged(key, outcome, writing) {
   try {
     await writing;
-    return `Key ${outcome}.`;
+    return `Key ${outcome}: ${key}`;
   } catch (error) {
     if (!isConflict(error)) {
       throw error;
@@ -105,7 +121,7 @@ function deleteKey({ key, revision, ttl }, refresh) {
     );
     if (agrees) {
       const deletion = write(keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
-      return unlessChanged("deleted", deletion.finally(refresh));
+      return unlessChanged(key, "deleted", deletion.finally(refresh));
     }
   });
 }
@@ -122,7 +138,7 @@ function replaceValue(item, file, refresh) {
       ttl !== null && ` ${LOCK_WARNING}`,
     );
     if (agrees) {
-      return unlessChanged("replaced", putFile(key, file, revision, keptTtl(item)).finally(refresh));
+      return unlessChanged(key, "replaced", putFile(key, file, revision, keptTtl(item)).finally(refresh));
     }
   });
 }
@@ -150,7 +166,7 @@ export function showKey(view, parameters, viewSignal) {
   const key = parameters.get("key") ?? "";
   const obstacle = obstacleTo(key);
   if (obstacle) {
-    view.append(make("div", { class: "heading" }, pathHeading(key)), obstacle);
+    view.append(make("div", { class: "heading" }, pathHeading(key)), strandedDraft(key) || "", obstacle);
     return;
   }
 
@@ -160,6 +176,7 @@ export function showKey(view, parameters, viewSignal) {
   // The editor knows of its own save before the next read does.
   const newestItem = () => editor?.current ?? item;
   const facts = make("ul", { class: "facts" });
+  const stranded = make("div");
   const value = make("div");
   const versions = make("section", { "aria-label": "Versions" });
 
@@ -173,19 +190,22 @@ export function showKey(view, parameters, viewSignal) {
   const showValue = () => {
     if (isEditable(item) && !editor) {
       editor = new Editor(item, refresh);
+      stranded.replaceChildren();
       value.replaceChildren(editor.form);
     }
     editor?.follow(item);
     if (!isEditable(item) && !editor?.isEdited) {
       editor = null;
-      renew(value, item.revision > 0 && valueView(item));
+      if (!stranded.hasChildNodes()) {
+        stranded.append(strandedDraft(key) || "");
+      }
+      renew(value, item.revision > 0 && valueView(item), lineEndNote(item));
     }
   };
   const refresh = keepCurrent(viewSignal, async (signal) => {
-    const [latest, changes] = await Promise.all([
-      readItem(item, signal),
-      mayWrite(key) ? readVersions(key, signal) : [],
-    ]);
+    const latest = await readItem(item, signal);
+    // The versions come second, so that they are never older than the revision that is watched.
+    const changes = mayWrite(key) ? await readVersions(key, signal) : [];
     item = latest.item;
 
     if (!item.revision && tools.contains(document.activeElement)) {
@@ -201,7 +221,7 @@ export function showKey(view, parameters, viewSignal) {
     return { prefix: key, revision: latest.revision };
   });
 
-  view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, value, versions);
+  view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, stranded, value, versions);
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */

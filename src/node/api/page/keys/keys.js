@@ -9,6 +9,7 @@ import { addressOf, keyLink, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { mayWrite, readableParts, viewer } from "../base/session.js";
 import { deletedFolder, deleteFolder, mayDeleteFolder } from "./delete_folder.js";
+import { draftBadge } from "./editor.js";
 import { previewCell } from "./previews.js";
 import { uploadButton, uploadNew } from "./upload.js";
 
@@ -68,7 +69,7 @@ function keyRow(listed, base, refresh) {
   return make(
     "tr",
     { "data-id": `key ${key}` },
-    make("td", { class: "name" }, keyLink(key, key.slice(base.length) || key)),
+    make("td", { class: "name" }, keyLink(key, key.slice(base.length) || key), draftBadge(key)),
     previewCell(listed, refresh),
     make("td", { class: "number extra" }, sizeText(size)),
     make("td", { class: "number extra" }, ttl !== undefined && durationText(ttl)),
