@@ -44,7 +44,7 @@ const ROWS: [(&str, &str); 29] = [
     ("keva renew new/lease --ttl 100h", r#"keva get --prefix new/ | grep -E '"ttl":3[0-9]{5}'"#),
     ("keva keys app/ --count > out", HAS_READ),
     ("keva edit app/a -- printf 2", IS_CHANGED),
-    ("keva rename app/a app/b", r#"[ "$(keva get app/b)" = 1 ]"#),
+    ("keva rename app/a new/b", r#"[ "$(keva get new/b)" = 1 ]"#),
     ("keva watch app/a --since 0 | sed /sync/q | grep app/a > out", "[ -s out ]"),
     ("keva env app/ -- sh -c 'echo $A > out'", HAS_READ),
     ("keva push in app/", IS_CHANGED),
