@@ -33,7 +33,7 @@ fn edit(url: &str) -> Option<Console> {
 
 /// Waits until the page knows that the edit is saved, and checks that it was written once.
 fn check_saved_once(console: &mut Console, cluster: &Cluster) {
-    console.sees("Saved.");
+    console.sees("Saved:");
     assert!(!console.shows("not saved") && !console.shows("Unsaved") && !console.shows("Not known"));
     assert!(!console.asks_before_leaving());
     assert_eq!(get(&mut cluster.client(0), "a"), "new");
@@ -59,6 +59,22 @@ fn a_write_whose_answer_is_lost_is_reported_as_saved() {
     relays.break_links(NODE);
     relays.heal();
     check_saved_once(&mut console, &cluster);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_refused_retry_says_nothing_about_the_first_attempt() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let (relays, url) = relay(&cluster);
+    let Some(mut console) = edit(&url) else { return };
+
+    relays.hold_answers(NODE);
+    console.click("Save");
+    wait_until("the write", || get(&mut client, "a") == "new");
+    console.browser.run("refuse('/v1/storage/key/a', 403, 'forbidden')");
+    console.sees("Possibly saved:");
 }
 
 #[test]
@@ -110,11 +126,68 @@ fn a_save_at_a_paused_node_ends_and_can_be_given_up() {
 
     // Whether or not the node applies the request that it finds in its socket, the key gets one new version.
     cluster.node(0).resume();
+    // For a moment, the node refuses each write that may have timed out during the pause.
+    let mut client = cluster.client(0);
+    wait_until("a write", || client.ask("PUT", "/v1/storage/key/b?timeout=5s", &[], b"").status == 200);
     console.sees("Healthy");
     console.click("Save");
     console.sees("Undo - old + new");
     console.loses("Unsaved");
-    assert_eq!(version_count(&mut cluster.client(0), "a"), 2);
+    assert_eq!(version_count(&mut client, "a"), 2);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn an_action_ends_if_a_paused_node_does_not_answer_its_read() {
+    let mut cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a/1", "old");
+    let Some(mut console) = Console::open(&format!("{}#/keys?prefix=a/", url(&cluster, 0))) else { return };
+    console.sees("1 old");
+
+    cluster.node(0).pause();
+    cluster.node(0).wait_paused();
+    console.click("Delete folder");
+    console.sees("Not deleted: this node does not answer.");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_slow_save_keeps_what_was_typed_after_a_visit_to_another_view() {
+    let cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "a", "old");
+    let Some(mut console) = edit(&url(&cluster, 0)) else { return };
+
+    console.browser.run("holdWritesAfter(0)");
+    console.click("Save");
+    console.browser.wait("'releaseWrite' in window");
+    console.click("Keys");
+    console.click("a");
+    console.has_value("Value", "new");
+    console.fill("Value", "newer");
+    console.browser.run("releaseWrite()");
+    console.sees("Saved:");
+    console.sees("Undo - old + new");
+    assert_eq!(console.browser.run("control('Value').value"), "newer");
+    assert!(console.asks_before_leaving());
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_slow_save_of_a_new_key_leaves_the_viewer_in_another_view() {
+    let cluster = Cluster::start(1);
+    let Some(mut console) = Console::open(&format!("{}#/new", url(&cluster, 0))) else { return };
+    console.fill("Key", "a");
+    console.fill("Value", "new");
+
+    console.browser.run("holdWritesAfter(0)");
+    console.click("Save");
+    console.browser.wait("'releaseWrite' in window");
+    console.click("Cluster");
+    console.sees("Download a backup");
+    console.browser.run("releaseWrite()");
+    console.sees("Saved:");
+    assert_eq!(console.browser.run("location.hash"), "#/cluster");
+    assert!(!console.asks_before_leaving());
 }
 
 #[test]

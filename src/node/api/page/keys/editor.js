@@ -2,7 +2,7 @@
 // What the viewer has not touched stays as the cluster has it.
 
 import { conditionOn, isConflict, keyPath } from "../base/api.js";
-import { button, field, make, nameInput, renew } from "../base/dom.js";
+import { button, field, focusHeading, make, nameInput, renew } from "../base/dom.js";
 import { durationText } from "../base/format.js";
 import { hasLevel5 } from "../base/health.js";
 import { clearSuccess, confirmAction, tell } from "../base/notices.js";
@@ -51,10 +51,11 @@ export function missingItem(key) {
 
 /** The parameter `ttl` with which a write leaves the key's time to live as it is. @param {Item} item */
 export function keptTtl({ ttl }) {
-  if (ttl === null) {
-    return undefined;
+  // The key may have a time to live that the page has not read yet.
+  if (hasLevel5()) {
+    return "keep";
   }
-  return hasLevel5() ? "keep" : `${Math.max(1, ttl)}s`;
+  return ttl === null ? undefined : `${Math.max(1, ttl)}s`;
 }
 
 /** Whether the viewer may change the key in a text field, which would damage other values. @param {Item} item */
@@ -66,6 +67,32 @@ export function isEditable({ key, bytes }) {
 /** The value as a text field has it. @param {Item} item */
 function fieldText({ bytes }) {
   return (textOf(bytes) ?? "").replaceAll("\r\n", "\n");
+}
+
+/** A badge for a key that has a draft. @param {string} key */
+export function draftBadge(key) {
+  return drafts.has(key) && make("span", { class: "badge warn" }, "Unsaved");
+}
+
+/** Shows the draft of a key that can no longer be edited. @param {string} key */
+export function strandedDraft(key) {
+  const draft = drafts.get(key);
+  if (!draft || key === "") {
+    return false;
+  }
+  const discard = button("Discard my text", () => {
+    drafts.delete(key);
+    panel.remove();
+    focusHeading();
+  });
+  const panel = make(
+    "div",
+    { class: "card warn conflict" },
+    make("h2", {}, "Your text is not saved, and you can no longer edit this key"),
+    make("pre", { tabindex: 0, role: "region", "aria-label": "Your text" }, draft.text),
+    make("div", { class: "toolbar" }, discard),
+  );
+  return panel;
 }
 
 export class Editor {
@@ -284,7 +311,7 @@ export class Editor {
         this.follow(this.current);
       }
       this.afterSave(key);
-      return "Saved.";
+      return `Saved: ${key}`;
     });
   }
 
@@ -295,6 +322,14 @@ export class Editor {
       return false;
     }
     return this.current.ttl === null || confirmAction(`Change ${this.key}?`, "Save", LOCK_WARNING);
+  }
+
+  /** Whether the viewer has left this editor, and has changed its draft in a later one. */
+  isSuperseded() {
+    const draft = drafts.get(this.base.key);
+    const ttl = this.isTtlEdited ? this.ttl.value : null;
+    const isOwn = draft?.name === this.name.value && draft.text === this.text.value && draft.ttl === ttl;
+    return draft !== undefined && !isOwn;
   }
 
   /** @param {string} key @param {number} revision */
@@ -310,6 +345,10 @@ export class Editor {
     const body = this.bytes();
     const ttl = typedTtl === null ? keptTtl(this.current) : typedTtl || undefined;
     const saved = await write(keyPath(key), { ttl }, { method: "PUT", headers, body });
+    if (this.isSuperseded()) {
+      return;
+    }
+
     this.base = { ...this.current, bytes: body, revision: saved.revision, storedType };
     if (this.current.revision <= saved.revision) {
       this.current = this.base;
