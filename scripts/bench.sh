@@ -63,6 +63,10 @@ Options:
   --clients            instead of the report: the clients for Python and Node.js. Reads beside http.client
                        and etcd3gw, bursts of calls, and silent hosts. Needs etcd and PyPI, and takes about
                        three minutes. Of the other options, it takes only --no-install
+  --commands           instead of the report: one table with the cost of each command of keva, and of each
+                       call of the clients, beside etcdctl, rsync or another baseline. Needs strace, and
+                       takes about five minutes. It takes --other-keys, --factor, --rounds, --directory and
+                       --no-install. --only chooses rows by their first words, as in 'pull,node list'
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
@@ -94,7 +98,10 @@ Options:
   --watchers N         for watchers: clients that watch keys that never change [default: 5000]. Each
                        needs an open file here and in the node: see ulimit -Hn
   --followers N        for watchers: clients that each receive every write [default: 1000]
-  --rounds N           for failover and the silent parts: how often a node fails in each way [default: 20]
+  --rounds N           for failover and the silent parts: how often a node fails in each way [default: 20].
+                       For --commands: a time is the least of this many runs [default: 3]
+  --other-keys N       for --commands: how many keys the large store has [default: 100000]
+  --factor N           for --commands: the large input is N times the small one [default and most: 100]
   --directory DIR      the nodes' data goes into a new directory in DIR, so this chooses the disk that
                        is measured [default: target/tmp]
   -h, --help           print this
@@ -107,6 +114,7 @@ Examples:
   scripts/bench.sh --beside etcd --only encrypted,slow-link
   scripts/bench.sh --beside etcd --only hand-overs,renewals
   scripts/bench.sh --beside etcd --only silent-leader --rounds 5
+  scripts/bench.sh --commands --only 'import,history --diff' --other-keys 300000
   scripts/bench.sh --only busy --seconds 1
   scripts/bench.sh --only throughput,latency --seconds 5
   scripts/bench.sh --only failover --directory /mnt/sdcard
@@ -119,7 +127,7 @@ usage_error() {
 }
 
 check_options "$@"
-arguments=() programs=(rust cc) clients='' is_busy='' is_beside=''
+arguments=() programs=(rust cc) clients='' commands='' is_busy='' is_beside=''
 while (($# > 0)); do
     case $1 in
     --beside)
@@ -142,6 +150,10 @@ while (($# > 0)); do
         arguments+=("$1")
         ;;
     --clients) clients=1 programs+=(etcd node openssl python3) ;;
+    --commands)
+        commands=1 programs+=(etcd node python3 rsync strace)
+        has etcdctl || programs+=(etcd-client)
+        ;;
     --no-install) install= ;;
     --directory)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -155,17 +167,23 @@ while (($# > 0)); do
 done
 
 if [[ -n $clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
+if [[ -n $clients && -n $commands ]]; then usage_error "--clients does not take --commands"; fi
 if [[ -n $is_busy && -z $is_beside ]]; then programs+=(etcd); fi
 if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
 # nft and tc are there, and on Debian only root has it in PATH.
 PATH=$PATH:/usr/sbin
 need "${programs[@]}"
 cd -- "$ROOT"
+if [[ -n $clients$commands && -z ${KEVA_BIN:-} ]]; then
+    cargo build --locked --quiet --release --bin keva
+    export KEVA_BIN=$CARGO_TARGET_DIR/release/keva
+fi
+if [[ -n $commands ]]; then
+    PYTHONPATH=$ROOT/tests:$ROOT/tests/bench exec python3 -B -m commands "${arguments[@]}"
+fi
 if [[ -n $clients ]]; then
     tools=$CARGO_TARGET_DIR/bench-clients
     install_python_tools tests/bench/clients/requirements.txt "$tools"
-    if [[ -z ${KEVA_BIN:-} ]]; then cargo build --locked --quiet --release --bin keva; fi
-    export KEVA_BIN=${KEVA_BIN:-$CARGO_TARGET_DIR/release/keva}
     PYTHONPATH=$ROOT/src/packages/python:$ROOT/tests:$ROOT/tests/integrations/packages exec "$tools/bin/python" -B tests/bench/clients/measure_clients.py
 fi
 exec cargo bench --locked --quiet --bench load -- "${arguments[@]}"
