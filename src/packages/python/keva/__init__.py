@@ -1770,7 +1770,7 @@ class _Attempt:
         with _Suppress(OSError, HTTPException):
             while connection is not None and connection.process == os.getpid() and not self.is_aborted():
                 if not self.arrived:
-                    self.arrived.extend(map(_fields, connection.read_lines(silence)))
+                    self.arrived.extend(_fields_of_lines(connection.read_lines(silence)))
                 event = self.arrived.popleft()
                 if "event" not in event:
                     return
@@ -2417,11 +2417,12 @@ def _decode_item(fields: Mapping[str, Any]) -> Item:
 def _decode_listing(body: bytes) -> list[Item] | None:
     """The keys of a streamed listing. None if its last line, which has their number, is missing."""
     items: list[Item] = []
-    for line in io.BytesIO(body):
-        fields = _fields(line)
-        if "key" not in fields:
-            return items if fields.get("count") == len(items) else None
-        items.append(_decode_item(fields))
+    stream = io.BytesIO(body)
+    while lines := stream.readlines(READ_BYTES):
+        for fields in _fields_of_lines(lines):
+            if "key" not in fields:
+                return items if fields.get("count") == len(items) else None
+            items.append(_decode_item(fields))
     return None
 
 
@@ -2436,6 +2437,15 @@ def _fields(body: bytes) -> dict[str, Any]:
         if isinstance(fields, dict):
             return fields
     return {}
+
+
+def _fields_of_lines(lines: list[bytes]) -> list[dict[str, Any]]:
+    """The `_fields` of each line. One call of the parser is much faster, but fails for any broken line."""
+    with _Suppress(ValueError):
+        parsed = json.loads(b"[%b]" % b",".join(lines))
+        if len(parsed) == len(lines):
+            return [fields if isinstance(fields, dict) else {} for fields in parsed]
+    return [_fields(line) for line in lines]
 
 
 def _queue_error() -> KevaError:
