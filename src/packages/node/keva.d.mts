@@ -1,20 +1,97 @@
+export type Answer = {
+    status: number;
+    value: Buffer;
+    revision: number;
+};
+export type Value = string | Uint8Array | ArrayBuffer | DataView;
+export type CallOptions = {
+    timeout?: number | string | null;
+};
+export type Item = {
+    key: string;
+    value: Buffer;
+    revision: number;
+};
+export type Step = Record<string, Value | number | bigint | boolean | undefined>;
+export type Outcome = {
+    succeeded: boolean;
+    revision: number;
+    results: Record<string, any>[];
+};
+export type LockOptions = {
+    ttl?: number;
+    wait?: number | null;
+    signal?: AbortSignal;
+};
+export type RequestParameters = Record<string, string | number | bigint | boolean | null | undefined>;
+export type Query = Record<string, string | number>;
+export type Origin = {
+    node: string;
+    cluster: string | undefined;
+};
+export type WatchEvent = {
+    kind: "reset" | "put" | "delete" | "sync";
+    /**
+     * Empty for "reset" and "sync".
+     */
+    key: string;
+    /**
+     * Empty except for "put".
+     */
+    value: Buffer;
+    revision: number;
+    /**
+     * More events of this revision, or of this reset, follow.
+     */
+    more: boolean;
+};
+export type Lock = {
+    name: string;
+    value: string;
+    /**
+     * True in a transaction while the key is this holder's.
+     */
+    condition: Step;
+    /**
+     * The fencing token: the revision at which the lock was granted.
+     */
+    fencingNumber: number;
+    /**
+     * Aborts when the lock counts as lost, or when the caller's signal aborts.
+     */
+    signal: AbortSignal;
+    isHeld: () => boolean;
+};
 /**
  * A call has failed: the cluster refused it, or no node answered in time. `status` is the HTTP status, or 0
  * without an answer. `code` is the name of the error, or empty. If `maybeApplied` is true, the write may have
  * taken effect despite the error.
  */
-export class KevaError extends Error {
-    /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
-    constructor(errors: Map<string, string>, status: number, maybeApplied: boolean, code?: string);
+export declare class KevaError extends Error {
     status: number;
     maybeApplied: boolean;
     code: string;
+    /** @param {Map<string, string>} errors @param {number} status @param {boolean} maybeApplied */
+    constructor(errors: Map<string, string>, status: number, maybeApplied: boolean, code?: string);
 }
 /** Another client still holds the lock at the end of the wait. */
-export class LockTimeout extends KevaError {
+export declare class LockTimeout extends KevaError {
 }
 /** A client for one cluster, which retries and fails over between its nodes. */
-export class Keva {
+export declare class Keva {
+    nodes: string[];
+    current: number;
+    /** @type {Record<string, string>} */
+    headers: Record<string, string>;
+    /** @type {Buffer | undefined} */
+    ca: Buffer | undefined;
+    timeoutMs: number;
+    /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
+    constructor(nodes: string[], { token, caFile, timeout }?: {
+        token?: string | null;
+        caFile?: string;
+        timeout?: number;
+    });
     /**
      * Creates a client from an access file, and follows later changes of that file. The option `nodes` replaces
      * the nodes that the file names.
@@ -31,19 +108,6 @@ export class Keva {
     static fromEnvironment({ timeout }?: {
         timeout?: number;
     }): Keva;
-    /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
-    constructor(nodes: string[], { token, caFile, timeout }?: {
-        token?: string | null;
-        caFile?: string;
-        timeout?: number;
-    });
-    nodes: string[];
-    current: number;
-    /** @type {Record<string, string>} */
-    headers: Record<string, string>;
-    /** @type {Buffer | undefined} */
-    ca: Buffer | undefined;
-    timeoutMs: number;
     /**
      * Reads the key's value, with its revision. Returns null if the key does not exist.
      * @param {string} key @param {RequestParameters} parameters
@@ -112,110 +176,6 @@ export class Keva {
      */
     lock<T>(name: string, { ttl, wait, signal }: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 }
-/**
- * The response to a request: its HTTP status, its body, and its revision (0 if it has none).
- */
-export type Answer = {
-    status: number;
-    value: Buffer;
-    revision: number;
-};
-/**
- * A value to write: text or bytes.
- */
-export type Value = string | Uint8Array | ArrayBuffer | DataView;
-/**
- * The time limit of one call. A number is in seconds.
- */
-export type CallOptions = {
-    timeout?: number | string | null;
-};
-/**
- * One key from `list`, with its value and the revision of its last change.
- */
-export type Item = {
-    key: string;
-    value: Buffer;
-    revision: number;
-};
-/**
- * A condition or an operation of a transaction, with the fields of the API.
- */
-export type Step = Record<string, Value | number | bigint | boolean | undefined>;
-/**
- * The result of a transaction: whether all conditions were true, and a result for each operation that ran.
- */
-export type Outcome = {
-    succeeded: boolean;
-    revision: number;
-    results: Record<string, any>[];
-};
-/**
- * A lock's time to live, and the longest wait for it, both in seconds.
- */
-export type LockOptions = {
-    ttl?: number;
-    wait?: number | null;
-    signal?: AbortSignal;
-};
-/**
- * Parameters of the API. True sets a flag, and false omits it. A number for a time is in seconds.
- */
-export type RequestParameters = Record<string, string | number | bigint | boolean | null | undefined>;
-/**
- * The parameters of a query string.
- */
-export type Query = Record<string, string | number>;
-/**
- * The address of a node, and the ID of its cluster.
- */
-export type Origin = {
-    node: string;
-    cluster: string | undefined;
-};
-/**
- * One event of a watch. "put" and "delete" report a change; an expiry is a "delete". After "reset", forget
- * all keys: a "put" follows for each existing key, and then "sync".
- */
-export type WatchEvent = {
-    kind: "reset" | "put" | "delete" | "sync";
-    /**
-     * Empty for "reset" and "sync".
-     */
-    key: string;
-    /**
-     * Empty except for "put".
-     */
-    value: Buffer;
-    revision: number;
-    /**
-     * More events of this revision, or of this reset, follow.
-     */
-    more: boolean;
-};
-/**
- * A held lock. It counts as lost after two thirds of its TTL without a renewal.
- */
-export type Lock = {
-    name: string;
-    value: string;
-    /**
-     * True in a transaction while the key is this holder's.
-     */
-    condition: Step;
-    /**
-     * The fencing token: the revision at which the lock was granted.
-     */
-    fencingNumber: number;
-    /**
-     * Aborts when the lock counts as lost, or when the caller's signal aborts.
-     */
-    signal: AbortSignal;
-    isHeld: () => boolean;
-};
-/**
- * What a LiveMapping offers besides the methods of a Map.
- */
 export type LiveMappingState = {
     revision: number;
     /**
@@ -237,8 +197,4 @@ export type LiveMappingState = {
     waitForChange: (revision: number) => Promise<boolean>;
     close: () => void;
 };
-/**
- * A local, read-only copy of the keys below a prefix, which a watch keeps up to date. Its keys do not include
- * the prefix. In an outage, it keeps their last values.
- */
 export type LiveMapping = ReadonlyMap<string, Buffer> & Readonly<LiveMappingState>;
