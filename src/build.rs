@@ -95,8 +95,8 @@ fn write_console_modules(folder: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Removes the lines of a script that have only a comment. With their type annotations, those lines are a fifth of the
-/// script.
+/// Removes the indentation of a script, and the lines that have only a comment. Together they are a quarter of the script.
+/// So no text in a script may span lines.
 fn without_comments(script: &str) -> String {
     let mut code = String::new();
     let mut is_in_block = false;
@@ -112,7 +112,7 @@ fn without_comments(script: &str) -> String {
                 code += "\n";
             }
         } else if !text.starts_with("//") {
-            code += line;
+            code += line.trim_start();
         }
     }
     code
