@@ -109,6 +109,27 @@ fn a_log_that_a_new_leader_does_not_know_yet_is_no_lag() {
 }
 
 #[test]
+fn a_paused_leader_is_unhealthy_as_soon_as_it_is_replaced() {
+    let (mut cluster, [paused, one, other]) = healthy();
+    cluster.pause(paused);
+    let successor =
+        |cluster: &Cluster| [one, other].into_iter().find(|id| cluster.replica(*id).raft().is_leader());
+    cluster.run_until("another leader", |cluster| successor(cluster).is_some());
+    let shown = shown_troubles(&cluster, successor(&cluster).unwrap());
+    assert!(shown.iter().any(|trouble| trouble.id == paused), "{shown:?}");
+}
+
+#[test]
+fn a_paused_follower_stays_unhealthy_after_a_transfer() {
+    let (mut cluster, [leader, successor, paused]) = healthy();
+    cluster.pause(paused);
+    cluster.run(2 * ELECTION_TIMEOUT_MS);
+    transfer_without_answers(&mut cluster, leader, successor);
+    let shown = shown_troubles(&cluster, successor);
+    assert_eq!(Vec::from_iter(shown.iter().map(|trouble| trouble.id)), [paused]);
+}
+
+#[test]
 fn a_log_that_stays_unknown_is_a_lag() {
     let (mut cluster, [leader, successor, _]) = healthy();
     transfer_without_answers(&mut cluster, leader, successor);

@@ -115,6 +115,8 @@ pub struct Replica<S: NodeStorage> {
     pub(super) leadership: Leadership,
     /// The unhealthy members, from the leader's last heartbeat. Cleared when `term_and_leader` changes.
     pub(super) leader_troubles: Vec<Trouble>,
+    /// The members in `leader_troubles`. They stay when the leader changes.
+    pub(super) last_unhealthy: Vec<NodeId>,
     /// The peers that do not answer while there is no leader. Cleared when a leader is known.
     pub(super) unanswered: UnansweredPreVotes,
     /// When the last message from a leader arrived.
@@ -189,6 +191,7 @@ impl<S: NodeStorage> Replica<S> {
             keys_per_turn: config.keys_per_turn,
             term_and_leader: (raft.term(), raft.leader()),
             leader_troubles: Vec::new(),
+            last_unhealthy: Vec::new(),
             unanswered: UnansweredPreVotes::new(election_timeout_ms),
             leader_heard_at: None,
             last_leader: None,
@@ -277,6 +280,7 @@ impl<S: NodeStorage> Replica<S> {
         self.leader_heard_at = Some(now);
         self.last_leader = Some(from);
         if let Some((time, troubles)) = heartbeat {
+            self.last_unhealthy = troubles.iter().map(|trouble| trouble.id).collect();
             self.leader_troubles = troubles;
             if time > LogicalTime::default() {
                 self.clock.hear(term, time);

@@ -80,6 +80,11 @@ impl<S: NodeStorage> Replica<S> {
         }
 
         let mut troubles = self.raft.troubles(now);
+        for trouble in &mut troubles {
+            if trouble.lag == Some(LAG_UNKNOWN) && !self.was_healthy_lately(now, trouble.id) {
+                trouble.lag = Some(self.raft.last_index().0);
+            }
+        }
         for id in self.leadership.out_of_memory(&self.raft, &self.store, self.memory, now) {
             let mut trouble = match troubles.iter().position(|trouble| trouble.id == id) {
                 Some(position) => troubles.remove(position),
@@ -91,8 +96,15 @@ impl<S: NodeStorage> Replica<S> {
         troubles
     }
 
-    /// The unhealthy members, as the status shows them. A log that the leader does not know yet is no lag. Without a
-    /// leader, they are the peers that do not answer this node.
+    /// Whether the previous leader has called this member healthy within the last election timeout. Otherwise a member
+    /// that has not answered the new leader yet may be the reason for the election.
+    fn was_healthy_lately(&self, now: Millis, id: NodeId) -> bool {
+        let is_recent = |heard_at: Millis| now - heard_at < self.raft.election_timeout_ms();
+        self.leader_heard_at.is_some_and(is_recent) && !self.last_unhealthy.contains(&id)
+    }
+
+    /// The unhealthy members, as the status shows them. The unknown log of a member that was healthy lately is no lag.
+    /// Without a leader, they are the peers that do not answer this node.
     #[must_use]
     pub fn shown_troubles(&self, now: Millis) -> Vec<Trouble> {
         let Some(leader) = self.raft.leader() else { return self.unanswered.silent_peers(now) };
