@@ -331,6 +331,7 @@ fn a_key_that_looks_like_a_ping_is_restored_where_it_is_absent() {
     let (mut cluster, caller) = one_node();
     put(&caller, "_services/s/timeout", "30h");
     assert_eq!(outcome(&mut caller.keva(&["backup", "saved"])).0, 0);
+    put(&caller, "_services/s/timeout", "31h");
     caller.check(&["restore", "saved", "--merge"], 0, "0\n", "a newer ping");
 
     retire(&caller);

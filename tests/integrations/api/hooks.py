@@ -89,6 +89,9 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
             # These two exclude each other, so each half of a run has one.
             excluded = "replace" if is_apart else "rights"
             parameters = [parameter for parameter in parameters if parameter.get("name") != excluded]
+        if operation["operationId"] in ("listTokens", "headTokens"):
+            excluded = "AccessFile" if is_apart else "Usage"
+            parameters = [parameter for parameter in parameters if name_of(parameter) != excluded]
         operation["parameters"] = parameters
     parameters = raw_schema["components"]["parameters"]
     for name in ("Wait", "WaitForAny", "WaitInLine"):

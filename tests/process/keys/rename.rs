@@ -40,7 +40,9 @@ fn assert_moved_whole(cluster: &Cluster, shell: &Shell) {
 #[test]
 fn a_folder_keeps_its_values_types_and_times_to_live() {
     let (cluster, shell) = with_folder();
-    assert!(shell.run(&["rename", "old/", "new/"]).starts_with("renamed 3 keys; to undo: keva rename new/ old/"));
+    assert!(
+        shell.run(&["rename", "old/", "new/"]).starts_with("renamed 3 keys; to undo: keva rename new/ old/")
+    );
     assert_moved_whole(&cluster, &shell);
 }
 
