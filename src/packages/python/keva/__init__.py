@@ -1953,6 +1953,15 @@ class _Connection:
         assert self.stream is not None and self.response is not None
         if self.stream.socket.gettimeout() != silence and self.stream.owns_descriptor():
             self.stream.socket.settimeout(silence)
+        lines = self.read_to_line_end()
+        # Each event is a chunk, and `HTTPResponse` gives one chunk at a time.
+        expected = len(lines) + self.stream.peek(self.response.fp).count(b"}\n")
+        while len(lines) < expected:
+            lines += self.read_to_line_end()
+        return lines
+
+    def read_to_line_end(self) -> list[bytes]:
+        assert self.response is not None
         while len(self.partial_line) <= ANSWER_BYTES_MAX and (piece := self.response.read1(READ_BYTES)):
             *lines, rest = piece.split(b"\n")
             if lines:
@@ -1994,6 +2003,7 @@ class _Stream(io.RawIOBase):
     def __init__(self, sock: socket.socket) -> None:
         self.socket = sock
         self.unread = b""
+        self.is_peeking = False
         self.inode = self.current_inode()
         _process.streams.add(self)
 
@@ -2055,12 +2065,22 @@ class _Stream(io.RawIOBase):
         pass
 
     def makefile(self, _: str) -> IO[bytes]:
-        return io.BufferedReader(self)
+        return io.BufferedReader(self, READ_BYTES)
 
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: Any) -> int:
+    def peek(self, reader: io.BufferedReader | None) -> bytes:
+        """The bytes that a reader of this stream has buffered. It does not wait for more."""
+        self.is_peeking = True
+        try:
+            return reader.peek() if reader else b""
+        finally:
+            self.is_peeking = False
+
+    def readinto(self, buffer: Any) -> int | None:
+        if self.is_peeking:
+            return None
         if not self.unread:
             if not self.owns_descriptor():
                 raise ConnectionAbortedError("the program has closed the connection")
