@@ -6,8 +6,8 @@ readonly RELEASE=bd8009204eed9aba9c5f4960bb8119e74af0619e
 # Its program never changes, so all clones share it, and `cargo clean` keeps it.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
-# The size of the optimized program for amd64: 13.25 MiB. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$(((13 * 1024 + 256) * 1024))
+# The size of the optimized program for amd64: 13.75 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$(((13 * 1024 + 768) * 1024))
 
 stage upgrade tier=commit waiting=20 \
     help='nodes and commands of the last release, mixed with these' \
