@@ -100,14 +100,14 @@ BUGS = [
         "mapping-ignores-a-reset",
         check="mappings",
         schedule="miss-history",
-        python=("items.clear()", "pass"),
+        python=("  version = _Version(_Snapshot(), {}, 0)", "  pass"),
         node_js=("items.clear();", ""),
     ),
     *in_both(
         "mapping-ignores-a-deletion",
         check="mappings",
         schedule="miss-history",
-        python=("items.pop(key, None)", "pass"),
+        python=("changes[key] = None", "pass"),
         node_js=("items.delete(key);", ""),
     ),
     *in_both(
