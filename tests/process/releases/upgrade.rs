@@ -2,6 +2,7 @@
 //! builds that release, and says in `KEVA_OLDER_BIN` where it is.
 
 #[cfg(feature = "tls")]
+mod content_types;
 mod old_levels;
 #[cfg(feature = "tls")]
 mod states;
