@@ -9,6 +9,7 @@ use crate::client::listing::ListedKey;
 use crate::client::scan::{KeyGroup, Targets};
 use crate::client::values::{KeyValue, ValueRanges};
 use crate::common::content_type::guessed_content_type;
+use crate::common::limits::levels::PREFIX_LEVEL;
 use crate::tools::bulk::in_use::{Folders, InUse, LockState, Skip, guarding_lock, lock_state};
 use crate::tools::failure::Failure;
 
@@ -167,6 +168,7 @@ fn read_present<'a>(
         }
     })?;
 
+    let mut untyped = Vec::new();
     client.call().read_ranges(group.prefix, &ranges, |KeyValue { key, value, content_type, .. }| {
         if let Some(present) = present.get_mut(key.as_str())
             && let Some(listed) = &present.listed
@@ -175,9 +177,27 @@ fn read_present<'a>(
             && may_have_previous_value(change, listed)
         {
             present.has_previous_value = is_old_value(&value, content_type.as_deref(), old);
+            if content_type.is_none() && old.bytes.as_ref() == Some(&value) {
+                untyped.push((change.key.as_str(), old));
+            }
         }
     })?;
+
+    if !untyped.is_empty() && !lists_content_types(client)? {
+        for (key, old) in untyped {
+            present.get_mut(key).expect("it was listed").has_previous_value = has_value(client, key, old)?;
+        }
+    }
     Ok(present)
+}
+
+/// Whether all nodes certainly list content types. A node of release 0.8.0 does not, and cannot run [`PREFIX_LEVEL`].
+fn lists_content_types(client: &mut Client) -> Result<bool, Failure> {
+    match client.call().cluster() {
+        Ok(cluster) => Ok(cluster.level >= PREFIX_LEVEL),
+        Err(error) if error.is_denied() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn may_have_previous_value(change: &HistoryChange, now: &ListedKey) -> bool {

@@ -256,6 +256,29 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
 }
 
+/// The older nodes list no content types.
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn an_undo_compares_content_types_at_older_nodes() {
+    let script = r#"
+    put() {
+        printf '{"then":[{"put":"%s","value":"%s"%s}]}' "$1" "$2" "${3:+,\"content_type\":\"$3\"}" |
+            keva txn --timeout 4m
+    }
+    put t/retyped one
+    put t/same one text/csv
+    good=$(keva get t/same --revision)
+    put t/retyped one text/html
+    put t/same two
+    put t/same one text/csv
+    keva undo --prefix t/ --to-rev "$good" --dry-run | tee plan >&2
+    grep 'would restore  *t/retyped' plan
+    grep 'already undone  *t/same' plan
+    "#;
+    let cluster = start_older_nodes(SETTINGS);
+    start(&cluster, &launch::program(), "undo", 0, script).finish(&cluster);
+}
+
 /// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the
 /// tokens from a snapshot of the other.
 #[cfg(feature = "tls")]
