@@ -7,6 +7,8 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use rustix::process::{Resource, getrlimit};
+
 use crate::tools::failure::Failure;
 
 /// The most syncs that are in progress at a time. Each has a thread, and a few open files.
@@ -14,6 +16,12 @@ const THREADS_MAX: usize = 32;
 /// A few syncs take too little time to need another thread.
 const CALLS_PER_THREAD: usize = 8;
 const STACK_BYTES: usize = 256 << 10;
+/// The open files of one thread: the old file, the new one, and two folders.
+const FILES_PER_THREAD: u64 = 4;
+/// Open files that the command needs besides those of the threads.
+const OTHER_FILES_MAX: u64 = 32;
+/// Under a limit on memory, each thread needs this much of it. So the stacks leave almost all of it to the keys.
+const MEMORY_PER_THREAD: u64 = 16 << 20;
 
 /// Calls `work` with each number below `count`, in several threads. After a failure, no further call begins.
 pub(super) fn for_each_index(
@@ -35,13 +43,21 @@ pub(super) fn for_each_index(
     };
 
     thread::scope(|scope| {
-        for _ in 1..count.div_ceil(CALLS_PER_THREAD).min(THREADS_MAX) {
+        for _ in 1..count.div_ceil(CALLS_PER_THREAD).min(threads_max()) {
             // With fewer threads, the work only takes longer.
             let _ = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, run);
         }
         run();
     });
     first_failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// The number of threads that fit within `ulimit -n`, `-d` and `-v`.
+fn threads_max() -> usize {
+    let limit = |resource| getrlimit(resource).current.unwrap_or(u64::MAX);
+    let by_files = limit(Resource::Nofile).saturating_sub(OTHER_FILES_MAX) / FILES_PER_THREAD;
+    let by_memory = limit(Resource::Data).min(limit(Resource::As)) / MEMORY_PER_THREAD;
+    by_files.min(by_memory).clamp(1, THREADS_MAX as u64) as usize
 }
 
 #[cfg(test)]
@@ -52,9 +68,10 @@ mod tests {
 
     #[test]
     fn calls_wait_together_and_each_happens_once() {
-        let together = Barrier::new(THREADS_MAX);
+        let together = Barrier::new(threads_max());
+        let count = 10 * THREADS_MAX * threads_max();
         let seen = Mutex::new(Vec::new());
-        let result = for_each_index(10 * THREADS_MAX, &|index| {
+        let result = for_each_index(count, &|index| {
             together.wait();
             seen.lock().unwrap().push(index);
             Ok(())
@@ -62,7 +79,7 @@ mod tests {
 
         let mut seen = seen.into_inner().unwrap();
         seen.sort_unstable();
-        assert_eq!((result, seen), (Ok(()), Vec::from_iter(0..10 * THREADS_MAX)));
+        assert_eq!((result, seen), (Ok(()), Vec::from_iter(0..count)));
     }
 
     #[test]

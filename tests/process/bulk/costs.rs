@@ -104,6 +104,27 @@ fn a_pull_syncs_each_file_in_one_of_many_threads() {
     assert!(calls.matches("CLONE_THREAD").count() >= 30, "{calls}");
 }
 
+/// Creates and replaces many files under this option of `ulimit`. The syncs are slow, so that all threads wait together.
+fn pull_with_limit(limit: &str) {
+    let (_cluster, caller) = start(&[]);
+    for value in ["1", "2"] {
+        put_many(&caller, "p/folder/", 300, value);
+        let slow_syncs = "-f --seccomp-bpf -e trace=fsync -e inject=fsync:delay_exit=5ms";
+        trace(&caller, &format!("{slow_syncs} sh -c 'ulimit {limit}; exec \"$@\"' -"), "pull p out");
+        assert_eq!(read(caller.directory.join("out/folder/00299")), value);
+    }
+}
+
+#[test]
+fn a_large_pull_needs_few_open_files() {
+    pull_with_limit("-n 48");
+}
+
+#[test]
+fn a_large_pull_needs_little_memory() {
+    pull_with_limit("-d 12000");
+}
+
 #[test]
 #[cfg_attr(posix_back_end, ignore = "that back end lists all processes")]
 fn a_lock_does_not_list_the_processes_of_the_host() {
