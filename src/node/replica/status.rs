@@ -96,11 +96,12 @@ impl<S: NodeStorage> Replica<S> {
         troubles
     }
 
-    /// Whether the previous leader has called this member healthy within the last election timeout. Otherwise a member
-    /// that has not answered the new leader yet may be the reason for the election.
+    /// Whether the previous leader has called this member healthy within the last election timeout, and was not
+    /// itself suspected. Otherwise a member that has not answered the new leader yet may be the reason for the election.
     fn was_healthy_lately(&self, now: Millis, id: NodeId) -> bool {
         let is_recent = |heard_at: Millis| now - heard_at < self.raft.election_timeout_ms();
-        self.leader_heard_at.is_some_and(is_recent) && !self.last_unhealthy.contains(&id)
+        let was_suspected = self.raft.replaced_leader() == Some(id);
+        self.leader_heard_at.is_some_and(is_recent) && !self.last_unhealthy.contains(&id) && !was_suspected
     }
 
     /// The unhealthy members, as the status shows them. The unknown log of a member that was healthy lately is no lag.
