@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata, Permissions, TryLockError};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,6 @@ use rustix::process::geteuid;
 use crate::common::os::files::{copy_access_list, create_unnamed, give_name, is_mount_root};
 use crate::common::util::cache_folder::cache_folder;
 use crate::common::util::files::sync;
-use crate::tools::deliver::file_reader::FileReader;
 use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
@@ -123,6 +122,13 @@ pub(super) struct NewFile<'a> {
     pub(super) readers: Readers,
 }
 
+/// A file that has been read.
+pub(super) struct ReadFile {
+    pub(super) content: Vec<u8>,
+    /// The metadata from before the read.
+    pub(super) metadata: Metadata,
+}
+
 /// An open directory. The paths of its methods are relative, and have no `.` or `..`.
 pub(super) struct Directory {
     path: PathBuf,
@@ -186,7 +192,8 @@ impl Directory {
 
     /// Reads a file, but at most one byte more than `bytes_max`.
     pub(super) fn read(&self, path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
-        Ok(FileReader::new(self).read(path, bytes_max)?.content)
+        let file = self.parent(path).and_then(|(folder, name)| read_in(&folder, name, bytes_max));
+        Ok(file.map_err(|error| self.failure("read", path, &error))?.content)
     }
 
     /// The type of the entry at `path`, or `None` if it does not exist.
@@ -374,8 +381,18 @@ impl Directory {
     }
 }
 
+/// Reads a file of an open folder, but at most one byte more than `bytes_max`.
+pub(super) fn read_in(folder: &File, name: &OsStr, bytes_max: usize) -> io::Result<ReadFile> {
+    let limit = bytes_max as u64 + 1;
+    let file = open_existing(folder, name)?;
+    let metadata = file.metadata()?;
+    let mut content = Vec::with_capacity(metadata.len().min(limit) as usize);
+    file.take(limit).read_to_end(&mut content)?;
+    Ok(ReadFile { content, metadata })
+}
+
 /// Opens a file for reading. It follows no link, and does not block if the file has become a named pipe.
-pub(super) fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
+fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
     let flags = OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(openat(folder, name, flags, Mode::empty())?.into())
 }

@@ -5,11 +5,11 @@
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::tools::failure::Failure;
+use crate::tools::process::worker::run_in_threads;
 
 /// The most syncs that are in progress at a time. Each has a thread, and a few open files.
 const THREADS_MAX: usize = 32;
@@ -42,13 +42,8 @@ pub(super) fn for_each_index(
         }
     };
 
-    thread::scope(|scope| {
-        for _ in 1..count.div_ceil(CALLS_PER_THREAD).min(threads_max()) {
-            // With fewer threads, the work only takes longer.
-            let _ = thread::Builder::new().stack_size(STACK_BYTES).spawn_scoped(scope, run);
-        }
-        run();
-    });
+    let threads = count.div_ceil(CALLS_PER_THREAD).min(threads_max());
+    run_in_threads(threads.saturating_sub(1), STACK_BYTES, &run);
     first_failure.into_inner().map_or(Ok(()), Err)
 }
 

@@ -11,10 +11,10 @@ use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::node::storage::names::is_node_file;
 use crate::tools::bulk::existing::ExistingKeys;
 use crate::tools::deliver::directory::{
-    Directory, Kind, LOST_AND_FOUND, Tree, is_foreign, is_temporary, mode_of,
+    Directory, Kind, LOST_AND_FOUND, ReadFile, Tree, is_foreign, is_temporary, mode_of,
 };
 use crate::tools::deliver::exclude::{Exclude, without_root};
-use crate::tools::deliver::file_reader::{FileReader, ReadFile};
+use crate::tools::deliver::file_reader::FileReader;
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::deliver::push_link::{SourceFile, read_target};
 use crate::tools::failure::Failure;

@@ -31,6 +31,17 @@ pub(crate) fn start_scoped<'scope, T: Send + 'scope>(
     Builder::new().spawn_scoped(scope, || run(work)).map_err(|error| Failure::no_thread(&error))
 }
 
+/// Runs `work` in this thread and in up to `others` more, which have stacks of `stack_bytes`. Returns when all have ended.
+pub(crate) fn run_in_threads(others: usize, stack_bytes: usize, work: &(dyn Fn() + Sync)) {
+    thread::scope(|scope| {
+        for _ in 0..others {
+            // With fewer threads, the work only takes longer.
+            let _ = Builder::new().stack_size(stack_bytes).spawn_scoped(scope, || run(work));
+        }
+        work();
+    });
+}
+
 /// Runs `work` in a thread with a stack of `bytes`, and waits for its result.
 pub(crate) fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> Result<T, Failure> {
     thread::scope(|scope| {

@@ -477,7 +477,7 @@ async def jobs_of_async_watch(keva: Keva, key: str) -> bool:
 
 
 def copies_of_mapping(keva: Keva, key: str) -> int:
-    """How often ten changes copy a mapping of 900 keys. It must equal a dict that has had the same changes."""
+    """How often ten changes copy a mapping of 900 keys. It must equal a dict with the same changes."""
     expected = {f"{number}": b"" for number in range(900)}
     keva.transaction([], [{"put": f"{key}/{name}", "value": ""} for name in expected])
     with keva.mapping(f"{key}/") as mapping:
