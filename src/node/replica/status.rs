@@ -19,7 +19,9 @@ impl<S: NodeStorage> Replica<S> {
     #[must_use]
     pub fn status(&self) -> ReplicaStatus {
         let storage = self.raft.storage();
-        let known_peers = self.raft.peers().filter(|(_, progress)| !progress.is_log_unknown());
+        let known_peers = self.raft.peers().filter(|(id, progress)| {
+            !progress.is_log_unknown() || !self.was_healthy_lately(progress.last_contact, *id)
+        });
         ReplicaStatus {
             id: self.raft.id(),
             role: self.raft.role(),

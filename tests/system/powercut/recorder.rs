@@ -134,7 +134,14 @@ impl Filesystem for Disk {
     }
 
     /// Without the page cache between the loop device and this program.
-    fn open(&self, _request: &Request, _number: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(
+        &self,
+        _request: &Request,
+        _number: INodeNo,
+        _flags: OpenFlags,
+        _drops_set_id: bool,
+        reply: ReplyOpen,
+    ) {
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
 
