@@ -162,7 +162,7 @@ fn describe_log(page: &mut Page, view: &NodeView<'_>) {
 fn describe_peers(page: &mut Page, view: &NodeView<'_>) {
     // A lost member has the same name as its replacement, and two samples must not have the same labels.
     let is_peer = |member: &&Member<'_>| member.number != view.status.id && !member.is_lost;
-    let mut describe = |name, help, value: fn(&Member<'_>) -> Option<u64>| {
+    let mut describe = |name, help, value: &dyn Fn(&Member<'_>) -> Option<u64>| {
         let peers = view.members.iter().filter(is_peer);
         let samples = peers.filter_map(|peer| value(peer).map(|value| (peer.identity, value)));
         page.family(name, GAUGE, help, "peer", samples);
@@ -170,14 +170,14 @@ fn describe_peers(page: &mut Page, view: &NodeView<'_>) {
 
     if view.members.len() > 1 {
         let help = "1 if this node is connected to the peer.";
-        describe("keva_peer_connected", help, |peer| Some(u64::from(peer.connected)));
+        describe("keva_peer_connected", help, &|peer| Some(u64::from(peer.connected)));
     }
-    // Only the leader tracks the progress of its peers.
+    // Only the leader tracks the progress of its peers. Nothing is known to be replicated on one that has not answered yet.
     if !view.status.peers.is_empty() {
         let help = "On the leader: highest index known to be replicated on the peer.";
-        describe("keva_peer_match_index", help, |peer| peer.r#match);
+        describe("keva_peer_match_index", help, &|peer| Some(peer.r#match.unwrap_or(0)));
         let help = "On the leader: entries not yet known to be replicated on the peer.";
-        describe("keva_peer_lag_entries", help, |peer| peer.lag);
+        describe("keva_peer_lag_entries", help, &|peer| Some(peer.lag.unwrap_or(view.status.last_index.0)));
     }
 }
 
