@@ -30,10 +30,10 @@ async function answer(body) {
 }
 
 function startNock() {
-  /** @param {string} _ @param {string} body */
-  const reply = async (_, body) => [200, await answer(body), HEADERS];
+  /** @param {Request} request */
+  const reply = async (request) => [200, await answer(await request.text()), HEADERS];
   for (const node of mockedNodes) {
-    load("nock")(node).persist().get(/./).reply(reply).put(/./).reply(reply);
+    load("nock").default(node).persist().get(/./).reply(reply).put(/./).reply(reply);
   }
 }
 
@@ -42,7 +42,7 @@ function startMsw() {
   const reply = async ({ request }) => new Response(await answer(await request.text()), { headers: HEADERS });
   const handlers = mockedNodes.map((node) => load("msw").http.all(`${node}/*`, reply));
   const server = load("msw/node").setupServer(...handlers);
-  server.listen({ onUnhandledRequest: "bypass" });
+  server.listen({ onUnhandledFrame: "bypass" });
 }
 
 async function checkMockedNodes() {
