@@ -74,7 +74,8 @@ pub(crate) fn key_range<'a>(prefix: &'a str, first: &str, last: &str) -> Listing
     listing
 }
 
-fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
+/// The longest common prefix of two keys. That of the first and the last of sorted keys is common to all.
+pub(crate) fn common_prefix<'a>(one: &'a str, other: &str) -> &'a str {
     let length = one.bytes().zip(other.bytes()).take_while(|(one, other)| one == other).count();
     &one[..one.floor_char_boundary(length)]
 }

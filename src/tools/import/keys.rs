@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::client::scan::common_prefix;
 use crate::common::config::pattern_hint;
 use crate::common::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::tools::bulk::existing::Wanted;
@@ -226,9 +227,7 @@ impl FileKeys {
     pub(super) fn common_prefix(&self) -> &str {
         let Some(first) = self.writes.keys().next() else { return "" };
         let last = self.writes.keys().next_back().expect("there is a first key");
-        let shared = first.chars().zip(last.chars()).take_while(|(left, right)| left == right);
-        let length = shared.map(|(character, _)| character.len_utf8()).sum();
-        &first[..length]
+        common_prefix(first, last)
     }
 }
 

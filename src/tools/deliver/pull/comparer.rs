@@ -56,7 +56,8 @@ pub(super) struct KnownFiles {
 
 impl KnownFiles {
     pub(super) fn new(is_watching: bool) -> KnownFiles {
-        KnownFiles { hasher: is_watching.then(RandomState::new), hashes: HashMap::new() }
+        let hasher = if is_watching { Some(RandomState::new()) } else { None };
+        KnownFiles { hasher, hashes: HashMap::new() }
     }
 }
 
