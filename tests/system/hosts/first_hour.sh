@@ -52,7 +52,9 @@ case_from_one_node_to_a_restore() {
     monitor_gets host2 200
     [[ $(on monitor keva put app/colour red --access-file backup.access --detailed-exit-codes || echo $?) == 116 ]]
     ask rm app/colour --forget
-    [[ $(<host1/log) != *@(WARN|ERROR)* ]]
+    # The refused write is the only warning.
+    [[ $(grep -cE 'WARN|ERROR' host1/log) == 1 ]]
+    grep -q 'WARN .* refused PUT "/v1/storage/key/app/colour" by the token "backup"' host1/log
 
     # A client's cache of the members may be gone.
     rm -r {app,monitor}/.cache
