@@ -62,7 +62,7 @@ mkdir -p -- "$directory"/{logs,run/shared/monitor} "$group"
 cp -- "$program" "$directory/run/keva"
 # Compression would only make the set-up and each upgrade slower.
 DPKG_DEB_COMPRESSOR_LEVEL=0 scripts/package.sh --program "$directory/run/keva" --out "$directory/run/shared" >/dev/null
-cp -r --parents Cargo.toml README.md scripts/package/alerts.yml src/help tests/{system/drill,excerpts.bash} \
+cp -r --parents Cargo.toml scripts/package/alerts.yml src/help tests/{system/drill,excerpts.bash} \
     tests/process/releases/stored/bd80092-examples "$directory/run/shared"
 # All hosts, links and mounts end with this command.
 setpriv --pdeathsig KILL unshare --kill-child --net --pid --fork --mount-proc \

@@ -188,6 +188,17 @@ TEXT
     printf '%s\n' "$2"
 }
 
+# Prints README for a copy without the repository. A link into the manual becomes the command that shows the page, and a link to
+# another file becomes its path.
+# shellcheck disable=SC2016 # Markdown
+readme_without_links() {
+    sed -E '/^\[!\[/,+1d
+        s|\[([^]]*)\]\(src/help/README\.md\)|\1|g
+        s|\[([^]]*)\]\(src/help/([a-z-]+)\.md[^)]*\)|\1 (`keva help \2`)|g
+        s|\[`([^]]*)`\]\(\1\)|`\1`|g
+        s|\[([^]]*)\]\(([^):]*)\)|\1 (`\2` in the source)|g' README.md
+}
+
 make_package() {
     local root=$1 native=$program documents=$1/usr/share/doc/keva page
     install -D -m 0755 "$program" "$root/usr/bin/keva"
@@ -196,7 +207,7 @@ make_package() {
     install -D -m 0644 LICENSE "$documents/copyright"
     install -D -m 0644 -t "$documents/examples" keva.toml scripts/package/{alerts.yml,dashboard.json}
     install -m 0755 -t "$documents/examples" scripts/patroni.sh scripts/package/reload-nginx
-    install -m 0644 README.md "$documents"
+    readme_without_links | install -m 0644 /dev/stdin "$documents/README.md"
     install -d "$root/etc/keva" "$root/DEBIAN" "$root/usr/share/man/man1" "$root/usr/share/zsh/vendor-completions" \
         "$root/usr/share/bash-completion/completions" "$root/usr/share/fish/vendor_completions.d"
 
@@ -293,7 +304,8 @@ make_release() {
     fi
     if ! pack_clients "$directory" >&2; then missing+=("packages for Python and Node.js"); fi
     git --git-dir=.git archive --prefix="keva-$release/" HEAD | gzip -9n >"$directory/keva_${release}_source.tar.gz"
-    install -m 0644 -t "$directory" LICENSE README.md keva.toml scripts/package/{alerts.yml,compose.{secret.yml,toml,yml},dashboard.json,keva.service,keva-scsi{,@.service},kubernetes.yml}
+    readme_without_links | install -m 0644 /dev/stdin "$directory/README.md"
+    install -m 0644 -t "$directory" LICENSE keva.toml scripts/package/{alerts.yml,compose.{secret.yml,toml,yml},dashboard.json,keva.service,keva-scsi{,@.service},kubernetes.yml}
     (cd -- "$directory" && sha256sum -- * >../SHA256SUMS && mv ../SHA256SUMS .)
     mkdir -p "$out"
     cp -- "$directory"/* "$out"

@@ -46,7 +46,7 @@ fn write_help_pages() -> io::Result<()> {
     for file in fs::read_dir("src/help")? {
         let path = file?.path();
         let Some(file_name) = path.file_name().and_then(OsStr::to_str) else { continue };
-        if !file_name.ends_with(".md") {
+        if !file_name.ends_with(".md") || file_name == "README.md" {
             continue;
         }
 

@@ -14,12 +14,13 @@ all-tests            README.md                 line     scripts/check.sh short
 store-nodes          README.md                 sh       ./workdir1
 store-session        README.md                 console  -X DELETE
 rollout-pull         README.md                 inline   keva pull nginx/
-first-secret         README.md                 line     keva secret keva.secret
-first-nodes          README.md                 sh       sudo apt install ./keva_VERSION_
-first-tokens         README.md                 sh       keva access add root
-first-address        README.md                 sh       keva service install address
-first-failover       README.md                 inline   sudo reboot
-first-services       README.md                 inline   keva services
+first-package        src/help/cluster.md       line     sudo apt install ./target/package/keva_VERSION_\$(dpkg --print-architecture).deb
+first-secret         src/help/cluster.md       sh       scripts/package.sh
+first-nodes          src/help/cluster.md       sh       scp target/package/keva_VERSION_*.deb
+first-tokens         src/help/cluster.md       sh       keva access add root
+first-address        src/help/cluster.md       sh       keva service install address
+first-failover       src/help/cluster.md       inline   sudo reboot
+first-services       src/help/cluster.md       inline   keva services --access-file
 stopped-typo         src/help/rollout.md       text     keva rollout nginx/
 more-nodes           src/help/cluster.md       sh       keva --join host1,host2,host3 --secret-file
 first-node           src/help/cluster.md       sh       keva init
@@ -32,13 +33,11 @@ backup-check-line    src/help/backup.md        text     services --strict backup
 retire-host          src/help/services.md      inline   keva rm _services/
 restore-keys         src/help/backup.md        line     $ keva restore --merge --key greeting backups 2>/dev/null
 cargo-install        src/help/install.md       line     cargo install --locked --git URL
-trial-nodes          src/help/install.md       console  apt install ./target/package/keva_VERSION_amd64.deb
-production-secret    src/help/cluster.md       sh       scp -p keva.secret
-production-service   src/help/cluster.md       sh       sudo systemctl enable --now keva
-production-tokens    src/help/cluster.md       sh       keva access add root
+trial-nodes          src/help/tutorial.md      console  start host1; start host2
+production-service   src/help/cluster.md       sh       echo 'KEVA_OPTIONS
 reboot-check         src/help/cluster.md       sh       keva services --strict
 rolling-reboot       src/help/cluster.md       sh       /run/rebooting
-rolling-upgrade      src/help/cluster.md       sh       sudo apt install ./keva_VERSION_
+rolling-upgrade      src/help/cluster.md       sh       keva_VERSION_\$architecture.deb
 heartbeat-crontab    src/help/monitoring.md    text     curl -fsS URL
 monitor-token        src/help/monitoring.md    inline   keva access add monitor
 monitor-crontab      src/help/monitoring.md    text     sh monitor.sh services
@@ -46,11 +45,11 @@ monitor-script       src/help/monitoring.md    sh       for wait in 10s 4m
 certificate-settings src/help/security.md      toml     certificate_file
 certificate-variable src/help/security.md      inline   export KEVA_CONFIG_FILE
 certificate-update   src/help/security.md      inline   keva access add NAME --config-file
-add-secret           src/help/rotation.md      line     $ keva secret --rotate keva.secret
-drop-secret          src/help/rotation.md      line     $ sed -i '\$d' keva.secret
-secret-to-nodes      src/help/rotation.md      sh       sudo systemctl restart keva
-update-access-files  src/help/rotation.md      line     $ (for name in root web backup; do keva access add \$name --secret-file keva.secret || exit; done)
-files-to-services    src/help/rotation.md      sh       keva-*.access
+add-secret           src/help/security.md      line     $ keva secret --rotate keva.secret
+drop-secret          src/help/security.md      line     $ sed -i '\$d' keva.secret
+secret-to-nodes      src/help/security.md      sh       sudo systemctl restart keva
+update-access-files  src/help/security.md      line     $ (for name in root web backup; do keva access add \$name --secret-file keva.secret || exit; done)
+files-to-services    src/help/security.md      sh       keva-*.access
 container            src/help/containers.md    sh       podman load -i target/package/keva_VERSION_amd64.tar
 three-containers     src/help/containers.md    inline   -f scripts/package/compose.yml
 secret-containers    src/help/containers.md    sh       compose.secret.yml up
@@ -70,12 +69,12 @@ kubernetes-backup    src/help/containers.md    sh       kubectl apply -f backup.
 kubernetes-backup-now src/help/containers.md   sh       kubectl create job backup-now
 restore-job          src/help/containers.md    yaml     name: keva-restore
 kubernetes-restore   src/help/containers.md    sh       kubectl create -f restore.yml
-cluster-settings     src/help/members.md       toml     address='192.0.2.11'
-cluster-secret       src/help/members.md       console  keva token --config-file keva.toml root root.access
-start-service        src/help/members.md       sh       keva.toml keva.secret /etc/keva
-start-node           src/help/members.md       line     keva --config-file ./keva.toml --node-identity host1
+cluster-settings     src/help/cluster.md       toml     address='192.0.2.11'
+cluster-secret       src/help/cluster.md       console  keva token --config-file keva.toml root root.access
+start-service        src/help/cluster.md       sh       keva.toml keva.secret /etc/keva
+start-node           src/help/cluster.md       inline   keva --config-file ./keva.toml --node-identity host1
 reload-service       src/help/scripting.md     sh       /etc/app.conf && systemctl reload app
-check-files          src/help/disks.md         sh       keva check --working-directory /var/lib/keva
+check-files          src/help/recovery.md      sh       keva check --working-directory /var/lib/keva
 checked-server       src/help/locks.md         sh       keva hold web/host1
 nginx-template       src/help/integrations.md  jinja    /etc/keva/web.conf.j2
 nginx-proxy          src/help/integrations.md  sh       keva pull web/ /etc/nginx
@@ -83,9 +82,11 @@ haproxy-template     src/help/integrations.md  jinja    /etc/keva/web.cfg.j2
 haproxy-proxy        src/help/integrations.md  sh       keva pull web/ /etc/haproxy
 nginx-in-front       src/help/api.md           nginx    upstream keva
 haproxy-in-front     src/help/api.md           text     backend keva
-service-tokens       src/help/services.md      sh       keva access add address
+service-tokens       src/help/services.md      sh       keva access add worker
+address-token        src/help/floating-address.md inline   keva access add address
+rollout-tokens       src/help/rollout.md       sh       keva access add nginx
 address-install      src/help/floating-address.md sh    service install address --address
-worker-install       src/help/services.md      sh       service install worker
+worker-install       src/help/services.md      sh       service install worker --user
 container-install    src/help/services.md      sh       service install container
 compose-plugin       src/help/services.md      sh       .ClientInfo.Plugins
 compose-token        src/help/services.md      inline   keva access add stack
@@ -113,11 +114,11 @@ iscsi-by-hand        src/help/install.md       sh       install keva-scsi /usr/b
 report-install       src/help/services.md      sh       service install report
 files-publish        src/help/rollout.md       inline   keva push conf.d
 files-install        src/help/rollout.md       sh       service install nginx
-firewall-publish     src/help/services.md      sh       keva push nftables.d
-firewall-monitor     src/help/services.md      sh       ~probe/.ssh/authorized_keys
-firewall-install     src/help/services.md      sh       service install firewall
-blog-publish         src/help/services.md      sh       keva put blog/title
-blog-install         src/help/services.md      sh       service install blog
+firewall-publish     src/help/rollout.md       sh       keva push nftables.d
+firewall-monitor     src/help/rollout.md       sh       ~probe/.ssh/authorized_keys
+firewall-install     src/help/rollout.md       sh       service install firewall
+blog-publish         src/help/rollout.md       sh       keva put blog/title
+blog-install         src/help/rollout.md       sh       service install blog
 terraform-token      src/help/integrations.md  console  keva access add terraform
 terraform-backend    src/help/integrations.md  hcl      /v1/terraform/home
 prometheus-targets   src/help/integrations.md  console  keva access add prometheus

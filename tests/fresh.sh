@@ -34,7 +34,7 @@ refuses() {
     fi
 }
 
-# README's section "The store". Its ports are fixed, so it gets a network of its own. A reader waits until the nodes are ready.
+# README's session with curl. Its ports are fixed, so it gets a network of its own. A reader waits until the nodes are ready.
 use_the_store() {
     local nodes session script printed
     nodes=$(excerpt store-nodes)

@@ -14,12 +14,13 @@ sudo() {
 make_network
 trap 'journalctl --no-pager --unit keva' ERR
 cd
-# The last line of the block is the expected output.
-expected=$(excerpt trial-nodes | tail -n 1)
-run_excerpt trial-nodes "s:target/package/::; s/amd64/$(dpkg --print-architecture)/" >trial.log
-[[ $(tail -n 1 trial.log) == "$expected" ]]
+run_excerpt first-package 's:target/package/::'
+cp /usr/share/doc/keva/examples/keva.toml .
+run_excerpt trial-nodes
+[[ $(keva get app/colour --endpoint localhost:8382) == blue ]]
 kill %1 %2 %3
 wait
+unset KEVA_ENDPOINT
 echo 'installed, and three nodes tried on one host'
 
 # At most 1.5 of 10 is open to the unit.
@@ -54,6 +55,7 @@ echo 'a service got its configuration'
 copied=/srv/tests/process/releases/stored/bd80092-examples
 systemd-analyze verify $copied/*.service 2>&1 | diff /dev/null -
 run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
+run_excerpt address-token
 # The drill shortens the period of the crontab line.
 install -m 600 report.access /etc
 printf '#!/bin/sh\necho written\n' | install /dev/stdin /usr/local/bin/report
@@ -142,7 +144,7 @@ done
 mkdir clients
 cp keva.secret clients
 cd clients
-run_excerpt production-tokens
+run_excerpt first-tokens
 keva status --strict --wait 5m --access-file root.access
 systemctl is-enabled keva
 echo 'without the package, a node of three is a service that starts at boot'

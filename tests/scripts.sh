@@ -220,13 +220,27 @@ case_a_block_of_the_help_must_exist_exactly_once() {
     env -C "$ROOT" cp -r --parents README.md src/help tests/{integrations,system,fresh.sh,installed.sh} "$PWD"
     ends_with 0 .ci/run
 
-    change_is_noticed src/help/disks.md 's/keva check/keva verify/' 'check-files: src/help/disks.md has 0 matches'
+    change_is_noticed src/help/recovery.md 's/keva check/keva verify/' 'check-files: src/help/recovery.md has 0 matches'
     change_is_noticed src/help/integrations.md '$a```yaml\nhttp_sd_configs:\n```' 'prometheus-settings: src/help/integrations.md has 2 matches'
     change_is_noticed README.md '/^scripts.check.sh short$/d' 'all-tests: README.md has 0 matches'
-    change_is_noticed Cargo.toml 's/^version = .*/version = "9.9.9"/' 'keva_9.9.9_amd64.deb'
+    change_is_noticed Cargo.toml 's/^version = .*/version = "9.9.9"/' 'keva_9.9.9_amd64.tar'
     change_is_noticed tests/installed.sh '$arun_excerpt typo' 'nothing is called typo'
     change_is_noticed tests/installed.sh '/check-files/d' 'no script uses check-files'
     change_is_noticed tests/installed.sh '$agrep keva README.md' 'read a page by themselves'
+}
+
+case_a_link_needs_its_file_and_its_heading() {
+    local link
+    git init --quiet pages
+    printf '%s\n' '# A `keva.toml`' '```sh' '# comment' '```' '[a](#a-kevatoml) [b](page.md)' >pages/page.md
+    ends_with 0 env -C pages python3 -B "$ROOT/tests/links.py"
+    said '2 links were checked'
+
+    for link in other.md 'page.md#comment' '#missing'; do
+        echo "[text]($link)" >pages/new.md
+        ends_with 1 env -C pages python3 -B "$ROOT/tests/links.py"
+        said "new.md: $link leads nowhere"
+    done
 }
 
 case_the_manifests_and_the_help_name_the_image_of_this_version() {
@@ -261,6 +275,21 @@ case_a_program_without_a_time_in_its_version_is_packaged() {
         ends_with 0 scripts/package.sh --program bin/keva --architecture amd64
         said "keva_${version%+*}_amd64.deb"
     done
+}
+
+# shellcheck disable=SC2016 # for the stub, and Markdown
+case_the_installed_readme_links_to_no_file() {
+    mkdir src
+    cp -r "$ROOT"/src/{help,version.sh} src
+    cp "$ROOT/README.md" .
+    touch LICENSE keva.toml
+    stub dpkg-deb "cat \"\${@: -2:1}/usr/share/doc/keva/README.md\" >'$PWD/installed'"
+    stub objdump ''
+    stub keva 'echo keva 0.1.0'
+    ends_with 0 scripts/package.sh --program bin/keva --architecture amd64
+
+    ends_with 0 grep -F 'Changelog (`keva help upgrade`)' installed
+    ends_with 1 grep -P '\]\((?!https://)' installed
 }
 
 case_the_busy_host_needs_etcd_unless_another_store_is_named() {

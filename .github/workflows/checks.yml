@@ -32,7 +32,7 @@ jobs:
       matrix:
         include:
           - job: lints
-            stages: format references scripts python javascript lints night-lints documentation
+            stages: format references links scripts python javascript lints night-lints documentation
           - job: tests
             stages: tests
           - job: integrations

@@ -29,6 +29,17 @@ check_references() {
     check_excerpts
 }
 
+stage links tier=quick computing=25 programs='' settings=describe_pages \
+    help='each link in a Markdown file leads to its file and its heading' \
+    inputs='.'
+check_links() {
+    require 'the links between the pages' git python3
+    python3 -B tests/links.py
+}
+
+# This stage also reads the pages that are an input of no stage.
+describe_pages() { git ls-files -z --cached --others --exclude-standard '*.md' | xargs -0 cksum 2>&1 || true; }
+
 stage scripts tier=quick computing=60 \
     help='shellcheck, actionlint, the options of the scripts (tests/scripts.sh), and the cases of keva-scsi' \
     inputs='. except src/*.rs'

@@ -31,7 +31,7 @@ check_release() {
     bytes=$(wc -c <"$TARGET/release/keva")
     printf 'the program has %d bytes\n' "$bytes"
     if [[ $(uname -m) == x86_64 ]] && ((bytes > PROGRAM_BYTES_MAX)); then
-        printf 'the program may have at most %d bytes; see "Program size" in src/README.md\n' "$PROGRAM_BYTES_MAX" >&2
+        printf 'the program may have at most %d bytes; see "Program size" in src/DESIGN.md\n' "$PROGRAM_BYTES_MAX" >&2
         return 1
     fi
 }

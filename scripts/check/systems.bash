@@ -2,9 +2,9 @@
 # The stages that try the program as users get it: optimized, packaged, and on other hosts and systems.
 
 stage hosts tier=night \
-    help='bare hosts in network namespaces follow README, become a cluster, and move (tests/system/hosts);
+    help='bare hosts in network namespaces follow the manual, become a cluster, and move (tests/system/hosts);
           groups of units on a loop device; needs root' \
-    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/system/hosts tests/process except src/README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/system/hosts tests/process except src/README.md src/DESIGN.md"
 check_hosts() {
     require 'a cluster on bare hosts' network-namespace dnsmasq busybox openssl python3 node
     use_test_program
@@ -93,7 +93,7 @@ check_memory() {
 # Everything that tests/installed.sh does.
 stage package tier=all \
     help='a clean Debian installs the package and follows the instructions' \
-    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS tests/installed.sh except src/README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS tests/installed.sh except src/README.md src/DESIGN.md"
 check_package() {
     local root group init result=0
     if ! has_namespaces || ! group=$(new_control_group) || ! make_debian "$TARGET/package/debian"; then
@@ -106,7 +106,7 @@ check_package() {
     printf '%s\n' '127.0.0.1 localhost' '192.0.2.11 host1' '192.0.2.12 host2' '192.0.2.13 host3' >"$root/etc/hosts"
     echo host1 >"$root/etc/hostname"
     scripts/package.sh --program "$TARGET/release/keva" --out "$root/root"
-    cp -r --parents Cargo.toml README.md src/help tests/{excerpts.bash,harness,installed.sh} "$COPIED_UNITS" "$root/srv"
+    cp -r --parents Cargo.toml src/help tests/{excerpts.bash,harness,installed.sh} "$COPIED_UNITS" "$root/srv"
     unshare --net tests/boot.sh "$root" "$group" >"$root.log" 2>&1 &
     # shellcheck disable=SC2016
     if init=$(timeout 30 sh -c 'until grep -qx unshare "/proc/$1/comm" && grep -o "[0-9]*" "/proc/$1/task/$1/children"; do sleep 0.1; done' - "$!") &&
@@ -125,7 +125,7 @@ check_package() {
 
 stage drill tier=all \
     help='three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)' \
-    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/system/drill except src/README.md"
+    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/system/drill except src/README.md src/DESIGN.md"
 check_drill() {
     skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
     DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \

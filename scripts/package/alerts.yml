@@ -56,7 +56,7 @@ groups:
         expr: keva_disk_full{job="keva"} == 1
         labels: {severity: critical}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: keva help disks"
+          summary: "The disk of {{ $labels.instance }} is full: keva help recovery"
       - alert: KevaMemoryFillsUp
         expr: keva_data_memory_bytes{job="keva"} / keva_data_memory_limit_bytes{job="keva"} > 0.8
         labels: {severity: warning}
@@ -83,7 +83,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within a day at this rate: keva help disks"
+          summary: "The disk of {{ $labels.instance }} will be full within a day at this rate: keva help recovery"
       - alert: KevaNodeBehind
         expr: max by (peer) (keva_peer_lag_entries{job="keva"} and keva_peer_connected{job="keva"} == 1) > 10000
         for: 5m

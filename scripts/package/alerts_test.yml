@@ -18,7 +18,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: keva, instance: host1, severity: warning}
             exp_annotations:
-              summary: "The disk of host1 will be full within a day at this rate: keva help disks"
+              summary: "The disk of host1 will be full within a day at this rate: keva help recovery"
   # A service that is started again every minute, and one that was started once.
   - interval: 1m
     input_series:

@@ -115,7 +115,7 @@ fn open_storage(settings: &Settings, directory: DataDir) -> Result<LogStorage<Da
         log::error!(
             target: LOG_TARGET,
             "{damage}. This node waits for a leader that has these writes, so start all other nodes. If no node has \
-             them, stop all nodes and run keva recover; see keva help disks"
+             them, stop all nodes and run keva recover; see keva help recovery"
         );
     }
     Ok(storage)

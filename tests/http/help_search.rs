@@ -74,6 +74,16 @@ fn a_browser_gets_a_page_for_a_missing_topic() {
 }
 
 #[test]
+fn a_word_of_the_index_is_a_topic_if_it_has_one_meaning() {
+    let mut client = Client::new();
+    for (word, page) in [("firewall", "cluster"), ("disks", "recovery"), ("locks-details", "locks")] {
+        let answer = client.tell("GET", &format!("/help/{word}"), "", "");
+        assert_eq!(Some(answer.text()), keva::common::help::text(page), "{word}");
+    }
+    assert_eq!(client.tell("GET", "/help/lost", "", "").problem(), (404, "no-such-path".into()));
+}
+
+#[test]
 fn a_search_lists_links_to_sections() {
     let mut client = Client::new();
     let mut search =

@@ -139,7 +139,7 @@ fn the_html_page_says_how_the_cluster_is_without_its_script() {
         "<p id=\"health\" class=\"warn\"",
         ">degraded: reads and writes work, but losing 1 more node stops them</a>",
         "<li>&lt;script&gt;&quot;&#39;&amp; is down, or cut off, since before this node started</li>",
-        "<li><a href=\"/help/members\" title=",
+        "<li><a href=\"/help/cluster\" title=",
     ] {
         assert!(page.contains(part), "{part} is not in {page}");
     }

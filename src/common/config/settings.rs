@@ -11,7 +11,7 @@ use crate::common::limits::{
 /// see [`SNAPSHOT_DATA_BYTES_PER_LOG_BYTE`](crate::common::limits::SNAPSHOT_DATA_BYTES_PER_LOG_BYTE).
 ///
 /// With the defaults, a working directory holds at most three times the data, plus 32 MiB, plus 64 MiB that
-/// are used only while a disk in the cluster hangs. `keva help disks` promises that sum.
+/// are used only while a disk in the cluster hangs. `keva help cluster` promises that sum.
 pub(crate) const SNAPSHOT_LOG_BYTES_DEFAULT: u64 = 8 << 20;
 /// Default of `stall_timeout`: the longest pause while a client sends a body or reads a response, in
 /// milliseconds.

@@ -1,8 +1,9 @@
-//! The help pages in this folder, shown by `keva help` and at `/help` on every node. The tests execute their
+//! The help pages in `src/help`, shown by `keva help` and at `/help` on every node. The tests execute their
 //! examples.
 //!
 //! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
 //! at run time. `commands.md` and `settings.md` are generated: see `tests/process/command_line/generated_pages.rs`.
+//! `README.md` is the page of contents for readers of the repository.
 
 mod bm25;
 mod index;
@@ -49,10 +50,10 @@ impl HelpPage {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Group {
     Start,
-    Use,
-    Operate,
-    Services,
-    Examples,
+    Keys,
+    Cluster,
+    Settings,
+    Failover,
     Reference,
 }
 
@@ -60,17 +61,17 @@ impl Group {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Group::Start => "Start",
-            Group::Use => "Use",
-            Group::Operate => "Operate",
-            Group::Services => "Run services",
-            Group::Examples => "Copy and adapt",
+            Group::Keys => "Keys",
+            Group::Cluster => "Run a cluster",
+            Group::Settings => "Deliver settings",
+            Group::Failover => "Fail over",
             Group::Reference => "Look up",
         }
     }
 
     /// Whether the group's pages are guides, which are read from start to end.
     fn has_guides(self) -> bool {
-        matches!(self, Group::Start | Group::Use | Group::Operate | Group::Services)
+        self != Group::Reference
     }
 }
 
@@ -89,67 +90,64 @@ macro_rules! pages {
 pages! {
     Start {
         "tutorial": "ten minutes: three nodes, a pulled plug, an undo and a failover",
-        "install": "supported systems, the package, cargo, shell completions",
+        "install": "the package, cargo, supported systems, macOS, shell completions",
         "concepts": "nodes, majorities, keys, revisions, services and tokens",
     }
-    Use {
-        "scripting": "read, write and watch keys in shell scripts, Ansible and CI",
-        "apps": "give settings to an application, as variables or files",
-        "rollout": "from git to running programs: a bad change stops at one host",
-        "locks": "run a command on one host at a time, or only once",
+    Keys {
+        "scripting": "read, write and watch keys in shell scripts; exit codes",
+        "recipes": "locks, counters and watches with curl or BusyBox",
         "history": "see who changed a key, undo it, or erase a value",
         "import": "bring keys from .env files, etcd or Consul, and export them",
-        "console": "keys, changes and nodes in a browser",
-    }
-    Operate {
-        "cluster": "run one node or three; add, replace, reboot and upgrade hosts",
-        "containers": "Podman, Docker, Compose and Kubernetes",
-        "access": "give each client a token with its own rights",
-        "backup": "back up every night, and restore",
-        "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
-        "rotation": "change the cluster's secret, even after a theft",
-        "recovery": "continue after the loss of a majority",
-    }
-    Services {
-        "services": "install a service, a container or a nightly job; retire a host",
-        "floating-address": "an IP address that moves to a healthy host, as with keepalived",
-        "groups": "a packaged service that moves with its disk and its address",
-        "iscsi": "a shared disk that refuses the writes of a former holder",
-        "moving": "move a service, drain a host, prefer a host",
-        "switching": "for users of keepalived, Pacemaker and confd",
-    }
-    Examples {
-        "recipes": "locks, counters and watches with curl or BusyBox",
         "clients": "Python and Node.js: feature flags, locks, leader election, watches",
+        "console": "keys, changes and nodes in a browser",
         "integrations": "Terraform, Ansible, Prometheus, proxies, DNS, certbot, restic",
         "patroni": "PostgreSQL that survives the loss of a host",
     }
+    Cluster {
+        "cluster": "start three nodes; add, replace, reboot and upgrade hosts",
+        "containers": "Podman, Docker, Compose and Kubernetes",
+        "access": "give each client a token with its own rights",
+        "security": "change the secret; certificates, plain HTTP, erased values",
+        "backup": "back up every night, and restore",
+        "monitoring": "what runs where, and did the job run; mail, Prometheus, logs",
+        "upgrade": "the changelog: move to a new release, or go back",
+        "recovery": "a lost majority; full, damaged, lost or rolled-back disks",
+    }
+    Settings {
+        "apps": "give settings to an application, as variables, files or templates",
+        "rollout": "from git to running programs: a bad change stops at one host",
+    }
+    Failover {
+        "locks": "run a command on one host at a time, or only once",
+        "services": "install a service, a container or a nightly job; move and drain",
+        "floating-address": "an IP address that moves to a healthy host, as with keepalived",
+        "groups": "a packaged service that moves with its disk and its address",
+        "iscsi": "a shared disk that refuses the writes of a former holder",
+        "switching": "for users of keepalived, Pacemaker and confd",
+    }
     Reference {
+        "api": "HTTP requests and status codes; proxies",
         "troubleshooting": "what a message means, and what to do",
-        "upgrade": "move to a new release, or go back",
+        "limits": "sizes, connections and memory",
+        "figures": "measured speed, pauses and memory use",
         "commands": "every command and option of keva",
         "settings": "every setting of keva.toml",
-        "api": "HTTP requests and status codes; proxies",
-        "limits": "sizes, connections and memory",
-        "macos": "the client on a Mac, and what only Linux can do",
-        "members": "voters, spares, elections and failures; keva.toml for a cluster",
-        "disks": "slow, full, damaged, lost or rolled-back disks",
-        "security": "access files, certificates, plain HTTP, erased values",
-        "scripting-details": "retries, exit codes, and the rules of the key commands",
-        "apps-details": "the rules of env, push and pull; templates",
-        "rollout-details": "trials, the way back, and hosts that fail",
-        "locks-details": "the queue, lost locks, health checks, signals, periods",
-        "history-details": "what is kept, and the rules of undo",
-        "import-details": "file formats, and what an import leaves out",
-        "backup-details": "the backup file, which backups stay, what is restored",
-        "monitoring-details": "the status, problem codes, states of services, metrics",
-        "upgrade-details": "additional steps if you run 0.7.0 or earlier",
-        "figures": "measured speed, pauses and memory use",
     }
 }
 
 pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {
     PAGES.iter().find(|page| page.name == name)
+}
+
+/// The page of this name, or else the page to which the index leads for this word.
+pub(crate) fn find_by_word(word: &str) -> Option<&'static HelpPage> {
+    if let Some(page) = find(word) {
+        return Some(page);
+    }
+    match index::look_up(word).as_slice() {
+        [section] => Some(section.page),
+        _ => None,
+    }
 }
 
 /// The pages, group by group.
@@ -263,23 +261,28 @@ mod tests {
     }
 
     #[test]
-    fn only_the_pages_about_upgrades_speak_of_earlier_releases() {
-        for (name, markdown) in texts().filter(|(name, _)| !name.starts_with("upgrade")) {
+    fn only_the_changelog_speaks_of_earlier_releases() {
+        for (name, markdown) in texts().filter(|(name, _)| *name != "upgrade") {
             let words: Vec<&str> = markdown.split_whitespace().collect();
             let text = words.join(" ").to_lowercase();
-            for phrase in ["earlier release", "older release", "older cluster", "level 3", "level 4", "0.1.0"]
-            {
+            for phrase in ["earlier release", "older release", "older cluster", "level 3", "level 4"] {
                 assert!(!text.contains(phrase), "{name}: {phrase}");
+            }
+            for minor in 1..=7 {
+                assert!(!text.contains(&format!(" 0.{minor}.0")), "{name}: 0.{minor}.0");
             }
         }
     }
 
     #[test]
-    fn the_readme_is_short_and_names_every_page() {
-        let readme = include_str!("../../../README.md");
-        assert!(readme.lines().count() <= 150);
-        for HelpPage { name, .. } in &PAGES {
-            assert!(readme.contains(&format!("(src/help/{name}.md)")), "{name}");
+    fn the_page_of_contents_has_each_page_in_its_group() {
+        let contents = include_str!("../../help/README.md");
+        for pages in groups() {
+            let mut part = format!("## {}\n\n", pages[0].group.title());
+            for HelpPage { name, about, .. } in pages {
+                part += &format!("- [{name}]({name}.md): {about}\n");
+            }
+            assert!(contents.contains(&part), "help/README.md lacks:\n{part}");
         }
     }
 

@@ -55,7 +55,7 @@ const OTHER_NAME: &str = "add this name to the subjectAltName of the node's cert
      --endpoint; the common name does not count";
 /// Advice for a node whose key is not pinned.
 const UPDATE_PINS: &str = "its key differs from the access file or the secret; if the secret was rotated, \
-     update the file with keva access add NAME FILE --secret-file keva.secret. See keva help rotation";
+     update the file with keva access add NAME FILE --secret-file keva.secret. See keva help security";
 /// Advice for a node whose key is not pinned, and whose certificate is not derived from any secret. A rotation cannot
 /// be the cause then.
 const NOT_FROM_SECRET: &str = "its certificate was not made by Keva. If a proxy there ends TLS, let it pass TLS \

@@ -174,6 +174,6 @@ impl Peers {
 fn runs_twice(name: &str) -> String {
     format!(
         "{name} already runs on another copy of the same working directory: stop Keva on the cloned host; see keva \
-         help disks"
+         help recovery"
     )
 }

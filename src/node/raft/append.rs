@@ -23,7 +23,7 @@ pub(crate) const CONFLICT_ADVICE: &str = "Most likely, the working directory of 
     --working-directory DIRECTORY FILE`. To continue with it: stop the other nodes, and run `keva backup \
     --working-directory DIRECTORY FILE` on each, because they may have newer writes. Then run `keva recover \
     --working-directory DIRECTORY --yes` here, start this node, and start the others with empty directories. \
-    To continue with their data instead: empty this node's directory, and start it. See keva help disks";
+    To continue with their data instead: empty this node's directory, and start it. See keva help recovery";
 
 impl<S: Storage> Raft<S> {
     // ---- follower -------------------------------------------------------------------------------

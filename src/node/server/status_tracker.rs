@@ -156,7 +156,7 @@ impl StatusTracker {
             MemberStatus::Voter => log::info!("this node is now a voter"),
             MemberStatus::Learner => {
                 log::info!(
-                    "this node is joining: it can get a vote when it has caught up; see keva help members"
+                    "this node is joining: it can get a vote when it has caught up; see keva help cluster"
                 );
             }
             MemberStatus::Spare => log::info!(

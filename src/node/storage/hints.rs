@@ -104,7 +104,7 @@ impl<D: Directory> Hints<D> {
         }
         Some(format!(
             "{} is damaged, so the node cannot tell whether its log has lost the last writes. Check the disk; see keva \
-             help disks",
+             help recovery",
             log.spare.directory.path(HINTS_NAME)
         ))
     }

@@ -171,7 +171,7 @@ fn refuse_lone_loss<D: Directory>(
     }
     Err(StorageError::Refused(format!(
         "{damage}. No other node has these writes, so this node does not start. To continue without them, run `keva \
-         recover --working-directory {}`; see keva help disks",
+         recover --working-directory {}`; see keva help recovery",
         log.spare.directory.path("")
     )))
 }

@@ -66,7 +66,7 @@ fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
     Ok(format!("{}\n\nThe whole page: keva help {}\n{others}", text.trim_end(), best.page.name))
 }
 
-/// Turns a Markdown link such as `members.md#stop-a-node` into search words. Piped help shows links in that form, and
+/// Turns a Markdown link such as `cluster.md#stop-a-node` into search words. Piped help shows links in that form, and
 /// readers paste them.
 fn without_link_marks(query: &str) -> String {
     match query.split_once(".md") {

@@ -187,7 +187,7 @@ fn check_majority_is_lost(own_id: NodeId, can_start: bool, members: &[Member]) -
         "if those nodes have their data, start this node as usual; if other nodes run there now, stop them first"
     } else {
         "this node cannot join them with its data. To continue with this node's data instead of theirs, stop \
-         them, run keva backup --working-directory on each, and repeat this command; see keva help disks"
+         them, run keva backup --working-directory on each, and repeat this command; see keva help recovery"
     };
     Err(Failure::usage(format!(
         "something answers at the addresses of a majority ({}): {advice}",

@@ -17,7 +17,7 @@ fn help_text(query: &str) -> String {
 
 #[test]
 fn a_page_comes_before_a_command_and_a_command_before_a_section() {
-    assert!(help_text("").contains("\nOperate:\n  cluster  "));
+    assert!(help_text("").contains("\nRun a cluster:\n  cluster  "));
     assert_eq!(Some(help_text("backup").as_str()), keva::common::help::text("backup"));
     assert!(help_text("rm").contains("Usage: keva delete"));
     assert!(help_text("access add").contains("Usage: keva access add"));
@@ -46,10 +46,31 @@ fn a_message_can_be_pasted_without_quotes() {
     assert!(section.starts_with("## The status is not healthy\n"), "{section}");
 }
 
+/// Messages of older nodes, and the notes of users, have these names.
+#[test]
+fn the_former_name_of_a_page_finds_its_page() {
+    let topics =
+        ["scripting", "history", "import", "apps", "rollout", "locks", "backup", "monitoring", "upgrade"];
+    let mut pages = Vec::from_iter(topics.map(|page| (format!("{page}-details"), page)));
+    for (name, page) in [
+        ("macos", "install"),
+        ("members", "cluster"),
+        ("rotation", "security"),
+        ("disks", "recovery"),
+        ("moving", "services"),
+    ] {
+        pages.push((name.to_owned(), page));
+    }
+
+    for (name, page) in pages {
+        assert!(help_text(&name).contains(&format!("\nThe whole page: keva help {page}\n")), "{name}");
+    }
+}
+
 #[test]
 fn a_link_of_a_page_can_be_looked_up() {
-    assert_eq!(help_text("members.md"), help_text("members"));
-    let section = help_text("members.md#run-a-cluster-with-a-kevatoml");
+    assert_eq!(help_text("cluster.md"), help_text("cluster"));
+    let section = help_text("cluster.md#run-a-cluster-with-a-kevatoml");
     assert!(section.starts_with("## Run a cluster with a keva.toml\n"), "{section}");
 }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use crate::manual::readme::block_with;
 use crate::program::{append_config, change_config, read, save_directory, write};
 use support::cluster::{Cluster, ClusterOptions, node_table, wait_for, wait_until};
 use support::disks::{empty_directory, file_names, flip_bit, get, put, stop, write_some};
@@ -78,18 +79,15 @@ fn stop_writers(cluster: &Cluster, writers: Vec<Writer>, what: &str) {
     }
 }
 
-// The lines of the help, as they are written. Only the addresses and the pause come from a file, because all share one host.
+// The line of the help, as it is written. Only the addresses and the pause come from a file, because all share one host.
 #[test]
 fn new_hosts_create_a_cluster_as_the_help_says() {
-    let help = keva::common::help::text("cluster").expect("a topic");
-    let lines = help.lines().skip_while(|line| *line != "```console founding").skip(1);
-    let lines: Vec<(&str, &str)> = lines.map_while(|line| line.split_once("$ ")).collect();
+    let line = block_with("sh", "keva --join host1,host2,host3").concat();
     let mut cluster =
         Cluster::create(&ClusterOptions::new(3).wait_time("0.5").settings("[anonymous]\nwrite = ['']\n"));
     let secret = cluster.directory().join("keva.secret");
     assert_eq!(run(&["secret", secret.to_str().expect("text")]).0, Some(0));
-    for (node, (host, line)) in lines.into_iter().enumerate().rev() {
-        assert_eq!(host, cluster.node(node).identity());
+    for node in (0..3).rev() {
         let at_address = |line: String, node: usize| {
             line.replace(&format!("host{}", node + 1), &cluster.peer_address(node).to_string())
         };

@@ -1,4 +1,4 @@
-//! What `keva help macos` says. The other tests run with this back end too, unless they say why not.
+//! What `keva help install` says. The other tests run with this back end too, unless they say why not.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,4 @@
-//! The loop waits for the disk only for the reasons that `src/README.md` lists.
+//! The loop waits for the disk only for the reasons that `src/DESIGN.md` lists.
 
 use keva::node::raft::members::Configuration;
 use keva::node::raft::storage::{SnapshotMeta, Storage as _};

@@ -132,7 +132,7 @@ class Services:
             raise Failure(f"the step {step} has started the nodes {started}, instead of {names}:\n{output}")
 
     def start_nodes(self) -> None:
-        """README's loop runs with a wrong password, with names that no host resolves, and then correctly."""
+        """The manual's first loop runs with a wrong password, with names that no host resolves, and then correctly."""
         self.administrator.run("first_secret")
         refused = self.administrator.attempt("first_nodes", "wrong")
         if refused.code == 0 or "host2" in refused.output:
@@ -153,7 +153,7 @@ class Services:
         self.expect_starts("upgrade_without_services", self.hosts)
         self.administrator.run("files_without_services")
 
-    def follow_readme(self) -> None:
+    def follow_first_steps(self) -> None:
         """From bare hosts to a first failover."""
         administrator = self.administrator
         first = self.hosts[0]
@@ -184,7 +184,7 @@ class Services:
             host.set_up("account")
         # The files of the hosts must not delay the first writes of the nodes.
         run("sync", "--file-system", self.directory)
-        self.follow_readme()
+        self.follow_first_steps()
         for host in self.hosts:
             # The drill's address has more options.
             host.run("keva service uninstall address")

@@ -171,14 +171,15 @@ step_package() { dpkg --install /srv/keva_*.deb; }
 
 step_tokens() {
     # These services have the token of another.
-    run_excerpt service-tokens 's:add address .*:& --write _services/preferred/ --write _services/copied/:
-        s:add report .*:& --write _services/report-10s/:'
+    run_excerpt address-token 's:$: --write _services/preferred/ --write _services/copied/:'
+    run_excerpt service-tokens 's:add report .*:& --write _services/report-10s/:'
+    run_excerpt rollout-tokens '/add deploy/d'
     run_excerpt group-token
     keva access add database --for lock
     keva access add dns --for lock
     run_excerpt compose-token
-    scp -p {mqtt,database,dns,stack}.access host2:
-    scp -p {mqtt,database,dns,stack}.access host3:
+    scp -p {address,nginx,firewall,blog,mqtt,database,dns,stack}.access host2:
+    scp -p {address,nginx,firewall,blog,mqtt,database,dns,stack}.access host3:
     run_excerpt monitor-token
     keva ca --secret-file keva.secret >keva.pem
     scp -p {monitor,root}.access keva.pem monitor:
@@ -337,7 +338,8 @@ paste_excerpt() {
 }
 
 # The steps of the administrator.
-step_first_secret() { run_excerpt first-secret; }
+# The drill brings the packages.
+step_first_secret() { run_excerpt first-secret '/package/d'; }
 step_first_nodes() { paste_excerpt first-nodes; }
 step_first_nodes_with_aliases() { paste_excerpt first-nodes 's/--join \S+/--join alias1,alias2,alias3/'; }
 step_first_tokens() { run_excerpt first-tokens; }

@@ -36,7 +36,7 @@ has_three_voters() { [[ $(ask status --strict | grep -c -E '(leader|follower) +v
 
 serve_application() {
     local commands
-    commands=$(excerpt production-tokens)
+    commands=$(excerpt first-tokens)
     type_on host1 "$commands"
     ask access add web --write app/
     ask access add address --for lock
@@ -76,9 +76,9 @@ three_nodes() {
 # These hosts have neither SSH nor systemd. The drill has both.
 start_three_nodes() {
     local host commands
-    commands=$(excerpt production-secret)
-    # shellcheck disable=SC2016
-    type_on host1 'scp() { [ "$3" = host1: ] || cp "$1" "$2" "../${3%:}"; }; '"$commands"
+    commands=$(excerpt first-secret | sed /package/d)
+    type_on host1 "$commands"
+    for host in host2 host3; do cp -p host1/keva.secret "$host"; done
     commands=$(excerpt more-nodes)
     for host in host1 host2 host3; do start_on "$host" sh -c "exec $commands"; done
     serve_application

@@ -13,7 +13,7 @@ use crate::node::replica::cluster::bootstrap::describe;
 use crate::node::replica::io::MemberStatus;
 
 /// The kind of a problem. Programs rely on these names, `keva status` among them, so they never change. Add a
-/// new one to `help/monitoring-details.md` and `api/openapi.json`.
+/// new one to `help/monitoring.md` and `api/openapi.json`.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Debug)]
 #[serde(rename_all = "kebab-case")]
 #[cfg_attr(test, derive(serde::Deserialize))]
@@ -264,7 +264,7 @@ fn lost_files<'a>(view: &NodeView<'_>, name: &'a str) -> ClusterProblem<'a> {
     };
     let text = format!(
         "files of {name} were deleted, so it loses its data when it stops. First run keva backup FILE. Then \
-         stop {name}, empty its working directory, and {next_step}; see keva help disks"
+         stop {name}, empty its working directory, and {next_step}; see keva help recovery"
     );
     ClusterProblem::of_node(ProblemCode::FilesLost, name, text)
 }
@@ -297,7 +297,7 @@ fn second_process<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {
     let [accepted, refused] = member.runs_twice_at?;
     let text = format!(
         "{name} runs twice, on copies of one working directory. The process at {refused} is refused, but replaces \
-         the one at {accepted} when that stops. Stop Keva on the cloned host; see keva help disks"
+         the one at {accepted} when that stops. Stop Keva on the cloned host; see keva help recovery"
     );
     Some(ClusterProblem::of_node(ProblemCode::RunsTwice, name, text))
 }
@@ -311,7 +311,7 @@ fn replaced_directory<'a>(member: &Member<'a>) -> Option<ClusterProblem<'a>> {
     let text = format!(
         "the working directory of {name} was replaced, but {name} still writes to the old one, so its next start \
          loses writes. First run keva backup FILE. Then put the old directory back, even while {name} runs; \
-         see keva help disks"
+         see keva help cluster"
     );
     Some(ClusterProblem::of_node(ProblemCode::DirectoryReplaced, name, text))
 }
@@ -396,10 +396,10 @@ mod tests {
         let schema = &openapi["components"]["schemas"]["ClusterProblem"];
         assert_eq!(schema["properties"]["code"]["examples"], codes);
 
-        let help = include_str!("../../../help/monitoring-details.md");
+        let help = include_str!("../../../help/monitoring.md");
         for code in codes.as_array().unwrap() {
             let row = format!("\n| `{}` | ", code.as_str().unwrap());
-            assert!(help.contains(&row), "help/monitoring-details.md lacks {code}");
+            assert!(help.contains(&row), "help/monitoring.md lacks {code}");
         }
     }
 }

@@ -362,7 +362,7 @@ impl Bootstrap {
             format!("continuing in {} s, missing nodes can join later", pause_left_ms.div_ceil(1_000))
         } else if self.needs_all {
             "a new cluster needs all nodes, because a missing one may have data: start them, or see keva help \
-             'Start order'"
+             'How a cluster is created'"
                 .into()
         } else {
             "more than half of the nodes are needed".into()

@@ -310,12 +310,12 @@ fn try_start<D: Directory>(
         Ok((storage, recovery)) => {
             describe_log(&storage, &recovery, report);
             let outcome = if storage.is_in_conflict() {
-                "no node starts on it: it has committed writes that the leader lacked; see keva help disks"
+                "no node starts on it: it has committed writes that the leader lacked; see keva help recovery"
             } else if storage.is_removed() {
                 "no node starts on it: the cluster has removed this node, or continued without this data"
             } else if storage.lost_tail().is_some() {
                 "start all nodes, and this one gets the lost writes from another. If there is no other node, or none \
-                 has them, run keva recover; see keva help disks"
+                 has them, run keva recover; see keva help recovery"
             } else if report.is_sound() {
                 "a node can be started on it"
             } else {

@@ -77,7 +77,7 @@ With --check, keva stops an unhealthy command, releases the lock, and exits with
 keva help services.
 
 With --service, the holder also gives way for keva service move, keva drain and --prefer, and then exits with 125. \
-See keva help moving.
+See keva help services.
 
 With --address, the holder has that IP address. It needs root, or the capabilities CAP_NET_ADMIN and CAP_NET_RAW. \
 A host without a carrier gives way. The command is optional: without one, keva runs until a signal stops it, and \

@@ -38,9 +38,9 @@ with a time limit and its exit code:
   keva put _services/backup/nightly \"26h $?\"
 
 SURVIVES says whether the service would go on after the loss of its host. Problems go to standard error. \
-To get mail when a state changes, see keva help monitoring.
+For the states, and to get mail when one changes, see keva help monitoring.
 
-The token needs --read _services/. For the states, see keva help monitoring-details.
+The token needs --read _services/.
 
 Exit codes:
   0  the cluster has answered; with --strict: all services are ok

@@ -29,7 +29,7 @@ The active host gives way within five seconds. The move has succeeded when HOST 
 for ten seconds. If that fails, another host takes over, and this command exits with 1. Ctrl-C ends only the wait.
 
 The service then stays on HOST until it stops or moves, even if --prefer names another host. The token needs \
---write _services/NAME/. See keva help moving.")]
+--write _services/NAME/. See keva help services.")]
 pub(crate) struct Move {
     /// The service
     #[arg(value_parser = service_name)]
@@ -49,7 +49,7 @@ Succeeds when each service of keva lock is active on another host, and no job ru
 and HOST keeps a service until another host can take it.
 
 HOST stays drained until keva undrain, even after a reboot. It still takes a service that no other host can run, and \
-it still starts jobs. The token needs --write _services/. See keva help moving.")]
+it still starts jobs. The token needs --write _services/. See keva help services.")]
 pub struct Drain {
     #[command(flatten)]
     target: HostArguments,
@@ -59,7 +59,7 @@ pub struct Drain {
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 Succeeds when HOST is ready or active in each service of keva lock. Only services that prefer HOST move back. The \
-token needs --write _services/. See keva help moving.")]
+token needs --write _services/. See keva help services.")]
 pub struct Undrain {
     #[command(flatten)]
     target: HostArguments,

@@ -22,12 +22,11 @@ const WEB: &str = "
     keva put app/visits/today 1 --access-file web.access --timeout 4m";
 
 /// Each page, and what its reader has done before.
-const PAGES: [(&str, &[&str]); 5] = [
-    ("members", &[]),
+const PAGES: [(&str, &[&str]); 4] = [
+    ("cluster", &[]),
     ("access", &[SECRET]),
-    ("security", &[SECRET, ROOT, WEB]),
+    ("security", &[SECRET, ROOT, BACKUP, WEB, NEW_ROOT]),
     ("integrations", &[SECRET, ROOT]),
-    ("rotation", &[SECRET, ROOT, BACKUP, WEB, NEW_ROOT]),
 ];
 
 /// Three nodes, and the directory in which the reader works.
@@ -113,4 +112,32 @@ pub(super) fn read_all_pages() {
         }
     }
     assert_eq!(block_count, blocks("console secured").len(), "another page has such examples");
+}
+
+/// The page says to give each curl an access file, and to name a host.
+#[test]
+fn the_recipes_work_with_an_access_file() {
+    if !network::avoid_default_node() {
+        return;
+    }
+    let mut site = Site::create();
+    for script in [SECRET, ROOT, "keva access add web --write '' --access-file root.access --timeout 4m"] {
+        site.prepare(script);
+    }
+
+    let page = keva::common::help::text("recipes").expect("a page");
+    let mut examples = examples_in(&blocks_in(page, "console").concat());
+    assert!(examples.len() >= 60, "the page has lost its examples, or this test no longer finds them");
+    for example in &mut examples {
+        example.command = example.command.replace("curl ", "curl -K web.access ");
+        for line in &mut example.expected {
+            *line = line.replace(r#""writer":"127.0.0.1""#, r#""writer":"web""#);
+        }
+    }
+
+    let mut hosts = Vec::new();
+    for (node, address) in site.addresses.iter().enumerate() {
+        hosts.push((format!("localhost:838{node}"), format!("{}:8380", address.ip())));
+    }
+    execute(&examples, &["bash"], "", site.directory.path(), &hosts);
 }

@@ -40,29 +40,29 @@ function nextStep({ code: problem, node }) {
     case "leader-disk-full":
       return [
         `Free space on the disk of ${host}, or delete keys. It continues by itself: see `,
-        helpLink("disks", "full-disk", "disks"),
+        helpLink("recovery", "full-disk", "recovery"),
         ".",
       ];
     case "files-lost":
       return [
         "Take a backup before you stop any node: see ",
-        helpLink("disks", "deleted-files", "disks"),
+        helpLink("recovery", "deleted-files", "recovery"),
         ".",
       ];
     case "runs-twice":
       return [
         `Stop the clone before you restart ${host}: see `,
-        helpLink("disks", "cloned-host", "disks"),
+        helpLink("recovery", "cloned-host", "recovery"),
         ".",
       ];
     case "directory-replaced":
       return [
         `Take a backup before you stop ${host}: see `,
-        helpLink("disks", "move-the-working-directory", "disks"),
+        helpLink("cluster", "move-the-working-directory", "cluster"),
         ".",
       ];
     case "writes-lost":
-      return ["Start all nodes: see ", helpLink("disks", "lost-end-of-the-log", "disks"), "."];
+      return ["Start all nodes: see ", helpLink("recovery", "lost-end-of-the-log", "recovery"), "."];
     case "out-of-memory":
       return [
         "Find large folders under ",
@@ -86,7 +86,7 @@ function nextStep({ code: problem, node }) {
     default:
       return [
         "See ",
-        helpLink("members", "two-clusters-after-a-recovery", "two clusters after a recovery"),
+        helpLink("recovery", "two-clusters-after-a-recovery", "two clusters after a recovery"),
         ".",
       ];
   }

@@ -189,11 +189,11 @@ function helpOnStates() {
     "p",
     { class: "quiet" },
     "The help explains ",
-    helpLink("monitoring-details", "the-states-of-a-service", "the states of a service"),
+    helpLink("monitoring", "the-states-of-a-service", "the states of a service"),
     ", ",
-    helpLink("monitoring-details", "the-states-of-a-host", "the states of a host"),
+    helpLink("monitoring", "the-states-of-a-host", "the states of a host"),
     " and ",
-    helpLink("moving", "which-host-is-active", "the ranks"),
+    helpLink("services", "which-host-is-active", "the ranks"),
     ".",
   );
 }

@@ -40,8 +40,8 @@ const TTL_DEFAULT: Duration = Duration::from_hours(20);
 
 const HELP: &str = "\
 Use this for a job that is in the crontab of many hosts. The first host to create the key runs the command. \
-The other hosts do nothing and exit with 0; only a terminal is told. The key stays until it expires, even \
-if that host fails, so the command does not run twice.
+The other hosts do nothing and exit with 0; only a terminal is told. Without --until-success, the key stays \
+until it expires, even if that host fails, so the command does not run twice.
 
 With --every, the command runs once in each period, however often the hosts try. The key is KEY, a slash and \
 the beginning of the period, which the command gets in KEVA_PERIOD. Periods above an hour follow local time.
