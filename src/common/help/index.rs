@@ -79,7 +79,7 @@ mod tests {
         for query in ["read-only", "readonly", "Read only", "permissions"] {
             assert_eq!(titles(query), ["Give an application a token"], "{query}");
         }
-        assert_eq!(titles("updating"), ["Upgrade"]);
+        assert_eq!(titles("updating"), ["Upgrade and changelog"]);
         assert_eq!(titles("logs"), ["Logs and log levels"]);
         assert_eq!(titles("https"), ["TLS certificates for HTTPS"], "it is no plural of http");
         for query in ["--wait", "wait_time", "xylophone", ""] {

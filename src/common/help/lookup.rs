@@ -2,7 +2,7 @@
 
 use crate::common::help::search::search;
 use crate::common::help::section::Section;
-use crate::common::help::{find, index};
+use crate::common::help::{HelpPage, find, index};
 
 const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
 
@@ -27,6 +27,17 @@ pub(crate) fn look_up(query: &str) -> Found {
     let mut mentions = find_sections(query);
     mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
     Found { meanings, mentions }
+}
+
+/// The page of this name, or else the page to which the index leads for this word.
+pub(crate) fn page_for(word: &str) -> Option<&'static HelpPage> {
+    if let Some(page) = find(word) {
+        return Some(page);
+    }
+    match index::look_up(word).as_slice() {
+        [section] => Some(section.page),
+        _ => None,
+    }
 }
 
 fn subject_of(query: &str) -> &str {

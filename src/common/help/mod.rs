@@ -139,17 +139,6 @@ pub(crate) fn find(name: &str) -> Option<&'static HelpPage> {
     PAGES.iter().find(|page| page.name == name)
 }
 
-/// The page of this name, or else the page to which the index leads for this word.
-pub(crate) fn find_by_word(word: &str) -> Option<&'static HelpPage> {
-    if let Some(page) = find(word) {
-        return Some(page);
-    }
-    match index::look_up(word).as_slice() {
-        [section] => Some(section.page),
-        _ => None,
-    }
-}
-
 /// The pages, group by group.
 pub(crate) fn groups() -> impl Iterator<Item = &'static [HelpPage]> {
     PAGES.chunk_by(|page, next| page.group == next.group)
