@@ -1,4 +1,4 @@
-"""Checks that each relative link in the repository's Markdown leads to a file, and to a heading if it names one."""
+"""Checks that each relative link in a Markdown file leads to a file, and to the heading that it names."""
 
 import re
 import subprocess

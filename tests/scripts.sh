@@ -231,6 +231,7 @@ case_a_block_of_the_help_must_exist_exactly_once() {
 
 case_a_link_needs_its_file_and_its_heading() {
     local link
+    rm bin/python3
     git init --quiet pages
     printf '%s\n' '# A `keva.toml`' '```sh' '# comment' '```' '[a](#a-kevatoml) [b](page.md)' >pages/page.md
     ends_with 0 env -C pages python3 -B "$ROOT/tests/links.py"

@@ -132,7 +132,7 @@ class Services:
             raise Failure(f"the step {step} has started the nodes {started}, instead of {names}:\n{output}")
 
     def start_nodes(self) -> None:
-        """The manual's first loop runs with a wrong password, with names that no host resolves, and then correctly."""
+        """The first loop runs with a wrong password, with unknown names, and then correctly."""
         self.administrator.run("first_secret")
         refused = self.administrator.attempt("first_nodes", "wrong")
         if refused.code == 0 or "host2" in refused.output:
