@@ -54,7 +54,7 @@ echo 'a service got its configuration'
 # Users still run copies of the example units that release 0.8.0 shipped.
 copied=/srv/tests/process/releases/stored/bd80092-examples
 systemd-analyze verify $copied/*.service 2>&1 | diff /dev/null -
-run_excerpt service-tokens '/scp/d; /export/d' 2>&1 >/dev/null | diff /dev/null -
+run_excerpt service-tokens '/scp/d; /export/d; s/worker --for lock/report --for once/' 2>&1 >/dev/null | diff /dev/null -
 run_excerpt address-token
 # The drill shortens the period of the crontab line.
 install -m 600 report.access /etc

@@ -229,6 +229,7 @@ case_a_block_of_the_help_must_exist_exactly_once() {
     change_is_noticed tests/installed.sh '$agrep keva README.md' 'read a page by themselves'
 }
 
+# shellcheck disable=SC2016 # Markdown
 case_a_link_needs_its_file_and_its_heading() {
     local link
     rm bin/python3

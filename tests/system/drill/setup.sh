@@ -170,9 +170,11 @@ step_monitor() {
 step_package() { dpkg --install /srv/keva_*.deb; }
 
 step_tokens() {
+    local service
     # These services have the token of another.
     run_excerpt address-token 's:$: --write _services/preferred/ --write _services/copied/:'
-    run_excerpt service-tokens 's:add report .*:& --write _services/report-10s/:'
+    run_excerpt service-tokens 's/worker/report/; s:--for lock:--for once --write _services/report-10s/:'
+    for service in worker container packaged; do run_excerpt service-tokens "s/worker/$service/"; done
     run_excerpt rollout-tokens '/add deploy/d'
     run_excerpt group-token
     keva access add database --for lock
