@@ -300,6 +300,7 @@ TEXT
 
 case_units_pages_and_commands_are_inputs_of_the_stages_that_run_them() {
     edits_repeat drill hosts package powercut <<'TEXT'
+src/DESIGN.md
 src/README.md
 src/help/services.md           drill hosts package
 scripts/package/keva.service   drill hosts package

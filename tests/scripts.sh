@@ -329,7 +329,8 @@ case_a_release_has_the_files_of_the_help_and_their_checksums() {
     local release check table pattern
     mkdir -p src usr/bin
     cp -r "$ROOT/src/help" src
-    touch .git LICENSE README.md keva.toml usr/bin/keva
+    cp "$ROOT/README.md" .
+    touch .git LICENSE keva.toml usr/bin/keva
     release=$(sed -n 's/^version = "\(.*\)"$/\1/p; /^version/q' Cargo.toml)
     mv scripts/package.sh scripts/release.sh
     stub ../src/version.sh "echo $release+20231114.221320.abcdef0"
@@ -343,6 +344,7 @@ case_a_release_has_the_files_of_the_help_and_their_checksums() {
     stub python3 'install -D bin/pip "$4/bin/pip"'
     stub npm 'touch "$5/keva-client-1.tgz"'
     ends_with 0 scripts/release.sh --all --strict --out files
+    ends_with 1 grep -P '\]\((?!https://)' files/README.md
 
     table=$(sed -n '/^## The files of a release/,$s/^| \(`[^|]*\) |.*/\1/p' "$ROOT/.github/CONTRIBUTING.md")
     [[ $table == *SHA256SUMS* ]]

@@ -3,7 +3,7 @@
 # changes.bash compares them with those of the stage's last pass.
 
 # Groups of files, as git takes patterns: a folder includes its files, and * also matches a slash.
-readonly READ_BY_NO_STAGE='.github/SECURITY.md .github/*.png tests/*.md'
+readonly READ_BY_NO_STAGE='.github/SECURITY.md .github/*.png src/DESIGN.md tests/*.md'
 readonly MANUAL='README.md src/help/*.md'
 readonly KEY_COMMANDS='src/tools/history src/tools/import src/tools/keys src/tools/failover/group src/tools/failover/lock'
 readonly ABOVE_THE_CORE='src/node/api src/tools src/client src/help src/packages src/node/server src/common/help src/common/services'

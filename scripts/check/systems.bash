@@ -4,7 +4,7 @@
 stage hosts tier=night \
     help='bare hosts in network namespaces follow the manual, become a cluster, and move (tests/system/hosts);
           groups of units on a loop device; needs root' \
-    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/system/hosts tests/process except src/README.md src/DESIGN.md"
+    inputs="$FOR_SYSTEMS $PACKAGING tests/boot.sh tests/system/hosts tests/process except src/README.md"
 check_hosts() {
     require 'a cluster on bare hosts' network-namespace dnsmasq busybox openssl python3 node
     use_test_program
@@ -93,7 +93,7 @@ check_memory() {
 # Everything that tests/installed.sh does.
 stage package tier=all \
     help='a clean Debian installs the package and follows the instructions' \
-    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS tests/installed.sh except src/README.md src/DESIGN.md"
+    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS tests/installed.sh except src/README.md"
 check_package() {
     local root group init result=0
     if ! has_namespaces || ! group=$(new_control_group) || ! make_debian "$TARGET/package/debian"; then
@@ -125,7 +125,7 @@ check_package() {
 
 stage drill tier=all \
     help='three Debians run the units of "keva help services" beside keepalived, under faults (drill.sh)' \
-    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/system/drill except src/README.md src/DESIGN.md"
+    inputs="$FOR_SYSTEMS $PACKAGING $COPIED_UNITS scripts/drill.sh tests/system/drill except src/README.md"
 check_drill() {
     skip_on_code_3 'the units for services were NOT tried under faults; see above' scripts/drill.sh
     DEBIAN_RELEASE=trixie skip_on_code_3 'Compose 2 was NOT tried under faults; see above' \

@@ -70,8 +70,8 @@ fn look_up(query: &str, columns: Option<usize>) -> Result<String, Failure> {
 /// readers paste them.
 fn without_link_marks(query: &str) -> String {
     match query.split_once(".md") {
-        Some((page, anchor)) if help::find(page).is_some() => {
-            format!("{page} {}", anchor.trim_start_matches('#')).trim_end().to_owned()
+        Some((name, anchor)) if let Some(page) = lookup::page_for(name) => {
+            format!("{} {}", page.name, anchor.trim_start_matches('#')).trim_end().to_owned()
         }
         _ => query.to_owned(),
     }

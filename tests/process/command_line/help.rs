@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use regex::Regex;
+
 use crate::program::{keva, outcome, read};
 
 fn help(query: &str) -> (i32, String, String) {
@@ -72,6 +74,7 @@ fn a_link_of_a_page_can_be_looked_up() {
     assert_eq!(help_text("cluster.md"), help_text("cluster"));
     let section = help_text("cluster.md#run-a-cluster-with-a-kevatoml");
     assert!(section.starts_with("## Run a cluster with a keva.toml\n"), "{section}");
+    assert!(help_text("members.md#stop-a-node").starts_with("### Stop a node\n"));
 }
 
 #[test]
@@ -125,5 +128,23 @@ fn the_program_has_each_message_of_the_troubleshooting_page() {
     assert!(messages.len() > 30);
     for part in messages.iter().flat_map(|message| message.split("...")) {
         assert!(source.contains(part.trim_matches([' ', ';', ':'])), "{part}");
+    }
+}
+
+#[test]
+fn each_page_and_heading_that_a_message_names_exists() {
+    let source = source_text(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let pages = Regex::new("keva help ([a-z-]+)").expect("a valid pattern");
+    for found in pages.captures_iter(&source) {
+        // In "keva help lists the pages", that word is a verb.
+        assert!(&found[1] == "lists" || keva::common::help::text(&found[1]).is_some(), "{}", &found[0]);
+    }
+
+    let headings = Regex::new("keva help ((?:[a-z-]+ )?)'([^'{]+)'").expect("a valid pattern");
+    assert!(headings.find_iter(&source).count() >= 10, "this test no longer finds the messages");
+    for found in headings.captures_iter(&source) {
+        let section = help_text(&format!("{}{}", &found[1], &found[2])).to_lowercase();
+        let heading = section.lines().next().expect("a heading");
+        assert!(heading.contains(&found[2].to_lowercase()), "{}: {heading}", &found[0]);
     }
 }

@@ -189,6 +189,7 @@ fn topics() -> String {
 
 /// `GET /help/TOPIC`, where the topic is a page or a word of the index. `None`: there is no such topic.
 pub(crate) fn help_topic(topic: &str, is_html: bool) -> Option<Response> {
+    // The index is small, so this needs no limit like that on searches.
     let topic = help::lookup::page_for(topic)?.name;
     if !is_html {
         return help::text(topic).map(text);
