@@ -85,7 +85,7 @@ fn describe_problem(error: &Error) -> String {
         _ if detail.starts_with("unable to calculate") => {
             String::from("a calculation overflows or divides by zero; correct the template or the keys")
         }
-        _ => format!("{kind}: {detail}; correct the template or the keys: see keva help 'Templates'"),
+        _ => format!("{kind}: {detail}; correct the template or the keys: see keva help apps 'Templates'"),
     }
 }
 
