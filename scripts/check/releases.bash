@@ -72,14 +72,31 @@ check_old-tests() {
 
 # prepare_old_tests COMMIT DIRECTORY: extracts the release, and replaces its packages with today's.
 prepare_old_tests() {
-    if [[ ! -d $2 ]]; then extract_release "$1" "$2"; fi
+    local steps
+    steps=$(declare -f apply_upgrade_steps)
+    if [[ ! -e $2/steps || $(<"$2/steps") != "$steps" ]]; then
+        extract_release "$1" "$2"
+        apply_upgrade_steps "$2"
+        printf '%s\n' "$steps" >"$2/steps"
+    fi
     # After each copy, cargo compiles the release again.
     if ! diff -r src/packages "$2/src/packages" >/dev/null; then
         rm -rf -- "$2/src/packages"
         cp -R -- src/packages "$2/src"
     fi
-    # The step of the page "upgrade": between two examples, the test deletes a prefix that has a held lock.
-    sed -i 's|"delete", "--prefix", "app/")|"delete", "--prefix", "app/", "--force")|' "$2/tests/packages/install_packages.py"
+}
+
+# apply_upgrade_steps DIRECTORY: changes the release's examples and tests as the page "upgrade" tells their users to.
+apply_upgrade_steps() {
+    # Between two examples, the test deletes a prefix that has a held lock.
+    sed -i 's|"delete", "--prefix", "app/")|"delete", "--prefix", "app/", "--force")|' "$1/tests/packages/install_packages.py"
+    # The test reads the table.
+    sed -i 's/^\$ keva access list$/& --no-usage/' "$1/src/help/access.md"
+    # Equal keys are neither listed nor written, so only a restore of a changed key can be refused.
+    sed -i '/^overwrite store.GREETING$/,+1d' "$1/src/help/import.md"
+    sed -i "s|^run = 'keva restore saved --merge'|given = 'keva put app/a changed'\n&|
+        s|^given = 'keva backup with-tokens|given = 'keva put app/a 1; keva backup with-tokens; keva put app/a changed|" \
+        "$1/tests/process/exit_codes/table.toml"
 }
 
 # with_release FUNCTION: calls it with the program of the last release, which is built from the history once.
