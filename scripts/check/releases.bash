@@ -92,6 +92,8 @@ apply_upgrade_steps() {
     sed -i 's|"delete", "--prefix", "app/")|"delete", "--prefix", "app/", "--force")|' "$1/tests/packages/install_packages.py"
     # The test reads the table.
     sed -i 's/^\$ keva access list$/& --no-usage/' "$1/src/help/access.md"
+    # A new cluster has a higher format level.
+    sed -i '/^\$ keva upgrade$/,+3d' "$1/src/help/upgrade.md"
     # Equal keys are neither listed nor written, so only a restore of a changed key can be refused.
     sed -i '/^overwrite store.GREETING$/,+1d' "$1/src/help/import.md"
     sed -i "s|^run = 'keva restore saved --merge'|given = 'keva put app/a changed'\n&|
