@@ -285,7 +285,12 @@ fn running_commands_read_their_access_file_again() {
 fn no_signal_that_can_be_caught_leaves_the_command() {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "rare");
-    for name in ["ABRT", "TRAP", "SYS", "ILL", "FPE", "SEGV", "BUS", "40", "64"] {
+    let mut names = vec!["ABRT", "TRAP", "SYS"];
+    // Only Linux has real-time signals, and tells a real fault from a signal that a process has sent.
+    if cfg!(not(posix_back_end)) {
+        names.extend(["ILL", "FPE", "SEGV", "BUS", "40", "64"]);
+    }
+    for name in names {
         let script = format!(
             "trap 'echo caught; exit 0' {name}; echo x > {name}; while test -e {name}; do sleep 0.01; done"
         );
