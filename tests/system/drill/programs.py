@@ -7,6 +7,7 @@ import signal
 import socket
 import sys
 import time
+from datetime import datetime
 
 HOST = socket.gethostname()
 NAME = os.path.basename(sys.argv[0])
@@ -18,7 +19,6 @@ SLOW_CLEANUP_SECONDS = 1.0
 STACK_CLEANUP_SECONDS = 14
 # Two blogs that restart at the same time are both down for this long.
 BLOG_START_SECONDS = 0.3
-START_TIME_FIELD = 21
 
 
 def announce(subject: str) -> None:
@@ -88,13 +88,10 @@ def blog() -> None:
 
 
 def report() -> None:
-    """A run belongs to the period in which `keva once` was started. The kernel knows when that was."""
+    """Announces the period that `keva once` has claimed. Its start can lie in the period before."""
     period = int(os.environ.get("PERIOD", "60"))
-    with open(f"/proc/{os.getppid()}/stat") as status:
-        # Rounded up, because the start follows the period's beginning by less than a tick.
-        ticks = int(status.read().split()[START_TIME_FIELD]) + 1
-    age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-    announce(f"job-{period}/{int((time.time() - age) // period)}")
+    due = datetime.fromisoformat(os.environ["KEVA_PERIOD"]).timestamp()
+    announce(f"job-{period}/{int(due // period)}")
     fail_on_request(f"report-{period}")
 
 
