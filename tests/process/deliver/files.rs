@@ -84,9 +84,12 @@ fn a_thousand_files_make_the_way_there_and_back(age: Age) {
     pull.send(Signal::KILL);
     pull.end();
     for (path, content) in files(&caller, "out") {
-        let is_whole_temp = path.to_string_lossy().starts_with(".keva-pull-")
-            && originals.values().any(|whole| *whole == content);
-        assert!(is_whole_temp || originals[&path] == content, "{path:?}");
+        if !path.to_string_lossy().starts_with(".keva-pull-") {
+            assert!(originals[&path] == content, "{path:?}");
+        } else if cfg!(not(posix_back_end)) {
+            // Only Linux can write a temporary file before it has a name.
+            assert!(originals.values().any(|whole| *whole == content), "{path:?}");
+        }
     }
 
     summary(&caller, &["pull", "site/", "out"]);
