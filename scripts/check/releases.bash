@@ -50,7 +50,7 @@ compare_answers() { scripts/compare.sh "$1" "$TARGET/release/keva"; }
 
 stage old-tests tier=all \
     help="the examples and recipes in the last release's manual work with today's program and packages" \
-    inputs="$FOR_SYSTEMS tests/integrations/packages tests/javascript tests/requirements.txt except *README.md"
+    inputs="$FOR_SYSTEMS tests/compare/known/*.patch tests/integrations/packages tests/javascript tests/requirements.txt except *README.md"
 check_old-tests() {
     local source=$TARGET/old-tests/$RELEASE
     local code=0
@@ -70,35 +70,21 @@ check_old-tests() {
     return "$code"
 }
 
-# prepare_old_tests COMMIT DIRECTORY: extracts the release, and replaces its packages with today's.
+# prepare_old_tests COMMIT DIRECTORY: extracts the release, applies the steps of the upgrade, and replaces its
+# packages with today's.
 prepare_old_tests() {
-    local steps
-    steps=$(declare -f apply_upgrade_steps)
-    if [[ ! -e $2/steps || $(<"$2/steps") != "$steps" ]]; then
+    local steps=$ROOT/tests/compare/known/${1:0:7}.patch
+    if ! cmp -s -- "$steps" "$2/steps.patch"; then
         extract_release "$1" "$2"
-        apply_upgrade_steps "$2"
-        printf '%s\n' "$steps" >"$2/steps"
+        # Within this repository, git would skip the paths of the patch.
+        GIT_CEILING_DIRECTORIES=${2%/*} git -C "$2" apply "$steps"
+        cp -- "$steps" "$2/steps.patch"
     fi
     # After each copy, cargo compiles the release again.
     if ! diff -r src/packages "$2/src/packages" >/dev/null; then
         rm -rf -- "$2/src/packages"
         cp -R -- src/packages "$2/src"
     fi
-}
-
-# apply_upgrade_steps DIRECTORY: changes the release's examples and tests as the page "upgrade" tells their users to.
-apply_upgrade_steps() {
-    # Between two examples, the test deletes a prefix that has a held lock.
-    sed -i 's|"delete", "--prefix", "app/")|"delete", "--prefix", "app/", "--force")|' "$1/tests/packages/install_packages.py"
-    # The test reads the table.
-    sed -i 's/^\$ keva access list$/& --no-usage/' "$1/src/help/access.md"
-    # A new cluster has a higher format level.
-    sed -i '/^\$ keva upgrade$/,+3d' "$1/src/help/upgrade.md"
-    # Equal keys are neither listed nor written, so only a restore of a changed key can be refused.
-    sed -i '/^overwrite store.GREETING$/,+1d' "$1/src/help/import.md"
-    sed -i "s|^run = 'keva restore saved --merge'|given = 'keva put app/a changed'\n&|
-        s|^given = 'keva backup with-tokens|given = 'keva put app/a 1; keva backup with-tokens; keva put app/a changed|" \
-        "$1/tests/process/exit_codes/table.toml"
 }
 
 # with_release FUNCTION: calls it with the program of the last release, which is built from the history once.

@@ -18,9 +18,11 @@ MOVES = 10
 # In the order in which they must stop.
 CONTAINERS = (STACK_WEB, STACK_DB)
 
+
 def has_mount(host: Host) -> bool:
     """Only the group's tmpfs counts. Docker's volume binds /data too, and a crash of dockerd leaves that."""
     return "tmpfs /data tmpfs " in Path(f"/proc/{host.init}/mounts").read_text()
+
 
 def await_calm(services: Services) -> Host:
     """Returns the active host when its containers run, and both standbys are ready."""
@@ -28,6 +30,7 @@ def await_calm(services: Services) -> Host:
     for container in CONTAINERS:
         services.await_holder(container)
     return services.active(STACK_DB)
+
 
 @contextmanager
 def installed(fault: Fault, step: str, *other_parts: str) -> Iterator[None]:
@@ -46,6 +49,7 @@ def installed(fault: Fault, step: str, *other_parts: str) -> Iterator[None]:
     for host in (*services.others(active), active):
         host.run(f"keva service uninstall {STACK}")
 
+
 @contextmanager
 def leaving(fault: Fault, cause: str) -> Iterator[Host]:
     """Yields the active host, and then waits for the takeover."""
@@ -53,6 +57,7 @@ def leaving(fault: Fault, cause: str) -> Iterator[Host]:
     since = time.time()
     yield host
     fault.times[f"after {cause}"] = fault.services.await_takeover(STACK_DB, host, since)
+
 
 @contextmanager
 def stopping(fault: Fault, host: Host, *containers: str) -> Iterator[None]:
@@ -65,11 +70,13 @@ def stopping(fault: Fault, host: Host, *containers: str) -> Iterator[None]:
     if finished != expected:
         raise Failure(f"the containers that finished their stops are {finished}, instead of {expected}")
 
+
 def move(fault: Fault) -> None:
     services = fault.services
     host = await_calm(services)
     with stopping(fault, host, *CONTAINERS), leaving(fault, "a move"):
         services.keva("service", "move", STACK, fault.dice.choice(services.others(host)).name)
+
 
 def crash_docker(fault: Fault) -> None:
     """The service may stay on its host, but needs a new container."""
@@ -78,6 +85,7 @@ def crash_docker(fault: Fault) -> None:
     since = time.time()
     host.run("systemctl kill --kill-who=main --signal=KILL docker")
     fault.times["after a crash of dockerd"] = services.await_event("takes", STACK_DB, since).at - since
+
 
 def pass_through_faults(fault: Fault) -> None:
     move(fault)
@@ -93,12 +101,14 @@ def pass_through_faults(fault: Fault) -> None:
     host.await_boot()
     crash_docker(fault)
 
+
 def await_state(services: Services, host: Host, *states: str) -> None:
     def has_state() -> bool:
         (service,) = json.loads(services.keva("services", STACK, "--json"))["services"]
         return any(each["name"] == host.name and each["state"] in states for each in service["hosts"])
 
     wait_for(f"{host.name} is {' or '.join(states)} for {STACK}", has_state, SLOW_POLL_SECONDS)
+
 
 def spoil_file(fault: Fault) -> None:
     """The help's --ready notices a restart policy, `attach: false`, and a missing file."""
@@ -113,16 +123,19 @@ def spoil_file(fault: Fault) -> None:
     await_state(services, standby, "sick")
     standby.set_up("compose_file")
 
+
 def run_alone(fault: Fault) -> None:
     with installed(fault, "compose"):
         spoil_file(fault)
         pass_through_faults(fault)
+
 
 def run_in_group(fault: Fault) -> None:
     for host in fault.services.hosts:
         fault.services.observer.sensors[host.name, STACK_MOUNT] = partial(has_mount, host)
     with installed(fault, "compose_group", STACK_ADDRESS, STACK_MOUNT):
         pass_through_faults(fault)
+
 
 def crash_container(fault: Fault) -> None:
     with installed(fault, "compose"):
@@ -133,10 +146,12 @@ def crash_container(fault: Fault) -> None:
         await_state(fault.services, host, "sick", "ready")
         host.run(f"systemctl restart keva-{STACK}")
 
+
 def move_often(fault: Fault) -> None:
     with installed(fault, "compose"):
         for _ in range(MOVES):
             move(fault)
+
 
 def move_early(fault: Fault) -> None:
     """Restarts Keva's unit as soon as the containers run. `keva service move` would come seconds later."""
