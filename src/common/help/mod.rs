@@ -258,9 +258,16 @@ mod tests {
                 assert!(!text.contains(phrase), "{name}: {phrase}");
             }
             for minor in 1..=7 {
-                assert!(!text.contains(&format!(" 0.{minor}.0")), "{name}: 0.{minor}.0");
+                assert!(!text.contains(&format!("0.{minor}.0")), "{name}: 0.{minor}.0");
             }
         }
+    }
+
+    #[test]
+    fn the_readme_is_short_and_links_to_the_contents() {
+        let readme = include_str!("../../../README.md");
+        assert!(readme.lines().count() <= 150);
+        assert!(readme.contains("(src/help/README.md)"));
     }
 
     #[test]
