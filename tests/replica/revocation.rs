@@ -109,21 +109,84 @@ fn a_node_without_a_majority_serves_only_what_it_has() {
     );
 }
 
+impl World {
+    /// A world whose troubled node has not heard yet that `new` may write `a`, and that `web` may now write only `c`.
+    fn with_unheard_tokens() -> World {
+        let mut world = World::with_web();
+        world.delay = |message| matches!(message, Message::AppendEntries { .. });
+        world.store("new", "new", &["a"]);
+        world.store("web", "web", &["c"]);
+        world
+    }
+
+    /// Lets the troubled node catch up, after it has read the requests that were sent.
+    fn catch_up(&mut self) {
+        self.run(50);
+        self.delay = |_| false;
+        self.run(200);
+    }
+
+    fn value(&self, key: &str) -> Option<Vec<u8>> {
+        self.nodes[self.leader()].replica.store().get(key).map(|item| item.value.to_vec())
+    }
+}
+
 #[test]
-fn a_token_is_never_refused_just_after_it_was_stored() {
-    let mut world = World::with_web();
-    world.delay = |message| matches!(message, Message::AppendEntries { .. });
-    world.store("new", "new", &["a"]);
-    world.store("web", "web", &["c"]);
-    let requests = [("new", "a"), ("web", "c"), ("wrong", "a")];
-    let pipes = requests.map(|(token, key)| {
-        world.open(world.troubled, &with_token(token, &format!("PUT /v1/storage/key/{key}"), ""))
+fn a_token_works_on_every_node_as_soon_as_it_is_stored() {
+    let mut world = World::with_unheard_tokens();
+    let requests = [("new", "a", 200), ("web", "c", 200), ("new", "c", 403), ("wrong", "a", 401)];
+    let pipes = requests.map(|(token, key, _)| {
+        world.open(world.troubled, &with_token(token, &format!("PUT /v1/storage/key/{key}"), token))
     });
-    world.run(50);
-    world.delay = |_| false;
-    world.run(100);
-    assert_eq!(pipes.map(|pipe| pipe.statuses()), [[503], [503], [401]]);
-    assert_eq!(world.ask("new", &[WRITE, "PUT /v1/storage/key/c"]), [200, 403]);
+    world.catch_up();
+    assert_eq!(pipes.map(|pipe| pipe.statuses()), requests.map(|(_, _, status)| [status]));
+    assert_eq!([world.value("a"), world.value("c")], [Some(b"new".to_vec()), Some(b"web".to_vec())]);
+}
+
+#[test]
+fn a_transaction_may_use_a_right_as_soon_as_it_is_stored() {
+    for header in ["", "Connection: close\r\n"] {
+        let mut world = World::with_unheard_tokens();
+        let pipes = ["c", "d"].map(|key| {
+            let body = format!(r#"{{"then":[{{"put":"{key}","value":"1"}},{{"get":"{key}"}}]}}"#);
+            let request = with_token("web", "POST /v1/storage/txn", &body);
+            world.open(world.troubled, &request.replacen("\r\n", &format!("\r\n{header}"), 1))
+        });
+        world.catch_up();
+        assert_eq!(pipes.each_ref().map(Pipe::statuses), [[200], [403]], "{header}");
+        assert_eq!([world.value("c"), world.value("d")], [Some(b"1".to_vec()), None], "{header}");
+    }
+}
+
+#[test]
+fn pipelined_requests_keep_their_order_around_a_new_token() {
+    let mut world = World::with_unheard_tokens();
+    let root = world.root.clone();
+    let appends = [(&*root, "1"), ("new", "2"), ("wrong", "x"), (&root, "3")];
+    let requests = appends.map(|(token, value)| with_token(token, "POST /v1/storage/key/a?append", value));
+    let pipe = world.open(world.troubled, &requests[1..].concat());
+    assert_eq!(world.connect(world.leader(), &requests[0]).statuses(), [200]);
+    world.catch_up();
+    assert_eq!((pipe.statuses(), world.value("a")), (vec![200, 401, 200], Some(b"123".to_vec())));
+}
+
+/// The body is too long to be skipped, so a refusal would close the connection.
+#[test]
+fn a_new_token_may_send_a_long_body() {
+    let mut world = World::with_unheard_tokens();
+    let value = "v".repeat(100_000);
+    let pipe = world.open(world.troubled, &with_token("new", "PUT /v1/storage/key/a", &value));
+    world.catch_up();
+    assert_eq!((pipe.statuses(), pipe.is_open()), (vec![200], true));
+    assert_eq!(world.value("a"), Some(value.into_bytes()));
+}
+
+#[test]
+fn the_wait_for_a_new_token_counts_towards_the_timeout() {
+    let mut world = World::with_unheard_tokens();
+    let pipe = world.open(world.troubled, &with_token("new", "PUT /v1/storage/key/a?timeout=40ms", ""));
+    world.catch_up();
+    assert_eq!((pipe.statuses(), world.value("a")), (vec![503], None));
 }
 
 #[test]

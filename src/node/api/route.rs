@@ -1,7 +1,6 @@
 //! The routing table: turns the head of a request into an [`Action`], and checks the client's rights.
 
 use crate::node::api::action::{Action, BodyReader, Routed};
-use crate::node::api::auth::access::Access;
 use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::auth::{tokens, whoami};
 use crate::node::api::integrations;
@@ -83,23 +82,15 @@ pub(crate) fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Rout
     Ok(routed)
 }
 
-/// Completes a request when its body has been read, and checks it against the rights that its token has now.
+/// Completes a request when its body has been read.
 ///
 /// # Errors
-/// The body is invalid, or a right is missing. The request had no effect.
-pub(crate) fn complete(
-    routed: Routed,
-    body: Vec<u8>,
-    access: &Access,
-    client_rights: &ClientRights,
-) -> Result<Action, Problem> {
-    let mut action = match routed {
-        Routed::Ready(action) => action,
-        Routed::NeedsBody(BodyReader { finish, .. }) => finish(body)?,
-    };
-    access.check(client_rights, &action)?;
-    client_rights.scope_idempotency_key(&mut action);
-    Ok(action)
+/// The body is invalid. The request had no effect.
+pub(crate) fn complete(routed: Routed, body: Vec<u8>) -> Result<Action, Problem> {
+    match routed {
+        Routed::Ready(action) => Ok(action),
+        Routed::NeedsBody(BodyReader { finish, .. }) => finish(body),
+    }
 }
 
 /// How errors are written for this request. `None`: as problem details. The head alone decides, because

@@ -14,7 +14,7 @@
 //! |---|---|---|
 //! | a linearizable read | never: it is a barrier itself | |
 //! | a change | while the trust has lapsed; always if it depends on current tokens, keys or members | 503 |
-//! | a refusal because of a stored token | always | 503 |
+//! | a refusal because of a stored token | always; if the token has changed by then, it is judged again | 503 |
 //! | a stale read | while the trust has lapsed | 503, unless the node is stuck |
 //! | a subscription that begins at once | while the trust has lapsed | 503, unless the node is stuck |
 //! | the status | while the trust has lapsed | it is answered |
@@ -176,10 +176,18 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// Answers a request that was denied because of its token. The denial is final only if a read barrier has passed
-    /// since the request arrived (`is_current`), and the token's rights are unchanged. Otherwise the client gets 503.
+    /// since the request arrived (`is_current`), and the token's rights are unchanged. If they have changed, the request is
+    /// judged again. If neither is possible, the client gets 503.
     pub(super) fn settle(&mut self, ticket: Ticket, denial: &Denial, is_current: bool) {
-        if !is_current || !self.context.access.upholds(denial) {
+        if !is_current {
             return self.refuse(ticket, tokens_unconfirmed());
+        }
+        if !self.context.access.upholds(denial) {
+            let is_reconsidered = self.clients.reconsider(self.now, ticket);
+            if !is_reconsidered {
+                self.refuse(ticket, tokens_unconfirmed());
+            }
+            return;
         }
         if denial.problem.status == Status::UNAUTHORIZED {
             let address = self.clients.waiting.get(&ticket).map(|pending| &*pending.address);

@@ -7,6 +7,8 @@
 //! `/v1/services` is the one exception. It compares any key that a report names with the report's value, which must have
 //! the form of a holder's random name. It shows nothing that it has read from that key.
 
+use std::rc::Rc;
+
 use crate::common::config::ROOT;
 use crate::common::secrets::TokenHash;
 use crate::node::api::action::{Action, Delivery, StreamSource, Subject, Submission};
@@ -29,6 +31,20 @@ impl Access {
             Some(current) => current.check(action),
             None => client_rights.check(action),
         }
+    }
+
+    /// Checks a complete request against the rights that its token has now, and binds it to them.
+    pub(crate) fn authorize(
+        &self,
+        client_rights: &mut Rc<ClientRights>,
+        action: &mut Action,
+    ) -> Result<(), Problem> {
+        if let Some(current) = self.current(client_rights)? {
+            *client_rights = current;
+        }
+        client_rights.check(action)?;
+        client_rights.scope_idempotency_key(action);
+        Ok(())
     }
 
     /// Checks a write that waits in a queue against the rights that the token of `client_rights` has now.
@@ -174,7 +190,7 @@ impl ClientRights {
     /// The root token shares the namespace of a node without authentication, so a retry is recognized on
     /// either kind of node. A client without write rights can only read in a transaction, which is safe to
     /// retry. Its key is dropped, so that it cannot evict the outcomes of other clients.
-    pub(crate) fn scope_idempotency_key(&self, action: &mut Action) {
+    fn scope_idempotency_key(&self, action: &mut Action) {
         let Action::Submit(Submission { request: Request::Write(write), .. }) = action else { return };
         let Some(name) = &self.name else { return };
         if name == ROOT {

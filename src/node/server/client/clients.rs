@@ -195,7 +195,8 @@ impl Clients {
             if !may_pipeline && !client.tickets.is_empty() {
                 continue;
             }
-            let Some((read_at, Call { id: call, action, client_rights })) = client.take_call() else {
+            let Some((read_at, Call { id: call, action, client_rights, waited_ms })) = client.take_call()
+            else {
                 continue;
             };
 
@@ -219,7 +220,7 @@ impl Clients {
                 call,
                 client_id: client.owner(),
                 address: Rc::clone(&client.address),
-                waited_ms: self.standstill.standstill_ms(read_at),
+                waited_ms: self.standstill.standstill_ms(read_at).max(waited_ms),
                 effect: action.effect(),
                 delivery: None,
                 client_rights,
@@ -278,6 +279,20 @@ impl Clients {
         client.respond(now, ticket, call, answer);
         self.collect_calls(now, key);
         self.count_memory(key);
+    }
+
+    /// Ends the ticket of a denied request, and lets its connection judge the request again. Returns `false`, and does
+    /// nothing, if the connection has not kept the request.
+    pub(crate) fn reconsider(&mut self, now: Millis, ticket: Ticket) -> bool {
+        let Some(&PendingRequest { client: key, call, .. }) = self.waiting.get(&ticket) else { return false };
+        let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
+        if !client.connection.reconsider(call) {
+            return false;
+        }
+        client.tickets.retain(|open| *open != ticket);
+        self.waiting.remove(&ticket);
+        self.collect_calls(now, key);
+        true
     }
 
     /// Answers a request with a stream. Its ticket stays open until the connection ends.

@@ -34,6 +34,8 @@ pub struct Call {
     pub action: Action,
     /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
     pub client_rights: Option<Rc<ClientRights>>,
+    /// How long the request has waited because it was denied at first.
+    pub waited_ms: u64,
 }
 
 /// One client's connection without its socket: it takes bytes and returns bytes.
@@ -171,7 +173,7 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action, client_rights, mut form } = request;
+        let Incoming { action, client_rights, mut form, waited_ms } = request;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
@@ -191,7 +193,21 @@ impl ClientConnection {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
         }
-        Some(Call { id, action, client_rights })
+        Some(Call { id, action, client_rights, waited_ms: waited_ms.unwrap_or(0) })
+    }
+
+    /// Takes back a denied request in place of answering it. [`ClientConnection::next_call`] then judges it by the
+    /// present tokens. Returns `false` if the connection has not kept that request.
+    pub(super) fn reconsider(&mut self, id: CallId) -> bool {
+        if !self.keeps_denied(id) {
+            return false;
+        }
+        self.inbox.reconsider(self.outbox.withdraw_last());
+        true
+    }
+
+    fn keeps_denied(&self, id: CallId) -> bool {
+        self.inbox.awaits_decision() && self.outbox.is_last(id) && !self.is_finished()
     }
 
     /// Takes the response to a request. Requests may be answered in any order; responses leave in the order of
@@ -202,6 +218,9 @@ impl ClientConnection {
     pub fn respond(&mut self, now: Millis, id: CallId, answer: Answer) {
         if self.is_finished() {
             return;
+        }
+        if self.keeps_denied(id) {
+            self.inbox.drop_denied(now);
         }
         // A long listing turns out to be a stream only now.
         if answer.as_ref().is_ok_and(|response| matches!(response.body, Body::Stream(_))) {
@@ -412,7 +431,7 @@ impl ClientConnection {
 
     /// Whether no further request may be read for now.
     fn is_full(&self) -> bool {
-        self.outbox.is_full() || (self.is_frugal && !self.outbox.is_empty())
+        self.outbox.is_full() || self.inbox.awaits_decision() || (self.is_frugal && !self.outbox.is_empty())
     }
 
     /// The client of the latest request with a valid token.

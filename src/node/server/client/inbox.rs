@@ -4,6 +4,7 @@ use std::mem::MaybeUninit;
 use std::rc::Rc;
 
 use crate::common::limits::REQUEST_HEADERS_MAX;
+use crate::common::secrets::TokenHash;
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::api::action::{Action, Routed};
@@ -25,9 +26,10 @@ use crate::node::http::response::Persistence;
 use crate::node::http::status::Status;
 use crate::node::net::buffer::Buffer;
 use crate::node::server::client::context::ClientContext;
+use crate::node::server::client::denied::{DeniedPart, DeniedRequest};
 use crate::node::server::client::heartbeats::WaiterHeader;
 use crate::node::server::client::pace::Pace;
-use crate::node::server::client::request_log::RequestSource;
+use crate::node::server::client::request_log::{RequestLabel, RequestSource};
 
 /// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
@@ -40,6 +42,14 @@ pub(crate) struct Incoming {
     /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
     pub(crate) client_rights: Option<Rc<ClientRights>>,
     pub(crate) form: ResponseForm,
+    /// For a request that was denied at first, how long it has waited for the node's tokens.
+    pub(crate) waited_ms: Option<u64>,
+}
+
+impl Incoming {
+    fn refused(refusal: Action, form: ResponseForm) -> Incoming {
+        Incoming { action: refusal, client_rights: None, form, waited_ms: None }
+    }
 }
 
 /// What the head of a request says about the form of its response.
@@ -79,6 +89,8 @@ pub(crate) struct Inbox {
     head_began: Option<Millis>,
     /// The request whose body is being read.
     partial: Option<PartialRequest>,
+    /// The request that was read last, if its denial is not final yet.
+    denied: Option<Box<DeniedRequest>>,
     /// Set if the current body is malformed or too large.
     failure: Option<Problem>,
     /// No more requests are read.
@@ -119,6 +131,8 @@ struct Accepted {
     routed: Routed,
     /// The client's rights. They are checked again, because the body can require more rights than the head.
     client_rights: Rc<ClientRights>,
+    /// See [`Incoming::waited_ms`].
+    waited_ms: Option<u64>,
 }
 
 impl PartialRequest {
@@ -171,7 +185,7 @@ impl Inbox {
         context: &ClientContext,
         input_ended: bool,
     ) -> Option<Incoming> {
-        if self.is_ended {
+        if self.is_ended || self.awaits_decision() {
             return None;
         }
         match self.find(now, context) {
@@ -194,8 +208,15 @@ impl Inbox {
         if let Some(problem) = self.failure.take() {
             return Err(problem);
         }
+        let mut waited_ms = None;
+        if let Some(denied) = self.denied.take() {
+            waited_ms = Some(now - denied.since);
+            if let DeniedPart::Body { action, client_rights } = denied.part {
+                return Ok(Some(self.authorize(now, context, action, client_rights, denied.form, waited_ms)));
+            }
+        }
         if self.partial.is_none() {
-            let refused = self.read_head(now, context)?;
+            let refused = self.read_head(now, context, waited_ms)?;
             if refused.is_some() {
                 return Ok(refused);
             }
@@ -220,8 +241,32 @@ impl Inbox {
 
     fn end_with(&mut self, refusal: Action, form: ResponseForm) -> Incoming {
         self.end();
-        let form = ResponseForm { persistence: Persistence::Close, ..form };
-        Incoming { action: refusal, client_rights: None, form }
+        Incoming::refused(refusal, ResponseForm { persistence: Persistence::Close, ..form })
+    }
+
+    /// Whether the last request was denied, and the node has not decided yet whether that holds.
+    pub(crate) fn awaits_decision(&self) -> bool {
+        self.denied.as_ref().is_some_and(|denied| !denied.is_reconsidered)
+    }
+
+    /// Drops the denied request, because it has been answered.
+    pub(super) fn drop_denied(&mut self, now: Millis) {
+        let DeniedRequest { form, part, .. } = *self.denied.take().expect("a request awaits a decision");
+        match part {
+            DeniedPart::Head(framing) => self.skip_request(now, framing, form),
+            DeniedPart::Body { .. } if form.persistence == Persistence::Close => self.end(),
+            DeniedPart::Body { .. } => {}
+        }
+    }
+
+    /// Makes [`Inbox::next`] judge the denied request again. `label` is the one that the request had.
+    pub(super) fn reconsider(&mut self, label: Option<RequestLabel>) {
+        let denied = self.denied.as_mut().expect("a request awaits a decision");
+        denied.is_reconsidered = true;
+        // A head that is read again gets a new label, with the token's name.
+        if let DeniedPart::Body { .. } = denied.part {
+            self.source.return_label(label);
+        }
     }
 
     /// Stops reading requests, and discards an incomplete one.
@@ -278,7 +323,8 @@ impl Inbox {
     /// Memory in use, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         let body_bytes = self.partial.as_ref().map_or(0, |partial| partial.decoder.capacity());
-        self.input.capacity() + body_bytes
+        let denied_bytes = self.denied.as_ref().map_or(0, |denied| denied.memory_bytes());
+        self.input.capacity() + body_bytes + denied_bytes
     }
 
     /// The body that is being read.
@@ -291,8 +337,13 @@ impl Inbox {
         self.source.release();
     }
 
-    /// Parses a head. Returns the request only if it is refused.
-    fn read_head(&mut self, now: Millis, context: &ClientContext) -> Result<Option<Incoming>, Problem> {
+    /// Parses a head. Returns the request only if it is refused. `waited_ms` is set if the head is read again.
+    fn read_head(
+        &mut self,
+        now: Millis,
+        context: &ClientContext,
+        waited_ms: Option<u64>,
+    ) -> Result<Option<Incoming>, Problem> {
         let Some(end) = self.scanner.scan(&mut self.input)? else {
             if self.has_partial_head() && self.head_began.is_none() {
                 self.head_began = Some(now);
@@ -324,19 +375,26 @@ impl Inbox {
                 self.is_expendable = has_heartbeat(&head);
                 form.has_members = MemberList::is_asked_for(&head, &client_rights);
                 form.cluster = ExpectedCluster::of(&head)?;
-                self.route(&head, framing, form, context, client_rights)
-                    .map_err(|problem| context.access.refusal(token_of(&head), problem))
+                match self.route(&head, framing, form, context, &client_rights) {
+                    Ok((routed, decoder)) => Ok((Accepted { routed, client_rights, waited_ms }, decoder)),
+                    Err(problem) => Err(refusal(context, token_of(&head), problem, waited_ms)),
+                }
             }
             Err(problem) => {
                 let usage = context.access.usage.of_refused(token_of(&head));
                 self.source.begin_request(arrived_at, &head, &usage);
-                Err(refuse_token(now, self.source.address.as_deref(), &head, context, problem))
+                let refusal = refusal(context, token_of(&head), problem, waited_ms);
+                // The node logs a denial only when it has proved true.
+                if let Action::Answer(Err(problem)) = &refusal {
+                    context.warn_of_token(now, self.source.address.as_deref(), &problem.detail);
+                }
+                Err(refusal)
             }
         };
-        self.input.consume(end);
 
         match routed {
             Ok((accepted, decoder)) => {
+                self.input.consume(end);
                 let expects_continue = framing.expects_continue;
                 let pace = Pace::new(now);
                 self.partial =
@@ -354,14 +412,14 @@ impl Inbox {
         framing: Framing,
         form: ResponseForm,
         context: &ClientContext,
-        client_rights: Rc<ClientRights>,
-    ) -> Result<(Accepted, BodyDecoder), Problem> {
+        client_rights: &ClientRights,
+    ) -> Result<(Routed, BodyDecoder), Problem> {
         let own_cluster = context.access.cluster.get();
         if let Some(ExpectedCluster::Only(expected)) = form.cluster {
             own_cluster.check(expected)?;
         }
         if form.has_members {
-            own_cluster.check_learned(head, &client_rights)?;
+            own_cluster.check_learned(head, client_rights)?;
         }
         if !head.members("expect").all(is_continue) {
             let detail = "this server supports only Expect: 100-continue";
@@ -374,7 +432,7 @@ impl Inbox {
         let request = HttpRequest {
             head,
             length,
-            client_rights: &client_rights,
+            client_rights,
             access: &context.access,
             is_tls: self.is_tls,
             value_bytes_max,
@@ -388,25 +446,31 @@ impl Inbox {
             Routed::Ready(_) => BodyDecoder::new(length, value_bytes_max, false)?,
             Routed::NeedsBody(reader) => BodyDecoder::new(length, reader.bytes_max, true)?,
         };
-        Ok((Accepted { routed, client_rights }, decoder))
+        Ok((routed, decoder))
     }
 
-    /// Refuses a request before its body is read. A short body is read and discarded, to keep the connection
-    /// open; a long or chunked one closes it. The connection also closes if the client waits for
-    /// `100 Continue`, because the body may or may not follow (RFC 9110, section 10.1.1).
+    /// Refuses a request before its body is read. Its head is still at the start of the input.
     fn refuse(&mut self, now: Millis, refusal: Action, framing: Framing, form: ResponseForm) -> Incoming {
-        let is_end_known =
-            framing.length.is_empty() || (!framing.expects_continue && framing.length != BodyLength::Chunked);
-        if is_end_known
-            && form.persistence != Persistence::Close
-            && let Ok(decoder) = BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false)
-        {
-            let pace = Pace::new(now);
-            self.partial =
-                Some(PartialRequest { accepted: None, form, decoder, pace, expects_continue: false });
-            return Incoming { action: refusal, client_rights: None, form };
+        let persistence = if can_skip_body(framing) { form.persistence } else { Persistence::Close };
+        let form = ResponseForm { persistence, ..form };
+        if let Action::Deny(_) = refusal {
+            self.denied = Some(DeniedRequest::new(now, form, DeniedPart::Head(framing)));
+        } else {
+            self.skip_request(now, framing, form);
         }
-        self.end_with(refusal, form)
+        Incoming::refused(refusal, form)
+    }
+
+    /// Drops the head of a refused request, and prepares to discard its body, unless the connection closes.
+    fn skip_request(&mut self, now: Millis, framing: Framing, form: ResponseForm) {
+        if form.persistence == Persistence::Close {
+            return self.end();
+        }
+        self.input.consume(form.head_bytes);
+        let decoder =
+            BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false).expect("the body can be skipped");
+        let pace = Pace::new(now);
+        self.partial = Some(PartialRequest { accepted: None, form, decoder, pace, expects_continue: false });
     }
 
     /// Continues reading a body. Returns the request when the body is complete.
@@ -419,31 +483,56 @@ impl Inbox {
         }
 
         let PartialRequest { accepted, form, decoder, .. } = self.partial.take().expect("a body was read");
-        let Some(Accepted { routed, client_rights }) = accepted else { return Ok(None) };
+        let Some(Accepted { routed, client_rights, waited_ms }) = accepted else { return Ok(None) };
+        let action =
+            complete(routed, decoder.into_bytes()).unwrap_or_else(|problem| Action::Answer(Err(problem)));
+        Ok(Some(self.authorize(now, context, action, client_rights, form, waited_ms)))
+    }
+
+    /// Checks a complete request against the rights that its token has now.
+    fn authorize(
+        &mut self,
+        now: Millis,
+        context: &ClientContext,
+        mut action: Action,
+        mut client_rights: Rc<ClientRights>,
+        form: ResponseForm,
+        waited_ms: Option<u64>,
+    ) -> Incoming {
+        if let Err(problem) = context.access.authorize(&mut client_rights, &mut action) {
+            let refusal = refusal(context, client_rights.token(), problem, waited_ms);
+            if let Action::Deny(_) = refusal {
+                self.denied = Some(DeniedRequest::new(now, form, DeniedPart::Body { action, client_rights }));
+                return Incoming::refused(refusal, form);
+            }
+            action = refusal;
+        }
+
         if form.persistence == Persistence::Close {
             self.end();
         }
-
-        let action = match complete(routed, decoder.into_bytes(), &context.access, &client_rights) {
-            Ok(action) => action,
-            Err(problem) => context.access.refusal(client_rights.token(), problem),
-        };
-        Ok(Some(Incoming { action, client_rights: Some(client_rights), form }))
+        Incoming { action, client_rights: Some(client_rights), form, waited_ms }
     }
 }
 
-/// Refuses a request whose token is not accepted.
-fn refuse_token(
-    now: Millis,
-    address: Option<&str>,
-    head: &RequestHead<'_, '_>,
+/// Whether the body of a refused request is read and discarded, to keep the connection open. A long or chunked body
+/// is not. Nor is that of a client that waits for `100 Continue`, because it may or may not follow (RFC 9110, section
+/// 10.1.1).
+fn can_skip_body(framing: Framing) -> bool {
+    let is_end_known =
+        framing.length.is_empty() || (!framing.expects_continue && framing.length != BodyLength::Chunked);
+    is_end_known && BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false).is_ok()
+}
+
+/// Chooses how to refuse a request. If it has already waited for the node's tokens, the refusal is final.
+fn refusal(
     context: &ClientContext,
+    token: Option<TokenHash>,
     problem: Problem,
+    waited_ms: Option<u64>,
 ) -> Action {
-    let refusal = context.access.refusal(token_of(head), problem);
-    // The node logs a denial only when it has proved true.
-    if let Action::Answer(Err(problem)) = &refusal {
-        context.warn_of_token(now, address, &problem.detail);
+    if waited_ms.is_some() {
+        return Action::Answer(Err(problem));
     }
-    refusal
+    context.access.refusal(token, problem)
 }

@@ -4,6 +4,7 @@ mod accepting;
 pub mod clients;
 pub mod connection;
 mod context;
+mod denied;
 mod heartbeats;
 pub(crate) mod inbox;
 mod memory;

@@ -130,6 +130,16 @@ impl Outbox {
         id
     }
 
+    /// Whether no request was added after this one.
+    pub(super) fn is_last(&self, id: CallId) -> bool {
+        id.0 + 1 == self.first_id + self.slots.len() as u64
+    }
+
+    /// Removes the last request, which has no response. Returns its label.
+    pub(super) fn withdraw_last(&mut self) -> Option<RequestLabel> {
+        self.slots.pop_back()?.label
+    }
+
     /// Logs the requests that have no response. A client that gives up on a slow request closes its connection.
     pub(super) fn log_unanswered(&self, now: Duration) {
         for slot in &self.slots {

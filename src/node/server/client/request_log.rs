@@ -65,6 +65,11 @@ impl RequestSource {
         self.label.pop()
     }
 
+    /// Puts back the label of a request that the outbox will take again.
+    pub(super) fn return_label(&mut self, label: Option<RequestLabel>) {
+        self.label.extend(label);
+    }
+
     /// Frees the space for a label, unless it holds one.
     pub(super) fn release(&mut self) {
         self.label.shrink_to_fit();

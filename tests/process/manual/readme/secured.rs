@@ -61,7 +61,6 @@ impl Site {
         shell.args(["-ec", script]).current_dir(&self.directory).env_remove("KEVA_ENDPOINT");
         launch::output_of(&mut shell);
         self.apply_settings();
-        self.wait_until_current();
     }
 
     fn run_block(&mut self, block: &[&str]) {
@@ -71,7 +70,6 @@ impl Site {
         }
         execute(&examples_in(block), &["bash"], "unset KEVA_ENDPOINT", self.directory.path(), &hosts);
         self.apply_settings();
-        self.wait_until_current();
     }
 
     /// Restarts the nodes if their files have changed, as the pages say.
@@ -89,10 +87,6 @@ impl Site {
             }
             node.start();
         }
-    }
-
-    /// Waits until each node has applied all writes. One that lacks a new token answers 503, and curl does not retry.
-    fn wait_until_current(&self) {
         for address in &self.addresses {
             let mut client = HttpClient::new(SocketAddr::from((address.ip(), 8380)));
             wait_until("the nodes", || {

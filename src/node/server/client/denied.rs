@@ -1,0 +1,47 @@
+//! A request that was denied because of its token, while the node finds out whether its tokens are up to date.
+//!
+//! The token may just have been added, or have been given more rights. The connection therefore keeps the request, and
+//! reads nothing after it. If the token's rights turn out to have changed, the request is judged once more, and that
+//! result is final.
+
+use std::rc::Rc;
+
+use crate::common::util::time::Millis;
+use crate::node::api::action::Action;
+use crate::node::api::auth::client_rights::ClientRights;
+use crate::node::http::framing::Framing;
+use crate::node::server::client::inbox::ResponseForm;
+
+/// A denied request that its connection keeps.
+#[derive(Debug)]
+pub(super) struct DeniedRequest {
+    pub(super) since: Millis,
+    pub(super) form: ResponseForm,
+    pub(super) part: DeniedPart,
+    /// The node has found that the token's rights have changed.
+    pub(super) is_reconsidered: bool,
+}
+
+/// The part of a request that has caused its denial.
+#[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "the whole request is in a box")]
+pub(super) enum DeniedPart {
+    /// The head is still at the start of the input, and the body is unread.
+    Head(Framing),
+    /// The request is complete. Its body needs a right, as that of a transaction does.
+    Body { action: Action, client_rights: Rc<ClientRights> },
+}
+
+impl DeniedRequest {
+    pub(super) fn new(now: Millis, form: ResponseForm, part: DeniedPart) -> Box<DeniedRequest> {
+        Box::new(DeniedRequest { since: now, form, part, is_reconsidered: false })
+    }
+
+    /// The memory of the request's values, in bytes.
+    pub(super) fn memory_bytes(&self) -> usize {
+        match &self.part {
+            DeniedPart::Head(_) => 0,
+            DeniedPart::Body { action, .. } => action.options().value_bytes,
+        }
+    }
+}
