@@ -1,6 +1,7 @@
 //! `--service` and `keva services`, with real wrappers. All have this host's name; the simulator and the drill have
 //! several hosts.
 
+mod restore;
 pub(crate) mod times;
 
 use std::io::{BufRead as _, BufReader};
@@ -303,7 +304,7 @@ fn during_an_upgrade_nodes_of_both_releases_judge_the_reports() {
 }
 
 #[test]
-fn a_restore_skips_reports_and_needs_no_merge_beside_them() {
+fn a_restore_needs_no_merge_beside_reports() {
     let (_cluster, caller) = one_node();
     put(&caller, "_services/backup/nightly", "26h");
     put(&caller, "_services/notes/a", "my data");
@@ -318,7 +319,7 @@ fn a_restore_skips_reports_and_needs_no_merge_beside_them() {
     let rollout_report = format!("rollout/app/hosts/a:1:{:032x}", 1);
     caller.check(&["put", &rollout_report, "{}", "--ttl", "1h"], 0, "", "");
     caller.check(&["restore", "saved"], 0, "1\n", "_services/backup/nightly");
-    caller.check(&["keys", "_services/"], 0, "_services/backup/nightly\n_services/notes/a\n", "");
+    caller.check(&["get", "_services/notes/a"], 0, "my data", "");
     caller.check(&["get", "_services/backup/nightly"], 0, "26h 1", "");
 
     let (code, count, errors) =

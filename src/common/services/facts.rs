@@ -303,6 +303,16 @@ impl Record {
         }
     }
 
+    /// What a backup of this record says in another cluster: that the host is expected, and how its job last ended.
+    /// The rest is about a machine that may have been replaced. Revisions may be lower there, so an old one would hide
+    /// later ends.
+    #[must_use]
+    pub(crate) fn restored(self) -> Record {
+        let Some(job) = self.job else { return Record::new(self.kind) };
+        let last_end = self.last_end.map(|end| End { revision: None, ..end });
+        Record { last_end, job: Some(job), ..Record::new(self.kind) }
+    }
+
     /// Records how a run has ended, unless the record already has the end of a run that began later. Runs of a job can
     /// overlap.
     pub(crate) fn set_end(&mut self, end: End) {

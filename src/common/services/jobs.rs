@@ -24,7 +24,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         }
     }
 
-    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| end.revision)
+    // The ends in restored records have no revision.
+    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| (end.revision, end.at.or(end.began_at)))
         && end.reason != Reason::SUCCESS
     {
         verdict.add_problem(ServiceState::Failed, Some(host), format!("{} on {host}", describe(end.reason)));

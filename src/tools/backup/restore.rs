@@ -15,7 +15,7 @@ use crate::tools::backup::directory::newest_intact;
 use crate::tools::backup::restore_input::{Input, is_standard_input};
 use crate::tools::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::tools::backup::restore_selection::{Selection, SelectionCheck};
-use crate::tools::backup::restore_services::{SkippedJobs, is_restored};
+use crate::tools::backup::restore_services::KnownServices;
 use crate::tools::backup::restore_tokens::SavedTokens;
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
@@ -44,8 +44,9 @@ Get some keys back, after a look at what would change:
 
 A cluster without keys gets all keys of the backup. In any other cluster, equal keys are not written again, and these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
-overwritten and named. Missing ones, such as released locks, are created again and named. What wrappers \
-have reported below _services/ is never restored, and a ping only if it is absent. Neither needs --merge.
+overwritten and named. Missing ones, such as released locks, are created again and named. Below \
+_services/, only missing services and pings are restored, and they need no --merge. keva services then shows each \
+host that does not report.
 
 After the loss of all hosts, create the new cluster from the backup. Its revisions, and so the fencing \
 numbers of its locks, are higher than all that the lost cluster has used:
@@ -111,9 +112,6 @@ struct Contents {
     revision: u64,
     cluster: Option<String>,
     history_keep: Option<u64>,
-    /// The number of keys to restore, among the selected ones.
-    selected: u64,
-    skipped_jobs: SkippedJobs,
     guarded: GuardedKeys,
     folders: Folders,
     /// Why the selection may be a mistake.
@@ -159,8 +157,9 @@ impl Restore {
             ));
         }
         self.refuse_mistakes(&contents, suspicions)?;
+        let known = KnownServices::read(&mut client, self.selection.beginning())?;
         if self.dry_run {
-            self.check_writes(&mut client)?;
+            self.check_writes(&mut client, &known)?;
         } else if may_set_history && let Some(bytes) = history_keep {
             client.call().set_history_size(&format!("{bytes}B"))?;
         }
@@ -179,7 +178,7 @@ impl Restore {
 
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
-        let report = plan_and_write_lines(&mut client, planner, self.key_lines())?;
+        let report = plan_and_write_lines(&mut client, planner, self.key_lines(&known))?;
 
         if self.dry_run {
             if self.tokens {
@@ -206,10 +205,15 @@ impl Restore {
         self.refuse_mistakes(&contents, Vec::new())?;
 
         let mut pings = RestoredPings::default();
-        let lines = self.key_lines();
-        let mut keys = lines.map(|line| {
+        let mut count = 0;
+        let known = KnownServices::default();
+        let mut keys = self.key_lines(&known).map(|line| {
             let line = line?;
-            if Origin::of_line(&line) == Origin::Ping {
+            let origin = Origin::of_line(&line);
+            if origin != Origin::Record {
+                count += 1;
+            }
+            if origin == Origin::Ping {
                 pings.add(&line.key);
             }
             saved_key(&line).map_err(|reason| self.refusal(reason))
@@ -223,6 +227,7 @@ impl Restore {
         };
         let Founded { identity, revision } = stopped.found(directory, identity, &earlier, &mut keys)?;
 
+        drop(keys);
         pings.finish();
         saved.report_restored();
         warn(&format!(
@@ -231,7 +236,7 @@ impl Restore {
              start the other nodes with empty directories, and they join it",
             directory.display()
         ));
-        print_count(contents.selected)
+        print_count(count)
     }
 
     /// Returns a copy of these arguments with the backup opened. If `file` is a directory, its newest intact backup is
@@ -253,8 +258,6 @@ impl Restore {
     fn verify(&self) -> Result<Contents, Failure> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("checking keys");
-        let mut selected = 0;
-        let mut skipped_jobs = SkippedJobs::default();
         let mut guarded = GuardedKeys::default();
         let mut folders = Folders::none();
         let mut check = SelectionCheck::new(&self.selection);
@@ -263,21 +266,14 @@ impl Restore {
             if !self.selection.contains(&line.key) {
                 continue;
             }
-            let origin = Origin::of_line(&line);
-            skipped_jobs.add(&line.key, origin);
-            if is_restored(origin) {
-                selected += 1;
-                guarded.add(&line.key);
-                folders.add_key(&line.key);
-            }
+            guarded.add(&line.key);
+            folders.add_key(&line.key);
         }
 
         let contents = Contents {
             revision: snapshot.revision,
             cluster: snapshot.cluster.clone(),
             history_keep: snapshot.history_keep,
-            selected,
-            skipped_jobs,
             guarded,
             folders,
             suspicion: check.suspicion(),
@@ -296,7 +292,6 @@ impl Restore {
         if self.alternatives.is_some() {
             warn(&format!("restoring {}", self.file.display()));
         }
-        contents.skipped_jobs.warn();
         Ok(())
     }
 
@@ -322,10 +317,12 @@ impl Restore {
     }
 
     /// Fails for a key that the nodes would refuse.
-    fn check_writes(&self, client: &mut Client) -> Result<(), Failure> {
+    fn check_writes(&self, client: &mut Client, known: &KnownServices) -> Result<(), Failure> {
         let mut check = WriteCheck::new(client);
         let mut snapshot = self.reader();
-        while let Some(line) = self.next_key_line(&mut snapshot).map_err(|reason| self.refusal(reason))? {
+        while let Some(line) =
+            self.next_key_line(&mut snapshot, known).map_err(|reason| self.refusal(reason))?
+        {
             let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
         }
@@ -333,11 +330,11 @@ impl Restore {
     }
 
     /// Iterates over the keys of the backup that are to be restored.
-    fn key_lines(&self) -> impl Iterator<Item = Result<Operation, Failure>> {
+    fn key_lines(&self, known: &KnownServices) -> impl Iterator<Item = Result<Operation, Failure>> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("restoring keys");
         std::iter::from_fn(move || {
-            let next = self.next_key_line(&mut snapshot);
+            let next = self.next_key_line(&mut snapshot, known);
             next.map_err(|reason| self.refusal(reason)).transpose()
         })
     }
@@ -346,10 +343,13 @@ impl Restore {
     fn next_key_line(
         &self,
         snapshot: &mut SnapshotFile<BufReader<Input>>,
+        known: &KnownServices,
     ) -> Result<Option<Operation>, String> {
         loop {
             let Some(line) = snapshot.next_key()? else { return Ok(None) };
-            if self.selection.contains(&line.key) && is_restored(Origin::of_line(&line)) {
+            if self.selection.contains(&line.key)
+                && let Some(line) = known.restored(line)
+            {
                 return Ok(Some(line));
             }
         }

@@ -1,46 +1,50 @@
 //! How a restore treats the keys of services.
 //!
-//! A restore skips the status that wrappers such as `keva lock --service` have reported, because that would bring
-//! retired hosts back. A ping, the key with which a script reports that it has run, looks like a user's setting. So a
-//! ping is restored, but never over a newer one.
+//! Afterwards the cluster knows each service of the backup, so that a monitor notices one that does not come back. A
+//! service that the cluster knows already stays as it is, because its records would bring retired hosts back. Reports
+//! are never restored: they say that a process lives. A ping, the key with which a script reports that it has run, looks
+//! like a user's setting. So a ping is restored, but never over a newer one.
 
 use std::collections::BTreeSet;
 
 use crate::client::listing::{ListedKey, Listing};
+use crate::client::transaction::Operation;
 use crate::client::{Client, Error};
-use crate::common::services::{KEYS_MAX, split_key};
+use crate::common::services::{FOLDER, Fact, split_key};
 use crate::tools::bulk::origin::Origin;
-use crate::tools::terminal::output::warn;
+use crate::tools::reporting::rules::{RECORD_TTL, put_fact};
 
 /// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
 
-/// The jobs whose results a restore skips. Other services need no warning, because they report again within seconds.
+/// The services for which a wrapper has reported to the cluster. A new cluster has none.
 #[derive(Default)]
-pub(super) struct SkippedJobs(BTreeSet<String>);
+pub(super) struct KnownServices(BTreeSet<String>);
 
-impl SkippedJobs {
-    pub(super) fn add(&mut self, key: &str, origin: Origin) {
-        if let Origin::Service { is_job: true } = origin
-            && let Some((service, _)) = split_key(key)
-            && self.0.len() < KEYS_MAX
-        {
-            self.0.insert(service.to_owned());
+impl KnownServices {
+    /// Reads the services among the keys that begin with `beginning`. The client may have no right to other keys.
+    pub(super) fn read(client: &mut Client, beginning: &str) -> Result<KnownServices, Error> {
+        let prefix = if FOLDER.starts_with(beginning) { FOLDER } else { beginning };
+        if !prefix.starts_with(FOLDER) {
+            return Ok(KnownServices::default());
         }
+        Ok(KnownServices(client.call().wrapped_services(prefix)?.into_keys().collect()))
     }
 
-    pub(super) fn warn(&self) {
-        for job in &self.0 {
-            warn(&format!(
-                "skipping the results of the job {job}; in a new cluster, that job is not watched until its next run"
-            ));
+    /// What a restore writes for a line of the backup, if anything.
+    pub(super) fn restored(&self, line: Operation) -> Option<Operation> {
+        let Some((service, _)) = split_key(&line.key) else { return Some(line) };
+        let fact = line.decode_put().ok().and_then(|fields| Fact::parse(&line.key, &fields.value));
+        match fact {
+            None | Some(Fact::Ping(_)) => Some(line),
+            Some(Fact::Report(_)) => None,
+            Some(Fact::Record(_)) if self.0.contains(service) => None,
+            // Only a record that no wrapper has written can be too long now.
+            Some(Fact::Record(record)) => {
+                Some(put_fact(&line.key, &record.restored(), RECORD_TTL).unwrap_or(line))
+            }
         }
     }
-}
-
-/// Whether a restore writes keys of this origin.
-pub(super) fn is_restored(origin: Origin) -> bool {
-    !matches!(origin, Origin::Service { .. })
 }
 
 /// Whether the cluster has a user's key with this prefix.

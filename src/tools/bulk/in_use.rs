@@ -15,6 +15,7 @@ use crate::client::listing::{ListedKey, Probe};
 use crate::client::scan::Targets;
 use crate::common::limits::KEY_BYTES_MAX;
 use crate::common::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
+use crate::tools::bulk::origin::Origin;
 use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
 use crate::tools::founding::read_after_founding;
@@ -40,6 +41,19 @@ pub(crate) enum Skip {
     Exists,
     /// The key exists, and the file's value may be an old ping, with which a job has reported an earlier run.
     NewerPing,
+    /// The record of a service's host exists, so that host has reported since the backup.
+    NewerRecord,
+}
+
+impl Skip {
+    /// Why a backup's key of this origin must not replace an existing one. `None` if it may.
+    pub(super) fn of_newer(origin: Origin) -> Option<Skip> {
+        match origin {
+            Origin::Ping => Some(Skip::NewerPing),
+            Origin::Record | Origin::Report => Some(Skip::NewerRecord),
+            Origin::User | Origin::Rollout => None,
+        }
+    }
 }
 
 impl fmt::Display for Skip {
@@ -52,6 +66,7 @@ impl fmt::Display for Skip {
                 f.write_str("it exists, and its copy in the file has a time to live, as locks do")
             }
             Skip::NewerPing => f.write_str("it exists, and may be a newer ping"),
+            Skip::NewerRecord => f.write_str("its host has just reported"),
         }
     }
 }

@@ -13,9 +13,10 @@ use crate::common::util::holder_name::is_holder_name;
 pub(crate) enum Origin {
     /// A user or an application. Only these keys count as data.
     User,
-    /// A wrapper, such as `keva lock`, that reports its state because of `--service`. `is_job` means that the key has
-    /// the results of `keva once`.
-    Service { is_job: bool },
+    /// A wrapper, such as `keva lock --service`, that records that its host belongs to the service.
+    Record,
+    /// Such a wrapper, which reports the state of its process.
+    Report,
     /// Probably a script that reports that it has finished. A user's setting such as `_services/web/timeout = 30s`
     /// looks the same.
     Ping,
@@ -32,8 +33,8 @@ impl Origin {
     ) -> Result<Origin, E> {
         if key.starts_with(FOLDER) {
             return Ok(match Fact::parse(key, &read_value()?) {
-                Some(Fact::Record(record)) => Origin::Service { is_job: record.job.is_some() },
-                Some(Fact::Report(_)) => Origin::Service { is_job: false },
+                Some(Fact::Record(_)) => Origin::Record,
+                Some(Fact::Report(_)) => Origin::Report,
                 Some(Fact::Ping(_)) => Origin::Ping,
                 None => Origin::User,
             });

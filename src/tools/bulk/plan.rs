@@ -155,8 +155,8 @@ impl Planner<'_> {
         let Some(Existing { usage, .. }) = existing else { return Decision::Create };
         if usage.may_be_held(self.task.lock_ttl_max()) {
             Decision::Skip(Skip::Held(*usage))
-        } else if self.may_be_old_ping(wanted) {
-            Decision::Skip(Skip::NewerPing)
+        } else if let Some(reason) = Skip::of_newer(self.restored_origin(wanted)) {
+            Decision::Skip(reason)
         } else if self.task.may_have_old_locks() && may_be_lock(wanted) {
             Decision::Skip(Skip::Exists)
         } else if *usage == Usage::Permanent {
@@ -199,12 +199,15 @@ impl Planner<'_> {
         if exists { lock_reason(key).map(|reason| Skip::Lock { reason }) } else { None }
     }
 
-    pub(super) fn may_be_old_ping(self, wanted: &Wanted<'_>) -> bool {
-        if !self.task.may_have_old_pings() {
-            return false;
+    /// What has written a key of a backup. An old ping or record must overwrite no key, because that could hide a
+    /// failure. All keys of a push or an import count as a user's.
+    pub(super) fn restored_origin(self, wanted: &Wanted<'_>) -> Origin {
+        if !matches!(self.task, Task::Restore { .. }) {
+            return Origin::User;
         }
         let read_value = || Ok::<_, Infallible>(wanted.value.to_vec());
-        Origin::of(wanted.key, wanted.ttl.is_some(), read_value) == Ok(Origin::Ping)
+        let Ok(origin) = Origin::of(wanted.key, wanted.ttl.is_some(), read_value);
+        origin
     }
 
     /// Skips each change that a held lock guards. For a free lock, notes in the step that it must stay free.

@@ -8,6 +8,7 @@ use std::io::{IsTerminal as _, stdout};
 
 use crate::tools::bulk::existing::ExistingKeys;
 use crate::tools::bulk::in_use::Skip;
+use crate::tools::bulk::origin::Origin;
 use crate::tools::bulk::plan::{Decision, Planner, Step};
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
@@ -29,7 +30,7 @@ pub(super) struct KeyReport {
     /// Whether the directory or the file has the key.
     is_wanted: bool,
     has_ttl: bool,
-    pub(super) may_be_old_ping: bool,
+    pub(super) origin: Origin,
     /// The lines that the key loses and gains. It is empty without `--diff`.
     diff: String,
 }
@@ -41,7 +42,7 @@ impl KeyReport {
             decision: step.decision.clone(),
             is_wanted: step.wanted.is_some(),
             has_ttl: step.wanted.is_some_and(|wanted| wanted.ttl.is_some()),
-            may_be_old_ping: step.wanted.is_some_and(|wanted| planner.may_be_old_ping(wanted)),
+            origin: step.wanted.map_or(Origin::User, |wanted| planner.restored_origin(wanted)),
             diff: String::new(),
         }
     }
@@ -122,6 +123,8 @@ pub(crate) struct Report {
     /// The number of keys that had a time to live when they were overwritten.
     overwritten_expiring: u64,
     pings: RestoredPings,
+    /// How many of the created or equal keys are records of services.
+    records: usize,
     /// The skipped directories of running tools that a warning has named already. Each gets only one warning.
     named_directories: BTreeSet<String>,
 }
@@ -138,6 +141,7 @@ impl Report {
             revived: 0,
             overwritten_expiring: 0,
             pings: RestoredPings::default(),
+            records: 0,
             named_directories: BTreeSet::new(),
         }
     }
@@ -173,6 +177,9 @@ impl Report {
         if let Some(action) = key.action() {
             self.counts.add(action);
         }
+        if key.origin == Origin::Record && !matches!(key.decision, Decision::Skip(_)) {
+            self.records += 1;
+        }
         match &key.decision {
             Decision::Create => self.warn_of_created(key),
             Decision::OverwriteExpiring if self.task != Task::Push => self.warn_of_overwritten_expiring(key),
@@ -202,7 +209,8 @@ impl Report {
     }
 
     /// Prints the last line. A script gets only a number from an import or a restore: that of the file's keys which the
-    /// cluster has now. It includes the equal keys, so that it does not depend on what the cluster had before.
+    /// cluster has now. It includes the equal keys, and no records of services, so that it does not depend on what the
+    /// cluster had before.
     pub(crate) fn print_summary(mut self) -> Result<(), Failure> {
         if self.task == Task::Push {
             self.counts.unchanged += std::mem::take(&mut self.counts.skipped);
@@ -221,16 +229,17 @@ impl Report {
         } else if self.task == Task::Push || stdout().is_terminal() {
             print_line(summary)
         } else {
-            print_line(self.counts.created + self.counts.changed + self.counts.unchanged)
+            print_line(self.counts.created + self.counts.changed + self.counts.unchanged - self.records)
         }
     }
 
     /// Names a created key if it may be an old ping, or a lock that its holder has released since the backup.
     fn warn_of_created(&mut self, key: &KeyReport) {
-        if key.may_be_old_ping {
+        if key.origin == Origin::Ping {
             self.pings.add(&key.key);
         }
-        if !self.task.may_have_old_locks() || !self.is_in_use || !key.has_ttl {
+        let may_be_lock = key.has_ttl && key.origin != Origin::Record;
+        if !self.task.may_have_old_locks() || !self.is_in_use || !may_be_lock {
             return;
         }
 

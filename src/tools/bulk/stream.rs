@@ -1,7 +1,7 @@
 //! Plans and writes the keys of a backup batch by batch, so that the backup need not fit in memory.
 //!
 //! A restore overwrites a key even if another client has just changed it, because it must also finish beside clients
-//! that write all the time. Only locks and pings are written under a condition.
+//! that write all the time. Only locks, pings and the records of services are written under a condition.
 
 use std::collections::BTreeSet;
 
@@ -104,8 +104,9 @@ fn restore_batch(
         match outcome {
             Outcome::Written { .. } => {}
             Outcome::Locked(lock) => key.decision = Decision::Skip(Skip::Guarded { lock }),
-            Outcome::ConditionFailed if key.may_be_old_ping => key.decision = Decision::Skip(Skip::NewerPing),
-            Outcome::ConditionFailed => key.decision = Decision::Skip(Skip::Exists),
+            Outcome::ConditionFailed => {
+                key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(Skip::Exists))
+            }
         }
         done.push(key);
     }
@@ -130,7 +131,8 @@ fn condition(planner: Planner<'_>, step: &Step<'_>) -> Option<Condition> {
     let wanted = step.wanted?;
     let may_be_new_lock =
         planner.in_use.is_some() && wanted.ttl.is_some() && step.decision == Decision::Create;
-    if may_be_new_lock || planner.may_be_old_ping(wanted) { Some(Condition::Absent) } else { None }
+    let may_be_outdated = Skip::of_newer(planner.restored_origin(wanted)).is_some();
+    if may_be_new_lock || may_be_outdated { Some(Condition::Absent) } else { None }
 }
 
 #[cfg(test)]

@@ -72,12 +72,6 @@ impl Task {
         matches!(self, Task::Import { has_exported_ttl: true, .. } | Task::Restore { .. })
     }
 
-    /// Whether the file may have old pings, the keys with which jobs report that they have run. Those overwrite no key,
-    /// because that could hide a failure.
-    pub(super) fn may_have_old_pings(self) -> bool {
-        matches!(self, Task::Restore { .. })
-    }
-
     /// Whether an existing key with this revision is equal only if it also has the wanted content type.
     pub(super) fn compares_type(self, revision: u64) -> bool {
         match self {

@@ -114,7 +114,7 @@ pub(super) fn explain(step: &Step, obstacle: &Obstacle) -> String {
             format!("it was written again at {write}")
         }
         Obstacle::ChangedSince(None) => String::from("it has expired or was deleted since"),
-        Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists | Skip::NewerPing) => {
+        Obstacle::ChangedMeanwhile | Obstacle::InUse(Skip::Exists | Skip::NewerPing | Skip::NewerRecord) => {
             String::from("another client changed it during the undo")
         }
         Obstacle::InUse(Skip::Held(usage)) => usage.to_string(),

@@ -296,18 +296,6 @@ fn a_new_cluster_is_made_with_little_more_memory_than_its_data() {
     assert!(output.status.success(), "{output:?}");
 }
 
-#[test]
-fn the_results_of_a_job_are_skipped_with_a_warning() {
-    let cluster = Cluster::start(1);
-    run(&cluster, "once nightly --every 1d --service cleanup -- true");
-    run(&cluster, "backup saved");
-    assert_eq!(cluster.client(0).ask("DELETE", "/v1/storage/keys?all", &[], b"").status, 200);
-
-    let (_, errors) = run(&cluster, "restore saved");
-    assert!(errors.contains("skipping the results of the job cleanup"), "{errors}");
-    assert_eq!(run(&cluster, "keys _services/ --count").0, "0\n");
-}
-
 #[cfg(feature = "tls")]
 #[test]
 fn a_dry_run_makes_no_revoked_token_valid() {

@@ -11,7 +11,7 @@ use crate::client::listing::{Listing, PageJson};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::common::limits::TTL_MS_MAX;
 use crate::common::services::{
-    FOLDER, Fact, HostRuns, KEYS_MAX, Marks, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
+    Fact, HostRuns, KEYS_MAX, Marks, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
     counts_failed_start, folder_of, host_of, split_key,
 };
 
@@ -72,12 +72,12 @@ pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<FactListin
 }
 
 impl Call<'_> {
-    /// The names of all services that have a wrapper, each with the number of its keys. Unlike an overview, this has
-    /// no limit.
-    pub(crate) fn wrapped_services(&mut self) -> Result<BTreeMap<String, usize>, Error> {
+    /// The names of the services that have a wrapper, each with the number of its keys. Only keys with `prefix` count.
+    /// Unlike an overview, this has no limit.
+    pub(crate) fn wrapped_services(&mut self, prefix: &str) -> Result<BTreeMap<String, usize>, Error> {
         let mut key_counts = BTreeMap::new();
         let mut wrapped = BTreeSet::new();
-        let listing = Listing { with_values: true, ..Listing::limited(FOLDER, KEYS_MAX) };
+        let listing = Listing { with_values: true, ..Listing::limited(prefix, KEYS_MAX) };
         self.each_page(&listing.request(), None, |page: PageJson<KeyJson>| {
             for listed in &page.keys {
                 let Some((name, _)) = split_key(&listed.key) else { continue };

@@ -1,0 +1,113 @@
+//! What `keva services` shows after a restore.
+
+use serde_json::{Value, json};
+
+use super::{has_verdict, one_node, put, retire, wait_verdict, wrap};
+use crate::program::outcome;
+use support::caller::Caller;
+use support::cluster::Cluster;
+use support::disks::stop;
+
+fn succeed(caller: &Caller, line: &str) -> (String, String) {
+    let (code, output, errors) = outcome(&mut caller.keva(&line.split(' ').collect::<Vec<&str>>()));
+    assert_eq!(code, 0, "{line}: {errors}");
+    (output, errors)
+}
+
+/// Runs `script` as the job `s`. Returns the key of this host's record, and its value.
+fn run_job(caller: &Caller, script: &str) -> (String, Value) {
+    wrap(caller, "once nightly --every 1d", script).end();
+    let key = succeed(caller, "keys _services/s/").0.trim().to_owned();
+    let record = serde_json::from_str(&succeed(caller, &format!("get {key}")).0).expect("JSON");
+    (key, record)
+}
+
+/// Replaces the cluster with one that is created from the backup `saved`.
+fn found_from_backup(cluster: &mut Cluster, caller: &Caller) {
+    stop(cluster, 0);
+    succeed(caller, "restore saved --working-directory=new --node-identity=host1");
+    cluster.node(0).set_working_directory(&caller.directory.join("new"));
+    cluster.start_node(0);
+    cluster.leader();
+}
+
+#[test]
+fn a_service_is_down_in_a_restored_cluster_until_it_runs_again() {
+    let (mut cluster, caller) = one_node();
+    put(&caller, "_services/backup/nightly", "26h");
+    let running = wrap(&caller, "hold k v", "exec sleep 600");
+    wait_verdict(&caller, "ok", "active");
+    succeed(&caller, "backup saved");
+    drop(running);
+
+    found_from_backup(&mut cluster, &caller);
+    let (code, _, errors) = outcome(&mut caller.keva(&["services", "--strict"]));
+    assert!(code == 1 && errors.contains("s: no host is active"), "{errors}");
+    let _running = wrap(&caller, "hold other v", "exec sleep 600");
+    succeed(&caller, "services --strict --wait 1m");
+}
+
+#[test]
+fn a_job_that_never_runs_in_a_restored_cluster_becomes_late() {
+    let (mut cluster, caller) = one_node();
+    let (key, mut record) = run_job(&caller, "true");
+    let time = record["job"]["success"]["at"].as_u64().expect("it has succeeded");
+    for call in ["call", "success"] {
+        record["job"][call]["at"] = json!(time - 27 * 3600);
+    }
+    put(&caller, &key, &record.to_string());
+    succeed(&caller, "backup saved");
+
+    found_from_backup(&mut cluster, &caller);
+    assert!(has_verdict(&caller, "late", "no success"));
+}
+
+#[test]
+fn a_job_that_makes_the_backup_has_not_failed_after_the_restore() {
+    let (mut cluster, caller) = one_node();
+    let script = "until keva services s | grep -q active; do sleep 0.01; done; keva backup saved";
+    run_job(&caller, script);
+    found_from_backup(&mut cluster, &caller);
+    assert!(has_verdict(&caller, "ok", "idle"));
+}
+
+#[test]
+fn the_next_run_of_a_job_counts_in_a_cluster_with_lower_revisions() {
+    let (_old_cluster, old) = one_node();
+    let (key, mut record) = run_job(&old, "exit 3");
+    record["last_end"]["revision"] = json!(1_000_000_000);
+    put(&old, &key, &record.to_string());
+    // This host sorts last, and has succeeded before that failure.
+    record["last_end"]["code"] = json!(0);
+    record["last_end"]["at"] = json!(record["last_end"]["at"].as_u64().expect("it has ended") - 60);
+    record["last_end"]["revision"] = json!(999_999_999);
+    put(&old, "_services/s/zzzz", &record.to_string());
+    succeed(&old, "backup saved");
+
+    let (_new_cluster, new) = one_node();
+    succeed(&new, &format!("restore --prefix _services/ {}", old.directory.join("saved").display()));
+    assert!(has_verdict(&new, "failed", "exit code 3"));
+    assert_eq!(wrap(&new, "once nightly --every 1d", "true").end().0, Some(0));
+    assert!(has_verdict(&new, "ok", "exit code 0"));
+}
+
+#[test]
+fn a_restore_brings_back_a_missing_service_but_no_retired_host() {
+    let (_cluster, caller) = one_node();
+    let (key, record) = run_job(&caller, "true");
+    put(&caller, "_services/s/retired", &record.to_string());
+    put(&caller, "setting", "1");
+    succeed(&caller, "backup saved");
+    let all_hosts = succeed(&caller, "keys _services/").0;
+
+    succeed(&caller, "rm _services/s/retired");
+    succeed(&caller, "restore saved --merge");
+    assert_eq!(succeed(&caller, "keys _services/").0, format!("{key}\n"));
+
+    retire(&caller);
+    let (planned, _) = succeed(&caller, "restore saved --merge --dry-run");
+    assert!(planned.contains("create _services/s/retired\n"), "{planned}");
+    let (count, errors) = succeed(&caller, "restore saved --merge --prefix _services/");
+    assert_eq!((count.as_str(), errors.as_str()), ("0\n", ""));
+    assert_eq!(succeed(&caller, "keys _services/").0, all_hosts);
+}
