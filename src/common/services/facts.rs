@@ -5,9 +5,15 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::common::limits::TTL_MS_MAX;
+
+/// The time to live of a host's record: the longest possible. The record is not meant to expire. It has a TTL only
+/// because changes of keys with a TTL stay out of the cluster's history.
+pub(crate) const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 /// A host with this many failures within five minutes is in a crash loop, and reports rarely. Nodes of each
 /// release use the same two numbers to detect a crash loop, so they must not change.
 pub const CRASH_LOOP_FAILURES: usize = 3;
@@ -242,6 +248,9 @@ pub struct JobRecord {
     /// The checksum of the job's key and `--every` at that invocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_checksum: Option<u16>,
+    /// Whether this is from a backup, and the host has neither invoked nor installed the job since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
 }
 
 /// When `keva once` was called, or when its job succeeded, and which period that call was for.
@@ -310,7 +319,7 @@ impl Record {
     pub(crate) fn restored(self) -> Record {
         let Some(job) = self.job else { return Record::new(self.kind) };
         let last_end = self.last_end.map(|end| End { revision: None, ..end });
-        Record { last_end, job: Some(job), ..Record::new(self.kind) }
+        Record { last_end, job: Some(JobRecord { is_restored: true, ..job }), ..Record::new(self.kind) }
     }
 
     /// Records how a run has ended, unless the record already has the end of a run that began later. Runs of a job can

@@ -61,6 +61,13 @@ fn judge_caller(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, now: u64
         return HostState::Gone;
     };
 
+    if job.is_restored {
+        let text =
+            format!("{name} has not called the job since the restore; install it there again, or {advice}");
+        verdict.add_problem(ServiceState::Degraded, Some(name), text);
+        return HostState::Gone;
+    }
+
     let silent_s = now.saturating_sub(job.call.at);
     if silent_s > job.limit_s.saturating_mul(2) {
         let text = format!(

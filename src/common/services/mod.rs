@@ -42,7 +42,7 @@ mod verdict;
 
 pub(crate) use self::facts::{
     AwaitedMount, Candidacy, End, FLAPPING_GAP_MAX_S, JobCall, JobRecord, LONG_RUN_S, OnlyNode, OpenRun,
-    Setup, address_checksum, short_checksum,
+    RECORD_TTL, Setup, address_checksum, short_checksum,
 };
 pub use self::facts::{CRASH_LOOP_FAILURES, Kind, LockUse, Marks, Reason, Record, Report, ReportedState};
 pub(crate) use self::failed_start::{HostRuns, counts_failed_start};

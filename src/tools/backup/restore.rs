@@ -15,7 +15,7 @@ use crate::tools::backup::directory::newest_intact;
 use crate::tools::backup::restore_input::{Input, is_standard_input};
 use crate::tools::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::tools::backup::restore_selection::{Selection, SelectionCheck};
-use crate::tools::backup::restore_services::KnownServices;
+use crate::tools::backup::restore_services::{KnownServices, SavedServices};
 use crate::tools::backup::restore_tokens::SavedTokens;
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
@@ -112,6 +112,7 @@ struct Contents {
     revision: u64,
     cluster: Option<String>,
     history_keep: Option<u64>,
+    services: SavedServices,
     guarded: GuardedKeys,
     folders: Folders,
     /// Why the selection may be a mistake.
@@ -157,7 +158,7 @@ impl Restore {
             ));
         }
         self.refuse_mistakes(&contents, suspicions)?;
-        let known = KnownServices::read(&mut client, self.selection.beginning())?;
+        let known = contents.services.known_in(&mut client)?;
         if self.dry_run {
             self.check_writes(&mut client, &known)?;
         } else if may_set_history && let Some(bytes) = history_keep {
@@ -258,6 +259,7 @@ impl Restore {
     fn verify(&self) -> Result<Contents, Failure> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("checking keys");
+        let mut services = SavedServices::default();
         let mut guarded = GuardedKeys::default();
         let mut folders = Folders::none();
         let mut check = SelectionCheck::new(&self.selection);
@@ -266,6 +268,7 @@ impl Restore {
             if !self.selection.contains(&line.key) {
                 continue;
             }
+            services.add(&line);
             guarded.add(&line.key);
             folders.add_key(&line.key);
         }
@@ -274,6 +277,7 @@ impl Restore {
             revision: snapshot.revision,
             cluster: snapshot.cluster.clone(),
             history_keep: snapshot.history_keep,
+            services,
             guarded,
             folders,
             suspicion: check.suspicion(),

@@ -10,27 +10,43 @@ use std::collections::BTreeSet;
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::transaction::Operation;
 use crate::client::{Client, Error};
-use crate::common::services::{FOLDER, Fact, split_key};
+use crate::common::services::{Fact, KEYS_MAX, RECORD_TTL, folder_of, split_key};
 use crate::tools::bulk::origin::Origin;
-use crate::tools::reporting::rules::{RECORD_TTL, put_fact};
 
 /// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
 
-/// The services for which a wrapper has reported to the cluster. A new cluster has none.
+/// The services of a backup that have records of hosts. Beyond [`KEYS_MAX`], further ones count as missing.
+#[derive(Default)]
+pub(super) struct SavedServices(BTreeSet<String>);
+
+/// The services of a backup that the cluster has too. A new cluster has none.
 #[derive(Default)]
 pub(super) struct KnownServices(BTreeSet<String>);
 
-impl KnownServices {
-    /// Reads the services among the keys that begin with `beginning`. The client may have no right to other keys.
-    pub(super) fn read(client: &mut Client, beginning: &str) -> Result<KnownServices, Error> {
-        let prefix = if FOLDER.starts_with(beginning) { FOLDER } else { beginning };
-        if !prefix.starts_with(FOLDER) {
-            return Ok(KnownServices::default());
+impl SavedServices {
+    pub(super) fn add(&mut self, line: &Operation) {
+        if Origin::of_line(line) == Origin::Record
+            && let Some((service, _)) = split_key(&line.key)
+            && self.0.len() < KEYS_MAX
+        {
+            self.0.insert(service.to_owned());
         }
-        Ok(KnownServices(client.call().wrapped_services(prefix)?.into_keys().collect()))
     }
 
+    /// Asks the cluster which of the services it has.
+    pub(super) fn known_in(&self, client: &mut Client) -> Result<KnownServices, Error> {
+        let mut known = BTreeSet::new();
+        for service in &self.0 {
+            if client.call().probe(&folder_of(service))?.has_keys {
+                known.insert(service.clone());
+            }
+        }
+        Ok(KnownServices(known))
+    }
+}
+
+impl KnownServices {
     /// What a restore writes for a line of the backup, if anything.
     pub(super) fn restored(&self, line: Operation) -> Option<Operation> {
         let Some((service, _)) = split_key(&line.key) else { return Some(line) };
@@ -39,9 +55,9 @@ impl KnownServices {
             None | Some(Fact::Ping(_)) => Some(line),
             Some(Fact::Report(_)) => None,
             Some(Fact::Record(_)) if self.0.contains(service) => None,
-            // Only a record that no wrapper has written can be too long now.
             Some(Fact::Record(record)) => {
-                Some(put_fact(&line.key, &record.restored(), RECORD_TTL).unwrap_or(line))
+                let json = serde_json::to_vec(&record.restored()).expect("it has only text and numbers");
+                Some(Operation::put(&line.key, &json, Some("application/json"), Some(RECORD_TTL)))
             }
         }
     }

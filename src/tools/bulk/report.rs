@@ -201,6 +201,9 @@ impl Report {
             warn(&format!("{unnamed} more keys with a time to live are affected in the same way"));
         }
         self.pings.finish();
+        if self.records > 0 && !self.is_dry_run {
+            warn("restored the services that the cluster did not have; keva services shows their hosts");
+        }
     }
 
     /// Whether any key was written or deleted.

@@ -105,7 +105,7 @@ fn restore_batch(
             Outcome::Written { .. } => {}
             Outcome::Locked(lock) => key.decision = Decision::Skip(Skip::Guarded { lock }),
             Outcome::ConditionFailed => {
-                key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(Skip::Exists))
+                key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(Skip::Exists));
             }
         }
         done.push(key);

@@ -287,6 +287,20 @@ fn an_interrupted_first_installation_or_removal_can_be_repeated() {
 
 #[test]
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_restored_job_is_ok_once_it_is_installed_again() {
+    let Some(host) = BootedHost::start() else { return };
+    let install = "keva service install web --at 2199-01-01 once web/runs --every 1d -- true";
+    host.run(&format!("{install}; systemctl start keva-web; keva backup /saved"));
+    for loss in ["keva rm _services/web/host1", "keva service uninstall web"] {
+        host.run(&format!("{loss}; keva restore --prefix _services/ /saved"));
+        let (code, _, errors) = host.outcome("keva services --strict");
+        assert!(code == 1 && errors.contains("install it there again"), "{loss}: {errors}");
+        host.run(&format!("{install}; keva services --strict"));
+    }
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn a_full_disk_leaves_no_stray_file_and_no_silent_stop() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva put web/lock other; keva service install web -- true");

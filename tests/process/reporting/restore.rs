@@ -63,11 +63,15 @@ fn a_job_that_never_runs_in_a_restored_cluster_becomes_late() {
 }
 
 #[test]
-fn a_job_that_makes_the_backup_has_not_failed_after_the_restore() {
+fn a_job_that_ran_during_the_backup_is_degraded_until_its_host_calls_it() {
     let (mut cluster, caller) = one_node();
     let script = "until keva services s | grep -q active; do sleep 0.01; done; keva backup saved";
     run_job(&caller, script);
     found_from_backup(&mut cluster, &caller);
+    assert!(has_verdict(&caller, "degraded", "has not called the job since the restore"));
+    assert!(has_verdict(&caller, "degraded", r#""state":"gone""#));
+
+    wrap(&caller, "once nightly --every 1d", "true").end();
     assert!(has_verdict(&caller, "ok", "idle"));
 }
 
@@ -88,7 +92,7 @@ fn the_next_run_of_a_job_counts_in_a_cluster_with_lower_revisions() {
     succeed(&new, &format!("restore --prefix _services/ {}", old.directory.join("saved").display()));
     assert!(has_verdict(&new, "failed", "exit code 3"));
     assert_eq!(wrap(&new, "once nightly --every 1d", "true").end().0, Some(0));
-    assert!(has_verdict(&new, "ok", "exit code 0"));
+    assert!(has_verdict(&new, "degraded", "zzzz has not called the job"), "it is no longer failed");
 }
 
 #[test]
@@ -102,12 +106,17 @@ fn a_restore_brings_back_a_missing_service_but_no_retired_host() {
 
     succeed(&caller, "rm _services/s/retired");
     succeed(&caller, "restore saved --merge");
+    succeed(&caller, "restore saved --key _services/s/retired");
     assert_eq!(succeed(&caller, "keys _services/").0, format!("{key}\n"));
 
     retire(&caller);
     let (planned, _) = succeed(&caller, "restore saved --merge --dry-run");
     assert!(planned.contains("create _services/s/retired\n"), "{planned}");
     let (count, errors) = succeed(&caller, "restore saved --merge --prefix _services/");
-    assert_eq!((count.as_str(), errors.as_str()), ("0\n", ""));
+    assert_eq!(count, "0\n");
+    assert_eq!(
+        errors,
+        "keva: restored the services that the cluster did not have; keva services shows their hosts\n"
+    );
     assert_eq!(succeed(&caller, "keys _services/").0, all_hosts);
 }

@@ -10,7 +10,7 @@ use crate::common::util::time::Millis;
 use crate::node::api::action::Action;
 use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::http::framing::Framing;
-use crate::node::server::client::inbox::ResponseForm;
+use crate::node::server::client::response_form::ResponseForm;
 
 /// A denied request that its connection keeps.
 #[derive(Debug)]

@@ -15,7 +15,6 @@ use crate::node::api::auth::member_list::MemberList;
 use crate::node::api::auth::own_cluster::ExpectedCluster;
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::headers::has_heartbeat;
-use crate::node::api::responder::ErrorForm;
 use crate::node::api::route::{complete, error_form, route};
 use crate::node::api::status::help_search::limit_searches;
 use crate::node::http::body::BodyDecoder;
@@ -30,6 +29,7 @@ use crate::node::server::client::denied::{DeniedPart, DeniedRequest};
 use crate::node::server::client::heartbeats::WaiterHeader;
 use crate::node::server::client::pace::Pace;
 use crate::node::server::client::request_log::{RequestLabel, RequestSource};
+use crate::node::server::client::response_form::ResponseForm;
 
 /// The maximum number of bytes of an unwanted body that are read to keep the connection open. For a longer body, the
 /// connection is closed.
@@ -50,34 +50,6 @@ impl Incoming {
     fn refused(refusal: Action, form: ResponseForm) -> Incoming {
         Incoming { action: refusal, client_rights: None, form, waited_ms: None }
     }
-}
-
-/// What the head of a request says about the form of its response.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ResponseForm {
-    /// With [`Persistence::Close`], nothing after the request is read.
-    pub(crate) persistence: Persistence,
-    /// The method is `HEAD`.
-    pub(crate) is_head: bool,
-    pub(crate) error_form: Option<ErrorForm>,
-    /// The length of the head.
-    pub(crate) head_bytes: usize,
-    /// The response lists the members.
-    pub(crate) has_members: bool,
-    /// If set, the response names the cluster.
-    pub(crate) cluster: Option<ExpectedCluster>,
-}
-
-impl ResponseForm {
-    /// The form for a request whose head could not be parsed.
-    const UNKNOWN: ResponseForm = ResponseForm {
-        persistence: Persistence::Close,
-        is_head: false,
-        error_form: None,
-        head_bytes: 0,
-        has_members: false,
-        cluster: None,
-    };
 }
 
 /// The state of the request parser.

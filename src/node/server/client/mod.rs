@@ -12,6 +12,7 @@ pub mod outbox;
 pub(crate) mod pace;
 pub(super) mod pending;
 pub mod request_log;
+mod response_form;
 pub(crate) mod socket;
 
 pub use connection::{Call, ClientConnection};

@@ -16,9 +16,9 @@ use crate::node::http::response::{Body, Persistence, Response, StreamOptions};
 use crate::node::metrics::Responses;
 use crate::node::net::buffer::Buffer;
 use crate::node::server::client::context::ClientContext;
-use crate::node::server::client::inbox::ResponseForm;
 use crate::node::server::client::pace::Pace;
 use crate::node::server::client::request_log::{self, RequestEnd, RequestLabel, Timing};
+use crate::node::server::client::response_form::ResponseForm;
 
 /// The maximum number of bytes of unsent responses and pending values on one connection. Above this, the node stops
 /// reading from it.

@@ -283,7 +283,7 @@ impl PlacementRound {
 /// The verdicts on all services, except those that have only pings: the name of a ping need not be a host.
 fn read_all_verdicts(client: &mut Client, goal: Goal) -> Result<Vec<Verdict>, Failure> {
     let mut verdicts = Vec::new();
-    for (name, key_count) in client.call().wrapped_services(FOLDER).map_err(with_advice)? {
+    for (name, key_count) in client.call().wrapped_services().map_err(with_advice)? {
         let verdict = client.call().verdict(&name).map_err(with_advice)?;
         let is_unaffected = matches!(verdict.kind, Some(Kind::Hold | Kind::Pull | Kind::Env));
         if key_count > KEYS_MAX && goal == Goal::Drain && !is_unaffected {

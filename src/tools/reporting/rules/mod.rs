@@ -16,4 +16,4 @@ pub use self::own_status::OwnStatus;
 pub(crate) use self::own_status::START_TIME;
 pub(crate) use self::reporter::reported_name;
 pub use self::reporter::{REPORT_INTERVAL, Reporter, Round};
-pub(crate) use self::roster::{RECORD_TTL, Roster, RosterHost, put_fact};
+pub(crate) use self::roster::{Roster, RosterHost, put_fact};

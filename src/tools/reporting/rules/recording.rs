@@ -147,7 +147,9 @@ impl Recording<'_> {
             run_period: None,
             lacks_program: false,
             key_checksum: None,
+            is_restored: false,
         });
+        job.is_restored = false;
         if own.revision.is_some() {
             job.run_period = job.run_period.take().max(Some(own.period.clone()));
         }

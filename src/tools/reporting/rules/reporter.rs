@@ -12,11 +12,11 @@ use crate::client::host::Host;
 use crate::client::lock::unique_value;
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::common::rollout::REPORT_TTL;
-use crate::common::services::{Fact, Kind, Marks, NAME_LEN_MAX, OnlyNode, Record, folder_of};
+use crate::common::services::{Fact, Kind, Marks, NAME_LEN_MAX, OnlyNode, RECORD_TTL, Record, folder_of};
 use crate::common::util::holder_name::{is_same_host, plain_name};
 use crate::tools::reporting::rules::own_status::OwnStatus;
 use crate::tools::reporting::rules::recording::{NodeClock, Recording};
-use crate::tools::reporting::rules::roster::{FactListing, KeyJson, RECORD_TTL, list_facts, put_fact};
+use crate::tools::reporting::rules::roster::{FactListing, KeyJson, list_facts, put_fact};
 
 /// The pause between two calls of [`Reporter::advance`] while the status does not change, and after an error.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(5);

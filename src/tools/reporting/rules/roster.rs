@@ -9,15 +9,10 @@ use crate::client::call::Call;
 use crate::client::error::{Error, if_condition_met};
 use crate::client::listing::{Listing, PageJson};
 use crate::client::transaction::{Condition, Operation, transaction};
-use crate::common::limits::TTL_MS_MAX;
 use crate::common::services::{
-    Fact, HostRuns, KEYS_MAX, Marks, Rank, Record, Report, ReportedState, Unfitness, check_fitness,
-    counts_failed_start, folder_of, host_of, split_key,
+    FOLDER, Fact, HostRuns, KEYS_MAX, Marks, RECORD_TTL, Rank, Record, Report, ReportedState, Unfitness,
+    check_fitness, counts_failed_start, folder_of, host_of, split_key,
 };
-
-/// The time to live of a host's record: the longest possible. The record is not meant to expire. It has a TTL only
-/// because changes of keys with a TTL stay out of the cluster's history.
-pub(crate) const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 
 /// A key in the folder of a service, as a listing has it.
 #[derive(Deserialize)]
@@ -72,12 +67,12 @@ pub(super) fn list_facts(call: &mut Call<'_>, prefix: &str) -> Result<FactListin
 }
 
 impl Call<'_> {
-    /// The names of the services that have a wrapper, each with the number of its keys. Only keys with `prefix` count.
-    /// Unlike an overview, this has no limit.
-    pub(crate) fn wrapped_services(&mut self, prefix: &str) -> Result<BTreeMap<String, usize>, Error> {
+    /// The names of all services that have a wrapper, each with the number of its keys. Unlike an overview, this has
+    /// no limit.
+    pub(crate) fn wrapped_services(&mut self) -> Result<BTreeMap<String, usize>, Error> {
         let mut key_counts = BTreeMap::new();
         let mut wrapped = BTreeSet::new();
-        let listing = Listing { with_values: true, ..Listing::limited(prefix, KEYS_MAX) };
+        let listing = Listing { with_values: true, ..Listing::limited(FOLDER, KEYS_MAX) };
         self.each_page(&listing.request(), None, |page: PageJson<KeyJson>| {
             for listed in &page.keys {
                 let Some((name, _)) = split_key(&listed.key) else { continue };
