@@ -368,6 +368,25 @@ fn not_every_idempotency_key_is_separated() {
     }
 }
 
+/// The node may take seconds to decide, and the client may send a body of any length meanwhile.
+#[test]
+fn a_connection_reads_nothing_while_its_denial_is_open() {
+    let access = Access::guarded([(Token::random().hash(), ROOT.to_owned(), Rights::all())], None, None);
+    let context = ClientContext { access, hosts: HostNames::new(&["h"], &[]), ..ClientContext::default() };
+    let mut connection = ClientConnection::new(Millis(0), Rc::new(context));
+    connection
+        .receive(Millis(0), request("GET", "/v1/storage/key/a", &bearer(&Token::random()), "").as_bytes());
+    let Some(Call { id, action: Action::Deny(denial), .. }) = connection.next_call(Millis(0)) else {
+        panic!("a denial")
+    };
+    assert!(!connection.wants_input());
+
+    connection.start_shutdown(Millis(0));
+    connection.respond(Millis(0), id, Err(denial.problem));
+    let response = String::from_utf8_lossy(connection.output());
+    assert!(response.starts_with("HTTP/1.1 401") && response.contains("Connection: close"), "{response}");
+}
+
 /// A client with a token has the rights of anonymous clients and those of its token. A read right does not allow writes.
 #[test]
 fn a_token_takes_no_rights_away_and_adds_its_own() {

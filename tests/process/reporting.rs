@@ -318,7 +318,8 @@ fn a_restore_needs_no_merge_beside_reports() {
     put(&caller, "_services/backup/nightly", "26h 1");
     let rollout_report = format!("rollout/app/hosts/a:1:{:032x}", 1);
     caller.check(&["put", &rollout_report, "{}", "--ttl", "1h"], 0, "", "");
-    caller.check(&["restore", "saved"], 0, "1\n", "_services/backup/nightly");
+    let (code, count, errors) = outcome(&mut caller.keva(&["restore", "saved"]));
+    assert!(code == 0 && count == "1\n" && errors.contains("skipping _services/backup/nightly"), "{errors}");
     caller.check(&["get", "_services/notes/a"], 0, "my data", "");
     caller.check(&["get", "_services/backup/nightly"], 0, "26h 1", "");
 

@@ -182,6 +182,56 @@ fn a_new_token_may_send_a_long_body() {
 }
 
 #[test]
+fn nothing_is_read_after_a_denied_request_that_closes_its_connection() {
+    let mut world = World::with_web();
+    let denied = with_token("web", "POST /v1/storage/txn", r#"{"then":[{"get":"c"}]}"#);
+    let requests = denied.replacen("\r\n", "\r\nConnection: close\r\n", 1) + &with_token("web", WRITE, "");
+    let pipe = world.open(world.troubled, &requests);
+    world.run(500);
+    assert_eq!((pipe.statuses(), world.has_key()), (vec![403], false));
+}
+
+#[test]
+fn a_reconsidered_waiter_must_send_its_heartbeats() {
+    let mut world = World::with_web();
+    world.store("web", "web", &["q/me"]);
+    world.administer("PUT /v1/storage/key/q/holder?slots=1", "holder");
+    world.delay = |message| matches!(message, Message::AppendEntries { .. });
+    world.store("web", "web", &["q/"]);
+    let wait = with_token("web", "PUT /v1/storage/key/q/me?slots=1&wait=1m", "me");
+    let pipe = world.open(world.troubled, &wait.replacen("\r\n", "\r\nKeva-Waiter: me 1s\r\n", 1));
+    world.catch_up();
+    assert_eq!((pipe.statuses(), pipe.is_open()), (vec![], true));
+    world.run(3_000);
+    assert!(!pipe.is_open());
+}
+
+#[test]
+fn the_wait_behind_an_earlier_request_does_not_count_towards_the_timeout() {
+    let mut world = World::with_web();
+    world.administer("PUT /v1/storage/key/b", "holder");
+    let wait = with_token("web", "PUT /v1/storage/key/b?if_absent&wait=3s", "");
+    let pipe = world.open(world.troubled, &(wait + &with_token("new", WRITE, "")));
+    world.store("new", "new", &["a"]);
+    world.run(3_500);
+    assert_eq!(pipe.statuses(), [412, 200]);
+}
+
+#[test]
+fn a_reconsidered_request_counts_once_for_its_token() {
+    let mut world = World::with_unheard_tokens();
+    let count = |world: &mut World| {
+        let metrics = world.connect_as_root(world.troubled, "GET /metrics", "").output();
+        let line = metrics.lines().find(|line| line.starts_with("keva_token_requests_total{token=\"web\""));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).expect("the token is counted")
+    };
+    let before = count(&mut world);
+    let pipe = world.open(world.troubled, &with_token("web", "PUT /v1/storage/key/c", ""));
+    world.catch_up();
+    assert_eq!((pipe.statuses(), count(&mut world)), (vec![200], before + 1));
+}
+
+#[test]
 fn the_wait_for_a_new_token_counts_towards_the_timeout() {
     let mut world = World::with_unheard_tokens();
     let pipe = world.open(world.troubled, &with_token("new", "PUT /v1/storage/key/a?timeout=40ms", ""));

@@ -312,11 +312,14 @@ impl Record {
         }
     }
 
-    /// What a backup of this record says in another cluster: that the host is expected, and how its job last ended.
-    /// The rest is about a machine that may have been replaced. Revisions may be lower there, so an old one would hide
-    /// later ends.
+    /// The record that a restore writes in place of this one. It says that the host is expected, and how its job last
+    /// ended. The other fields describe a machine that may have been replaced. The end loses its revision, because the
+    /// cluster's may be lower. `is_reported` tells whether a process was alive at the backup.
     #[must_use]
-    pub(crate) fn restored(self) -> Record {
+    pub(crate) fn restored(mut self, is_reported: impl Fn(&str) -> bool) -> Record {
+        if let Some(run) = self.open_run.take_if(|run| !is_reported(&run.process)) {
+            self.on_vanished(run);
+        }
         let Some(job) = self.job else { return Record::new(self.kind) };
         let last_end = self.last_end.map(|end| End { revision: None, ..end });
         Record { last_end, job: Some(JobRecord { is_restored: true, ..job }), ..Record::new(self.kind) }

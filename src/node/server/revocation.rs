@@ -14,7 +14,7 @@
 //! |---|---|---|
 //! | a linearizable read | never: it is a barrier itself | |
 //! | a change | while the trust has lapsed; always if it depends on current tokens, keys or members | 503 |
-//! | a refusal because of a stored token | always; if the token has changed by then, it is judged again | 503 |
+//! | a refusal because of a stored token | always; if the token has changed by then, it is reconsidered | 503 |
 //! | a stale read | while the trust has lapsed | 503, unless the node is stuck |
 //! | a subscription that begins at once | while the trust has lapsed | 503, unless the node is stuck |
 //! | the status | while the trust has lapsed | it is answered |
@@ -175,9 +175,9 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Answers a request that was denied because of its token. The denial is final only if a read barrier has passed
-    /// since the request arrived (`is_current`), and the token's rights are unchanged. If they have changed, the request is
-    /// judged again. If neither is possible, the client gets 503.
+    /// Ends the wait of a request that was denied because of its token. `is_current`: a read barrier has passed since
+    /// the request arrived. The denial is then final if the token's rights are unchanged, and else the request is
+    /// reconsidered. The client gets 503 without such a barrier, or if its connection has not kept the request.
     pub(super) fn settle(&mut self, ticket: Ticket, denial: &Denial, is_current: bool) {
         if !is_current {
             return self.refuse(ticket, tokens_unconfirmed());

@@ -15,7 +15,7 @@ use crate::tools::backup::directory::newest_intact;
 use crate::tools::backup::restore_input::{Input, is_standard_input};
 use crate::tools::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::tools::backup::restore_selection::{Selection, SelectionCheck};
-use crate::tools::backup::restore_services::{KnownServices, SavedServices};
+use crate::tools::backup::restore_services::SavedServices;
 use crate::tools::backup::restore_tokens::SavedTokens;
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
@@ -45,8 +45,8 @@ Get some keys back, after a look at what would change:
 A cluster without keys gets all keys of the backup. In any other cluster, equal keys are not written again, and these are skipped and named: \
 {tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
 overwritten and named. Missing ones, such as released locks, are created again and named. Below \
-_services/, only missing services and pings are restored, and they need no --merge. keva services then shows each \
-host that does not report.
+_services/, only missing hosts and pings are restored, and they need no --merge. In the backup's own cluster, \
+a service that exists stays as it is.
 
 After the loss of all hosts, create the new cluster from the backup. Its revisions, and so the fencing \
 numbers of its locks, are higher than all that the lost cluster has used:
@@ -141,7 +141,7 @@ impl Restore {
             return self.with_input()?.run(client);
         }
 
-        let contents = self.verify()?;
+        let mut contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
         let reached = self.check_cluster(&mut client)?;
@@ -158,9 +158,11 @@ impl Restore {
             ));
         }
         self.refuse_mistakes(&contents, suspicions)?;
-        let known = contents.services.known_in(&mut client)?;
+        if contents.is_continued_by(running.as_deref(), reached) {
+            contents.services.keep_existing(&mut client)?;
+        }
         if self.dry_run {
-            self.check_writes(&mut client, &known)?;
+            self.check_writes(&mut client, &contents.services)?;
         } else if may_set_history && let Some(bytes) = history_keep {
             client.call().set_history_size(&format!("{bytes}B"))?;
         }
@@ -179,7 +181,7 @@ impl Restore {
 
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
-        let report = plan_and_write_lines(&mut client, planner, self.key_lines(&known))?;
+        let report = plan_and_write_lines(&mut client, planner, self.key_lines(&contents.services))?;
 
         if self.dry_run {
             if self.tokens {
@@ -207,8 +209,7 @@ impl Restore {
 
         let mut pings = RestoredPings::default();
         let mut count = 0;
-        let known = KnownServices::default();
-        let mut keys = self.key_lines(&known).map(|line| {
+        let mut keys = self.key_lines(&contents.services).map(|line| {
             let line = line?;
             let origin = Origin::of_line(&line);
             if origin != Origin::Record {
@@ -265,10 +266,11 @@ impl Restore {
         let mut check = SelectionCheck::new(&self.selection);
         while let Some(line) = snapshot.next_key().map_err(|reason| self.refusal(reason))? {
             check.add(&line.key);
-            if !self.selection.contains(&line.key) {
+            let is_selected = self.selection.contains(&line.key);
+            services.add(&line, is_selected);
+            if !is_selected {
                 continue;
             }
-            services.add(&line);
             guarded.add(&line.key);
             folders.add_key(&line.key);
         }
@@ -321,11 +323,11 @@ impl Restore {
     }
 
     /// Fails for a key that the nodes would refuse.
-    fn check_writes(&self, client: &mut Client, known: &KnownServices) -> Result<(), Failure> {
+    fn check_writes(&self, client: &mut Client, services: &SavedServices) -> Result<(), Failure> {
         let mut check = WriteCheck::new(client);
         let mut snapshot = self.reader();
         while let Some(line) =
-            self.next_key_line(&mut snapshot, known).map_err(|reason| self.refusal(reason))?
+            self.next_key_line(&mut snapshot, services).map_err(|reason| self.refusal(reason))?
         {
             let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
@@ -334,11 +336,11 @@ impl Restore {
     }
 
     /// Iterates over the keys of the backup that are to be restored.
-    fn key_lines(&self, known: &KnownServices) -> impl Iterator<Item = Result<Operation, Failure>> {
+    fn key_lines(&self, services: &SavedServices) -> impl Iterator<Item = Result<Operation, Failure>> {
         let mut snapshot = self.reader();
         snapshot.progress = ProgressMeter::start("restoring keys");
         std::iter::from_fn(move || {
-            let next = self.next_key_line(&mut snapshot, known);
+            let next = self.next_key_line(&mut snapshot, services);
             next.map_err(|reason| self.refusal(reason)).transpose()
         })
     }
@@ -347,12 +349,12 @@ impl Restore {
     fn next_key_line(
         &self,
         snapshot: &mut SnapshotFile<BufReader<Input>>,
-        known: &KnownServices,
+        services: &SavedServices,
     ) -> Result<Option<Operation>, String> {
         loop {
             let Some(line) = snapshot.next_key()? else { return Ok(None) };
             if self.selection.contains(&line.key)
-                && let Some(line) = known.restored(line)
+                && let Some(line) = services.restored(line)
             {
                 return Ok(Some(line));
             }

@@ -1,9 +1,9 @@
 //! How a restore treats the keys of services.
 //!
-//! Afterwards the cluster knows each service of the backup, so that a monitor notices one that does not come back. A
-//! service that the cluster knows already stays as it is, because its records would bring retired hosts back. Reports
-//! are never restored: they say that a process lives. A ping, the key with which a script reports that it has run, looks
-//! like a user's setting. So a ping is restored, but never over a newer one.
+//! Afterwards the cluster expects the hosts of each service in the backup, so that a monitor notices one that does not
+//! come back. But a cluster that continues the backup's own keeps the services that it has, because their records would
+//! bring retired hosts back. Reports are never restored: they say that a process lives. A ping, the key with which a
+//! script reports that it has run, looks like a user's setting. So a ping is restored, but never over a newer one.
 
 use std::collections::BTreeSet;
 
@@ -16,37 +16,40 @@ use crate::tools::bulk::origin::Origin;
 /// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
 
-/// The services of a backup that have records of hosts. Beyond [`KEYS_MAX`], further ones count as missing.
+/// The services of a backup. Each set has at most [`KEYS_MAX`] names, as many as a node judges.
 #[derive(Default)]
-pub(super) struct SavedServices(BTreeSet<String>);
-
-/// The services of a backup that the cluster has too. A new cluster has none.
-#[derive(Default)]
-pub(super) struct KnownServices(BTreeSet<String>);
-
-impl SavedServices {
-    pub(super) fn add(&mut self, line: &Operation) {
-        if Origin::of_line(line) == Origin::Record
-            && let Some((service, _)) = split_key(&line.key)
-            && self.0.len() < KEYS_MAX
-        {
-            self.0.insert(service.to_owned());
-        }
-    }
-
-    /// Asks the cluster which of the services it has.
-    pub(super) fn known_in(&self, client: &mut Client) -> Result<KnownServices, Error> {
-        let mut known = BTreeSet::new();
-        for service in &self.0 {
-            if client.call().probe(&folder_of(service))?.has_keys {
-                known.insert(service.clone());
-            }
-        }
-        Ok(KnownServices(known))
-    }
+pub(super) struct SavedServices {
+    /// The services that have a record among the selected keys.
+    selected: BTreeSet<String>,
+    /// Those of them that stay as the cluster has them.
+    kept: BTreeSet<String>,
+    /// The keys of the reports, which show the processes that were alive.
+    reports: BTreeSet<String>,
 }
 
-impl KnownServices {
+impl SavedServices {
+    pub(super) fn add(&mut self, line: &Operation, is_selected: bool) {
+        let Some((service, _)) = split_key(&line.key) else { return };
+        let (names, name) = match Origin::of_line(line) {
+            Origin::Record if is_selected => (&mut self.selected, service),
+            Origin::Report => (&mut self.reports, line.key.as_str()),
+            _ => return,
+        };
+        if names.len() < KEYS_MAX {
+            names.insert(name.to_owned());
+        }
+    }
+
+    /// Leaves out of the restore each service that the cluster has.
+    pub(super) fn keep_existing(&mut self, client: &mut Client) -> Result<(), Error> {
+        for service in &self.selected {
+            if client.call().probe(&folder_of(service))?.has_keys {
+                self.kept.insert(service.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// What a restore writes for a line of the backup, if anything.
     pub(super) fn restored(&self, line: Operation) -> Option<Operation> {
         let Some((service, _)) = split_key(&line.key) else { return Some(line) };
@@ -54,9 +57,11 @@ impl KnownServices {
         match fact {
             None | Some(Fact::Ping(_)) => Some(line),
             Some(Fact::Report(_)) => None,
-            Some(Fact::Record(_)) if self.0.contains(service) => None,
+            Some(Fact::Record(_)) if self.kept.contains(service) => None,
             Some(Fact::Record(record)) => {
-                let json = serde_json::to_vec(&record.restored()).expect("it has only text and numbers");
+                let record =
+                    record.restored(|process| self.reports.contains(&(folder_of(service) + process)));
+                let json = serde_json::to_vec(&record).expect("it has only text and numbers");
                 Some(Operation::put(&line.key, &json, Some("application/json"), Some(RECORD_TTL)))
             }
         }

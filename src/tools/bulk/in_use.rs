@@ -41,7 +41,7 @@ pub(crate) enum Skip {
     Exists,
     /// The key exists, and the file's value may be an old ping, with which a job has reported an earlier run.
     NewerPing,
-    /// The record of a service's host exists, so that host has reported since the backup.
+    /// The key exists, and the file's value is an old record of a service's host.
     NewerRecord,
 }
 
@@ -66,7 +66,7 @@ impl fmt::Display for Skip {
                 f.write_str("it exists, and its copy in the file has a time to live, as locks do")
             }
             Skip::NewerPing => f.write_str("it exists, and may be a newer ping"),
-            Skip::NewerRecord => f.write_str("its host has just reported"),
+            Skip::NewerRecord => f.write_str("it exists, and may be a newer report"),
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) enum Origin {
     User,
     /// A wrapper, such as `keva lock --service`, that records that its host belongs to the service.
     Record,
-    /// Such a wrapper, which reports the state of its process.
+    /// A wrapper that reports the state of its process.
     Report,
     /// Probably a script that reports that it has finished. A user's setting such as `_services/web/timeout = 30s`
     /// looks the same.

@@ -153,10 +153,10 @@ impl Planner<'_> {
         }
 
         let Some(Existing { usage, .. }) = existing else { return Decision::Create };
-        if usage.may_be_held(self.task.lock_ttl_max()) {
-            Decision::Skip(Skip::Held(*usage))
-        } else if let Some(reason) = Skip::of_newer(self.restored_origin(wanted)) {
+        if let Some(reason) = Skip::of_newer(self.restored_origin(wanted)) {
             Decision::Skip(reason)
+        } else if usage.may_be_held(self.task.lock_ttl_max()) {
+            Decision::Skip(Skip::Held(*usage))
         } else if self.task.may_have_old_locks() && may_be_lock(wanted) {
             Decision::Skip(Skip::Exists)
         } else if *usage == Usage::Permanent {

@@ -202,7 +202,7 @@ impl Report {
         }
         self.pings.finish();
         if self.records > 0 && !self.is_dry_run {
-            warn("restored the services that the cluster did not have; keva services shows their hosts");
+            warn("restored hosts of services; keva services shows those that do not report");
         }
     }
 

@@ -114,9 +114,37 @@ fn a_restore_brings_back_a_missing_service_but_no_retired_host() {
     assert!(planned.contains("create _services/s/retired\n"), "{planned}");
     let (count, errors) = succeed(&caller, "restore saved --merge --prefix _services/");
     assert_eq!(count, "0\n");
-    assert_eq!(
-        errors,
-        "keva: restored the services that the cluster did not have; keva services shows their hosts\n"
-    );
+    assert_eq!(errors, "keva: restored hosts of services; keva services shows those that do not report\n");
     assert_eq!(succeed(&caller, "keys _services/").0, all_hosts);
+}
+
+#[test]
+fn a_job_that_was_killed_before_the_backup_stays_failed() {
+    let (mut cluster, caller) = one_node();
+    let (key, mut record) = run_job(&caller, "true");
+    let process = format!("a:1:{:032x}", 1);
+    record["open_run"] = json!({"process": process, "began_at": record["last_end"]["at"], "revision": 1_000});
+    put(&caller, &key, &record.to_string());
+    succeed(&caller, "backup saved");
+
+    found_from_backup(&mut cluster, &caller);
+    assert!(has_verdict(&caller, "failed", "vanished"));
+}
+
+#[test]
+fn another_cluster_gets_the_hosts_that_have_not_reported_there() {
+    let (_old_cluster, old) = one_node();
+    let (_, record) = run_job(&old, "exit 3");
+    put(&old, "_services/s/standby", &record.to_string());
+    succeed(&old, "backup saved");
+
+    let (_new_cluster, new) = one_node();
+    let (key, newer_record) = run_job(&new, "true");
+    let (_, errors) = succeed(&new, &format!("restore --merge {}", old.directory.join("saved").display()));
+    assert!(errors.contains(&format!("skipping {key}: it exists, and may be a newer report")), "{errors}");
+    assert_eq!(
+        serde_json::from_str::<Value>(&succeed(&new, &format!("get {key}")).0).expect("JSON"),
+        newer_record
+    );
+    assert!(has_verdict(&new, "degraded", "standby has not called the job"));
 }

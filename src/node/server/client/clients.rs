@@ -281,12 +281,14 @@ impl Clients {
         self.count_memory(key);
     }
 
-    /// Ends the ticket of a denied request, and lets its connection judge the request again. Returns `false`, and does
+    /// Ends the ticket of a denied request, and lets its connection check the request again. Returns `false`, and does
     /// nothing, if the connection has not kept the request.
     pub(crate) fn reconsider(&mut self, now: Millis, ticket: Ticket) -> bool {
-        let Some(&PendingRequest { client: key, call, .. }) = self.waiting.get(&ticket) else { return false };
+        let Some(&PendingRequest { client: key, call, waited_ms, .. }) = self.waiting.get(&ticket) else {
+            return false;
+        };
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
-        if !client.connection.reconsider(call) {
+        if !client.connection.reconsider(call, waited_ms) {
             return false;
         }
         client.tickets.retain(|open| *open != ticket);

@@ -32,7 +32,7 @@ pub struct Call {
     pub id: CallId,
     /// What to do.
     pub action: Action,
-    /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
+    /// The rights with which the request was checked. `None`: it is refused, and needs none.
     pub client_rights: Option<Rc<ClientRights>>,
     /// How long the request has waited because it was denied at first.
     pub waited_ms: u64,
@@ -173,7 +173,7 @@ impl ClientConnection {
 
     /// Returns the request if the node must execute it. Otherwise answers it here.
     fn take_request(&mut self, request: Incoming) -> Option<Call> {
-        let Incoming { action, client_rights, mut form, waited_ms } = request;
+        let Incoming { action, client_rights, mut form, attempt } = request;
         if let ConnectionStage::Stopping { grace_until } = &mut self.stage {
             *grace_until = None;
         }
@@ -193,16 +193,16 @@ impl ClientConnection {
             self.outbox.answer(id, answer, &self.context.responses);
             return None;
         }
-        Some(Call { id, action, client_rights, waited_ms: waited_ms.unwrap_or(0) })
+        Some(Call { id, action, client_rights, waited_ms: attempt.waited_ms() })
     }
 
-    /// Takes back a denied request in place of answering it. [`ClientConnection::next_call`] then judges it by the
+    /// Takes back a denied request in place of answering it. [`ClientConnection::next_call`] then checks it with the
     /// present tokens. Returns `false` if the connection has not kept that request.
-    pub(super) fn reconsider(&mut self, id: CallId) -> bool {
+    pub(super) fn reconsider(&mut self, id: CallId, waited_ms: u64) -> bool {
         if !self.keeps_denied(id) {
             return false;
         }
-        self.inbox.reconsider(self.outbox.withdraw_last());
+        self.inbox.reconsider(self.outbox.withdraw_last(), waited_ms);
         true
     }
 
@@ -221,6 +221,7 @@ impl ClientConnection {
         }
         if self.keeps_denied(id) {
             self.inbox.drop_denied(now);
+            self.inbox.discard_body(now, &self.context);
         }
         // A long listing turns out to be a stream only now.
         if answer.as_ref().is_ok_and(|response| matches!(response.body, Body::Stream(_))) {
@@ -449,8 +450,11 @@ impl ClientConnection {
         self.outbox.log_unanswered(self.context.responses.time.get());
     }
 
-    /// The header `Keva-Waiter` of the latest request.
+    /// The header `Keva-Waiter` of the latest request. A denied request keeps it, in case it is reconsidered.
     pub(super) fn take_waiter(&mut self) -> Option<WaiterHeader> {
+        if self.inbox.awaits_decision() {
+            return None;
+        }
         self.inbox.waiter.take()
     }
 

@@ -25,7 +25,7 @@ use crate::node::http::response::Persistence;
 use crate::node::http::status::Status;
 use crate::node::net::buffer::Buffer;
 use crate::node::server::client::context::ClientContext;
-use crate::node::server::client::denied::{DeniedPart, DeniedRequest};
+use crate::node::server::client::denied::{Attempt, DeniedPart, DeniedRequest};
 use crate::node::server::client::heartbeats::WaiterHeader;
 use crate::node::server::client::pace::Pace;
 use crate::node::server::client::request_log::{RequestLabel, RequestSource};
@@ -39,16 +39,15 @@ pub(crate) const DRAIN_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Incoming {
     pub(crate) action: Action,
-    /// The client's rights when the request's head was read. `None`: the head alone has caused a refusal.
+    /// The rights with which the request was checked. `None`: it is refused, and needs none.
     pub(crate) client_rights: Option<Rc<ClientRights>>,
     pub(crate) form: ResponseForm,
-    /// For a request that was denied at first, how long it has waited for the node's tokens.
-    pub(crate) waited_ms: Option<u64>,
+    pub(crate) attempt: Attempt,
 }
 
 impl Incoming {
     fn refused(refusal: Action, form: ResponseForm) -> Incoming {
-        Incoming { action: refusal, client_rights: None, form, waited_ms: None }
+        Incoming { action: refusal, client_rights: None, form, attempt: Attempt::First }
     }
 }
 
@@ -103,8 +102,7 @@ struct Accepted {
     routed: Routed,
     /// The client's rights. They are checked again, because the body can require more rights than the head.
     client_rights: Rc<ClientRights>,
-    /// See [`Incoming::waited_ms`].
-    waited_ms: Option<u64>,
+    attempt: Attempt,
 }
 
 impl PartialRequest {
@@ -180,15 +178,15 @@ impl Inbox {
         if let Some(problem) = self.failure.take() {
             return Err(problem);
         }
-        let mut waited_ms = None;
+        let mut attempt = Attempt::First;
         if let Some(denied) = self.denied.take() {
-            waited_ms = Some(now - denied.since);
+            attempt = denied.attempt;
             if let DeniedPart::Body { action, client_rights } = denied.part {
-                return Ok(Some(self.authorize(now, context, action, client_rights, denied.form, waited_ms)));
+                return Ok(Some(self.authorize(context, action, client_rights, denied.form, attempt)));
             }
         }
         if self.partial.is_none() {
-            let refused = self.read_head(now, context, waited_ms)?;
+            let refused = self.read_head(now, context, attempt)?;
             if refused.is_some() {
                 return Ok(refused);
             }
@@ -218,7 +216,7 @@ impl Inbox {
 
     /// Whether the last request was denied, and the node has not decided yet whether that holds.
     pub(crate) fn awaits_decision(&self) -> bool {
-        self.denied.as_ref().is_some_and(|denied| !denied.is_reconsidered)
+        self.denied.as_ref().is_some_and(|denied| denied.attempt == Attempt::First)
     }
 
     /// Drops the denied request, because it has been answered.
@@ -231,10 +229,10 @@ impl Inbox {
         }
     }
 
-    /// Makes [`Inbox::next`] judge the denied request again. `label` is the one that the request had.
-    pub(super) fn reconsider(&mut self, label: Option<RequestLabel>) {
+    /// Makes [`Inbox::next`] check the denied request again. `label` is the one that the request had.
+    pub(super) fn reconsider(&mut self, label: Option<RequestLabel>, waited_ms: u64) {
         let denied = self.denied.as_mut().expect("a request awaits a decision");
-        denied.is_reconsidered = true;
+        denied.attempt = Attempt::Last { waited_ms };
         // A head that is read again gets a new label, with the token's name.
         if let DeniedPart::Body { .. } = denied.part {
             self.source.return_label(label);
@@ -309,12 +307,12 @@ impl Inbox {
         self.source.release();
     }
 
-    /// Parses a head. Returns the request only if it is refused. `waited_ms` is set if the head is read again.
+    /// Parses a head. Returns the request only if it is refused.
     fn read_head(
         &mut self,
         now: Millis,
         context: &ClientContext,
-        waited_ms: Option<u64>,
+        attempt: Attempt,
     ) -> Result<Option<Incoming>, Problem> {
         let Some(end) = self.scanner.scan(&mut self.input)? else {
             if self.has_partial_head() && self.head_began.is_none() {
@@ -339,7 +337,7 @@ impl Inbox {
         let arrived_at = context.responses.time.get();
         let routed = match context.access.admit(&head, !self.is_plaintext, &mut self.last_token) {
             Ok(client_rights) => {
-                self.source.begin_request(arrived_at, &head, &client_rights.usage);
+                self.source.begin_request(arrived_at, &head, &client_rights.usage, attempt);
                 if let Some(name) = client_rights.token_name() {
                     self.token_owner = Some(ClientId::of(name));
                 }
@@ -348,14 +346,14 @@ impl Inbox {
                 form.has_members = MemberList::is_asked_for(&head, &client_rights);
                 form.cluster = ExpectedCluster::of(&head)?;
                 match self.route(&head, framing, form, context, &client_rights) {
-                    Ok((routed, decoder)) => Ok((Accepted { routed, client_rights, waited_ms }, decoder)),
-                    Err(problem) => Err(refusal(context, token_of(&head), problem, waited_ms)),
+                    Ok((routed, decoder)) => Ok((Accepted { routed, client_rights, attempt }, decoder)),
+                    Err(problem) => Err(choose_refusal(context, token_of(&head), problem, attempt)),
                 }
             }
             Err(problem) => {
                 let usage = context.access.usage.of_refused(token_of(&head));
-                self.source.begin_request(arrived_at, &head, &usage);
-                let refusal = refusal(context, token_of(&head), problem, waited_ms);
+                self.source.begin_request(arrived_at, &head, &usage, attempt);
+                let refusal = choose_refusal(context, token_of(&head), problem, attempt);
                 // The node logs a denial only when it has proved true.
                 if let Action::Answer(Err(problem)) = &refusal {
                     context.warn_of_token(now, self.source.address.as_deref(), &problem.detail);
@@ -426,7 +424,7 @@ impl Inbox {
         let persistence = if can_skip_body(framing) { form.persistence } else { Persistence::Close };
         let form = ResponseForm { persistence, ..form };
         if let Action::Deny(_) = refusal {
-            self.denied = Some(DeniedRequest::new(now, form, DeniedPart::Head(framing)));
+            self.denied = Some(DeniedRequest::new(form, DeniedPart::Head(framing)));
         } else {
             self.skip_request(now, framing, form);
         }
@@ -455,26 +453,25 @@ impl Inbox {
         }
 
         let PartialRequest { accepted, form, decoder, .. } = self.partial.take().expect("a body was read");
-        let Some(Accepted { routed, client_rights, waited_ms }) = accepted else { return Ok(None) };
+        let Some(Accepted { routed, client_rights, attempt }) = accepted else { return Ok(None) };
         let action =
             complete(routed, decoder.into_bytes()).unwrap_or_else(|problem| Action::Answer(Err(problem)));
-        Ok(Some(self.authorize(now, context, action, client_rights, form, waited_ms)))
+        Ok(Some(self.authorize(context, action, client_rights, form, attempt)))
     }
 
     /// Checks a complete request against the rights that its token has now.
     fn authorize(
         &mut self,
-        now: Millis,
         context: &ClientContext,
         mut action: Action,
         mut client_rights: Rc<ClientRights>,
         form: ResponseForm,
-        waited_ms: Option<u64>,
+        attempt: Attempt,
     ) -> Incoming {
         if let Err(problem) = context.access.authorize(&mut client_rights, &mut action) {
-            let refusal = refusal(context, client_rights.token(), problem, waited_ms);
+            let refusal = choose_refusal(context, client_rights.token(), problem, attempt);
             if let Action::Deny(_) = refusal {
-                self.denied = Some(DeniedRequest::new(now, form, DeniedPart::Body { action, client_rights }));
+                self.denied = Some(DeniedRequest::new(form, DeniedPart::Body { action, client_rights }));
                 return Incoming::refused(refusal, form);
             }
             action = refusal;
@@ -483,7 +480,7 @@ impl Inbox {
         if form.persistence == Persistence::Close {
             self.end();
         }
-        Incoming { action, client_rights: Some(client_rights), form, waited_ms }
+        Incoming { action, client_rights: Some(client_rights), form, attempt }
     }
 }
 
@@ -496,14 +493,14 @@ fn can_skip_body(framing: Framing) -> bool {
     is_end_known && BodyDecoder::new(framing.length, DRAIN_BYTES_MAX, false).is_ok()
 }
 
-/// Chooses how to refuse a request. If it has already waited for the node's tokens, the refusal is final.
-fn refusal(
+/// Chooses how to refuse a request.
+fn choose_refusal(
     context: &ClientContext,
     token: Option<TokenHash>,
     problem: Problem,
-    waited_ms: Option<u64>,
+    attempt: Attempt,
 ) -> Action {
-    if waited_ms.is_some() {
+    if attempt != Attempt::First {
         return Action::Answer(Err(problem));
     }
     context.access.refusal(token, problem)

@@ -16,6 +16,7 @@ use crate::node::api::request::target::Target;
 use crate::node::api::responder::Answer;
 use crate::node::http::head::RequestHead;
 use crate::node::http::status::Status;
+use crate::node::server::client::denied::Attempt;
 
 /// A request that takes this long is logged, unless it has asked to wait.
 pub const SLOW_REQUEST: Duration = Duration::from_secs(1);
@@ -38,15 +39,19 @@ pub(super) struct RequestSource {
 }
 
 impl RequestSource {
-    /// Counts a request whose head has arrived at `now`, the time since the process started.
+    /// Counts a request whose head has arrived at `now`, the time since the process started. A head that is read
+    /// again counts only if its token was unknown before.
     pub(super) fn begin_request(
         &mut self,
         now: Duration,
         head: &RequestHead<'_, '_>,
         usage: &Rc<TokenUsage>,
+        attempt: Attempt,
     ) {
-        usage.count_request(now, self.address.as_ref());
         let is_counted = self.usage().is_some_and(|counted| Rc::ptr_eq(counted, usage));
+        if attempt == Attempt::First || !is_counted {
+            usage.count_request(now, self.address.as_ref());
+        }
         if !is_counted {
             self.counted = Some(CountedConnection::new(usage));
         }
