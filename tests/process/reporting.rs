@@ -310,6 +310,11 @@ fn a_restore_needs_no_merge_beside_reports() {
     put(&caller, "_services/notes/a", "my data");
     wrap(&caller, "lock l", "true").end();
     wait_verdict(&caller, "down", "is gone");
+    let (_, saved_keys, _) = outcome(&mut caller.keva(&["keys", "_services/"]));
+    assert!(
+        saved_keys.starts_with("_services/backup/nightly\n_services/notes/a\n_services/s/"),
+        "{saved_keys}"
+    );
     assert_eq!(outcome(&mut caller.keva(&["backup", "saved"])).0, 0);
     let (code, _, errors) = outcome(&mut caller.keva(&["restore", "saved"]));
     assert!(code == 1 && errors.contains("add --merge"), "{errors}");
@@ -320,7 +325,8 @@ fn a_restore_needs_no_merge_beside_reports() {
     caller.check(&["put", &rollout_report, "{}", "--ttl", "1h"], 0, "", "");
     let (code, count, errors) = outcome(&mut caller.keva(&["restore", "saved"]));
     assert!(code == 0 && count == "1\n" && errors.contains("skipping _services/backup/nightly"), "{errors}");
-    caller.check(&["get", "_services/notes/a"], 0, "my data", "");
+    assert_eq!(errors.lines().count(), 2, "one for the ping, and one for the service: {errors}");
+    caller.check(&["keys", "_services/"], 0, &saved_keys, "");
     caller.check(&["get", "_services/backup/nightly"], 0, "26h 1", "");
 
     let (code, count, errors) =

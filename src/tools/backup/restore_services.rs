@@ -21,7 +21,7 @@ const PAGE_KEYS: usize = 100;
 pub(super) struct SavedServices {
     /// The services that have a record among the selected keys.
     selected: BTreeSet<String>,
-    /// Those of them that stay as the cluster has them.
+    /// The selected services that the cluster has already, and that the restore leaves alone.
     kept: BTreeSet<String>,
     /// The keys of the reports, which show the processes that were alive.
     reports: BTreeSet<String>,

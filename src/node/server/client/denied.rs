@@ -35,7 +35,7 @@ impl Attempt {
 pub(super) struct DeniedRequest {
     pub(super) form: ResponseForm,
     pub(super) part: DeniedPart,
-    /// It stays `First` until the node finds that the token's rights have changed.
+    /// The attempt in which the request is. The last one begins when the node finds that the token has changed.
     pub(super) attempt: Attempt,
 }
 
