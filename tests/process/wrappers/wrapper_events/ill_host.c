@@ -25,11 +25,13 @@ static int has_fault(const char *name) {
     return access(strcat(strcpy(path, directory), name), F_OK) == 0;
 }
 
-// Creates the link `hanging`, and waits for the end of the fault.
+// Waits for the end of the fault. Each pause creates the link `hanging`, so no process can hang without it.
 static void hang_during(const char *name) {
     char path[PATH_BYTES];
-    if (has_fault(name)) symlink(".", strcat(strcpy(path, directory), "hanging"));
-    while (has_fault(name)) usleep(20000);
+    while (has_fault(name)) {
+        symlink(".", strcat(strcpy(path, directory), "hanging"));
+        usleep(20000);
+    }
 }
 
 int execve(const char *path, char *const *words, char *const *variables) {
