@@ -11,6 +11,8 @@ use support::http::{Client, put};
 
 const HOUR: u64 = 3_600;
 const NOW: u64 = 1_800_000_000;
+/// The period in the record of a job that is installed, but was not called yet.
+const NO_PERIOD: &str = "";
 
 struct Node(Client);
 
@@ -366,6 +368,39 @@ fn a_job_that_hangs_from_its_first_run_is_late() {
     node.write(&process("a"), &report("once", "active"));
     node.write("b", &job(NOW, "2"));
     node.expect("late", "no success for 27h (limit: 26h); it still runs on a");
+}
+
+#[test]
+fn the_limit_of_an_installed_job_counts_from_its_installation() {
+    let mut node = Node::new();
+    node.write("a", &job(NOW - 25 * HOUR, NO_PERIOD));
+    node.expect("ok", "idle  unproved until its first call");
+    node.write("b", &job(NOW - 27 * HOUR, NO_PERIOD));
+    node.expect("late", "no success for 27h (limit: 26h); no host has called the job yet");
+    node.write("a", &job(NOW, "1"));
+    node.expect("late", "no success for 27h (limit: 26h); if the job runs less often");
+}
+
+#[test]
+fn a_host_whose_timer_never_fires_degrades_a_job_that_works() {
+    let mut node = Node::new();
+    let mut runner = finished_job(NOW, "1", 0, 5);
+    runner["job"]["run_period"] = json!("1");
+    node.write("a", &runner);
+    node.write("b", &job(NOW - 53 * HOUR, NO_PERIOD));
+    node.expect("degraded", "b has not called the job for");
+}
+
+#[test]
+fn a_job_survives_only_once_two_hosts_have_called_it() {
+    for (period, survives) in [(NO_PERIOD, false), ("1", true)] {
+        let reports = vec![
+            (String::from("_services/s/a"), finished_job(NOW, "1", 0, 5)),
+            (String::from("_services/s/b"), job(NOW, period)),
+        ];
+        let verdict = &judge(&SeveralNodes { reports, is_degraded: false }, &BTreeSet::new()).services[0];
+        assert_eq!((verdict.state, verdict.survives), (ServiceState::Ok, survives), "{verdict:?}");
+    }
 }
 
 #[test]

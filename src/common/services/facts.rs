@@ -233,7 +233,9 @@ pub struct End {
 pub struct JobRecord {
     /// How long the job may go without a success before it is late: `--late-after`.
     pub limit_s: u64,
+    /// When the job was installed, or else first called. The limit counts from here until a run succeeds.
     pub first_call_at: u64,
+    /// The last call. Before the first one, it has the time of the installation, and an empty period.
     pub call: JobCall,
     /// The last invocation of `keva once` in an earlier period than that of `call`. It is kept because, until the
     /// current run succeeds, the time limit `limit_s` may still count from it.
@@ -417,6 +419,25 @@ impl Record {
 }
 
 impl JobRecord {
+    /// The record of a job that is expected from the time `since` on, but was not called yet.
+    pub(crate) fn uncalled(limit_s: u64, since: u64) -> JobRecord {
+        JobRecord {
+            limit_s,
+            first_call_at: since,
+            call: JobCall { at: since, period: String::new(), first_skip_at: None },
+            earlier_call: None,
+            success: None,
+            run_period: None,
+            lacks_program: false,
+            key_checksum: None,
+            is_restored: false,
+        }
+    }
+
+    pub(crate) fn was_called(&self) -> bool {
+        !self.call.period.is_empty()
+    }
+
     pub(super) fn calls(&self) -> impl Iterator<Item = &JobCall> {
         [&self.call].into_iter().chain(&self.earlier_call).chain(&self.success)
     }

@@ -8,6 +8,8 @@ use crate::common::services::overview::{HostState, HostVerdict, ServiceState, Ve
 use crate::common::services::reasons::describe;
 use crate::common::services::text::{retirement_advice, rough_time};
 
+const LIMIT_ADVICE: &str = "if the job runs less often, set --late-after, such as 32d for a monthly job";
+
 pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     let mut ends = Vec::new();
     let mut jobs = Vec::new();
@@ -43,9 +45,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         let runner = folder.hosts.iter().find(|(_, host)| !host.processes.is_empty()).map(|(name, _)| *name);
         let cause = match runner {
             Some(name) => format!("it still runs on {name}"),
-            None => {
-                String::from("if the job runs less often, set --late-after, such as 32d for a monthly job")
-            }
+            None if jobs.iter().any(|job| job.was_called()) => String::from(LIMIT_ADVICE),
+            None => format!("no host has called the job yet, so check its timer; {LIMIT_ADVICE}"),
         };
         verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}; {cause}"));
     }

@@ -21,6 +21,9 @@ pub(super) fn count_able_hosts(verdict: &mut Verdict, folder: &Folder<'_>, clust
         if cluster.tolerates_failure() && depends_on_other_host(&shown.name, folder) {
             doubts.push(String::from("knows only one node"));
         }
+        if host.record.job.as_ref().is_some_and(|job| !job.was_called()) {
+            doubts.push(String::from("unproved until its first call"));
+        }
         if shown.state == HostState::Ready
             && let Some(process) = host.processes.first()
         {

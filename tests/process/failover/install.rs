@@ -4,6 +4,7 @@ mod containers;
 mod disks;
 mod earlier_units;
 mod host;
+mod jobs;
 mod mistakes;
 mod own_units;
 mod stops;
@@ -283,20 +284,6 @@ fn an_interrupted_first_installation_or_removal_can_be_repeated() {
         assert_eq!(host.files(), empty, "{step}");
         assert_eq!(host.outcome("keva get _services/web/host1").0, 1, "{step}");
     });
-}
-
-#[test]
-#[ignore = "boots systemd, as root: scripts/check.sh install"]
-fn a_restored_job_is_ok_once_it_is_installed_again() {
-    let Some(host) = BootedHost::start() else { return };
-    let install = "keva service install web --at 2199-01-01 once web/runs --every 1d -- true";
-    host.run(&format!("{install}; systemctl start keva-web; keva backup /saved"));
-    for loss in ["keva rm _services/web/host1", "keva service uninstall web"] {
-        host.run(&format!("{loss}; keva restore --prefix _services/ /saved"));
-        let (code, _, errors) = host.outcome("keva services --strict");
-        assert!(code == 1 && errors.contains("install it there again"), "{loss}: {errors}");
-        host.run(&format!("{install}; keva services --strict"));
-    }
 }
 
 #[test]

@@ -68,7 +68,7 @@ With --unit, keva stops those units, and lets them start only on the active host
 a move by using a listed mount, keva kills it.
 
 Exit codes:
-  0  this host is active or ready, or the job's timer runs
+  0  this host is active or ready, or the job's timer runs and keva services shows it
   1  a check or the start has failed
   2  invalid usage, or a suspected mistake; nothing was written
 
@@ -153,15 +153,31 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
     }
     let is_unchanged = update == Update::Nothing && plan.is_in_effect(systemctl)?;
     plan.apply(update, systemctl)?;
-    if let Err(error) = client.call().record_installation(request.name.as_str(), update == Update::Restart) {
-        warn(&format!("keva services may still show an earlier state of this host: {error}"));
-    }
+    // The timer starts even if its job could not be recorded.
+    let recorded = record(request, &mut client, update);
+    let state = start(request, &mut client, signals)
+        .map_err(|failure| Failure::failed(format!("{failure}. {}", plan.way_back())))?;
+    recorded?;
 
     let verb = if is_unchanged { "unchanged" } else { "installed" };
-    match start(request, &mut client, signals) {
-        Ok(state) => print_line(format!("{verb} {}; {state}", request.enabled_unit())),
-        Err(failure) => Err(Failure::failed(format!("{failure}. {}", plan.way_back()))),
+    print_line(format!("{verb} {}; {state}", request.enabled_unit()))
+}
+
+/// Records the installation in the cluster. Only a job depends on that: other services report at their start.
+fn record(request: &InstallRequest, client: &mut Client, update: Update) -> Result<(), Failure> {
+    let name = request.name.as_str();
+    if let Some(limit) = request.wrapper.job_limit() {
+        return client.call().record_installed_job(name, limit).map_err(|error| {
+            Failure::failed(format!(
+                "the timer runs, but the cluster has not recorded the job, so a monitor may miss it: {error}; run \
+                 this command again"
+            ))
+        });
     }
+    if let Err(error) = client.call().record_installation(name, update == Update::Restart) {
+        warn(&format!("keva services may still show an earlier state of this host: {error}"));
+    }
+    Ok(())
 }
 
 /// A client that connects as the service will. Fails if the service could not work with it.

@@ -144,6 +144,11 @@ impl Wrapper {
         if let WrapperCommand::Hold(hold) = &self.parsed { Some(hold) } else { None }
     }
 
+    /// How long a job may go without a success. `None` for the other wrappers.
+    pub(super) fn job_limit(&self) -> Option<Duration> {
+        if let WrapperCommand::Once(once) = &self.parsed { once.limit() } else { None }
+    }
+
     /// The floating addresses.
     pub(super) fn addresses(&self) -> &[IpAddr] {
         self.lock().map_or(&[], Lock::addresses)

@@ -12,27 +12,21 @@ use crate::tools::reporting::rules::{Roster, RosterHost, put_fact, reported_name
 impl Call<'_> {
     /// Lets this host report the start of `service` at once. If the unit has changed, that also clears the host's
     /// failures; the `keva` command that runs the service must then be stopped. A drain or a move stays in effect.
-    /// A restored job counts as present here from now on, because its next call may be a month away.
     pub(crate) fn record_installation(&mut self, service: &str, has_changed: bool) -> Result<(), Error> {
         let name = reported_name(self.host());
         let mut roster = Roster::read(self, service)?;
-        let own_job = roster.hosts.get(&name).and_then(|host| host.record.job.as_ref());
-        let is_restored = own_job.is_some_and(|job| job.is_restored);
         // A tool such as Ansible repeats the same installation, which must not hide a broken host.
-        if !has_changed && !is_restored {
+        if !has_changed {
             return roster.ask_for_reports(self);
         }
 
         let Some(RosterHost { mut record, revision, .. }) = roster.hosts.remove(&name) else { return Ok(()) };
-        if record.failures.is_empty() && !record.has_failed_start && !is_restored {
+        if record.failures.is_empty() && !record.has_failed_start {
             return Ok(());
         }
 
         record.failures.clear();
         record.has_failed_start = false;
-        if let Some(job) = &mut record.job {
-            job.is_restored = false;
-        }
         let key = roster.folder + &name;
         let conditions = vec![Condition::Revision(revision).to_json(&key)];
         self.apply(transaction(conditions, &[&put_fact(&key, &record, RECORD_TTL)?]))?;

@@ -5,8 +5,10 @@
 //! | `own_status` | what the process knows of itself |
 //! | `recording` | how that changes the record of its host |
 //! | `reporter` | when record and report are written and renewed |
+//! | `installed_job` | the record of a job that has not run yet |
 //! | `roster` | the records and reports of all hosts, and the operator's marks in them |
 
+mod installed_job;
 mod own_status;
 mod recording;
 mod reporter;

@@ -138,22 +138,14 @@ impl Recording<'_> {
         }
 
         let limit_s = own.limit.as_secs();
-        let job = record.job.get_or_insert(JobRecord {
-            limit_s,
-            first_call_at: call.at,
-            call: call.clone(),
-            earlier_call: None,
-            success: None,
-            run_period: None,
-            lacks_program: false,
-            key_checksum: None,
-            is_restored: false,
-        });
+        let job = record.job.get_or_insert(JobRecord::uncalled(limit_s, call.at));
         job.is_restored = false;
         if own.revision.is_some() {
             job.run_period = job.run_period.take().max(Some(own.period.clone()));
         }
-        if call.at < job.call.at {
+        // The installation may have been dated by a node whose clock is ahead.
+        let was_called = job.was_called();
+        if was_called && call.at < job.call.at {
             return;
         }
 
@@ -161,7 +153,7 @@ impl Recording<'_> {
         job.lacks_program = self.status.lacks_program;
         job.key_checksum = self.status.checksum;
         let previous = mem::replace(&mut job.call, call);
-        if previous.period != own.period {
+        if was_called && previous.period != own.period {
             job.earlier_call = Some(previous);
         }
     }
@@ -384,6 +376,16 @@ mod tests {
             assert!(write(&mut record, &status, second));
             assert_eq!(record.job.as_ref().and_then(|job| job.call.first_skip_at), Some(first_skip_at));
         }
+    }
+
+    #[test]
+    fn the_first_call_counts_even_if_the_installation_has_a_later_time() {
+        let mut record = Record { job: Some(JobRecord::uncalled(900, 100)), ..Record::new(Kind::Once) };
+        let mut status = OwnStatus::new(at(99), Kind::Once, true);
+        status.call(at(99), "1", Duration::from_secs(60), Some(5));
+        assert!(write(&mut record, &status, 99));
+        let job = record.job.expect("it was called");
+        assert_eq!((job.call.at, job.limit_s, job.first_call_at, job.earlier_call), (99, 60, 100, None));
     }
 
     #[test]

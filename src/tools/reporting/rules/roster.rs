@@ -86,6 +86,12 @@ impl Call<'_> {
         key_counts.retain(|name, _| wrapped.contains(name));
         Ok(key_counts)
     }
+
+    /// Renews a record that was just written. Until then, the leader logs the time each minute. That does little harm,
+    /// and the next wrapper renews the record too, so a failure is ignored.
+    pub(super) fn renew_record(&mut self, key: &str) {
+        let _ = self.renew(key, RECORD_TTL, None);
+    }
 }
 
 /// Builds the transaction operation that writes a host's record or a process's report. Fails if the nodes would
@@ -188,10 +194,8 @@ impl Roster {
             return Ok(false);
         }
 
-        // Until a key with a time to live is renewed, the leader logs the time each minute. That does little harm, and a
-        // running wrapper renews its record too, so a failure is ignored.
         for operation in &operations {
-            let _ = call.renew(&operation.key, RECORD_TTL, None);
+            call.renew_record(&operation.key);
         }
         Ok(true)
     }

@@ -135,6 +135,15 @@ impl Once {
         self.every.is_some()
     }
 
+    /// How long the job may go without a success. `None` without `--every`.
+    pub(in crate::tools) fn limit(&self) -> Option<Duration> {
+        self.every.map(|period| self.limit_of(period))
+    }
+
+    fn limit_of(&self, period: Period) -> Duration {
+        self.late_after.unwrap_or(period.late_after())
+    }
+
     /// Runs the command if this process is the first to create the key.
     pub(crate) fn run(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         self.service.run(Kind::Once, &self.command, client, signals, |client| self.call(client, signals))
@@ -159,7 +168,7 @@ impl Once {
         // Clocks are most often wrong just after a power cut, so the check waits for a majority.
         look_before(&mut client.call(), Listing::limited(&plan.period_key(), 1))?;
         check_clock(&client, time, read_at, period.skew_max())?;
-        let late_after = self.late_after.unwrap_or(period.late_after());
+        let late_after = self.limit_of(period);
         let run = PeriodRun { name, latest_start: read_at + period.delay_max(), late_after };
         self.run_if_first(client, &plan, Some(&run), signals)
     }

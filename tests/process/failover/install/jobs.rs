@@ -1,0 +1,98 @@
+//! What `keva services` shows of an installed job. No timer here ever starts its job.
+
+use support::cluster::wait_until;
+
+use super::host::BootedHost;
+use crate::program::change_config;
+
+const UNPROVED: &str = "unproved until its first call";
+
+fn install(options: &str) -> String {
+    format!("keva service install web --at 2199-01-01 once web/runs --every 1d {options} -- true")
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_job_whose_timer_never_fires_becomes_late() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run("keva put _services/other/script 1h; keva services --strict");
+    host.run(&install("--late-after 1s"));
+    let is_late = || host.outcome("keva services --strict").2.contains("no host has called the job yet");
+    wait_until("the job is late", is_late);
+
+    let revision = host.run("keva get _services/web/host1 --revision");
+    assert!(host.run(&install("--late-after 1s")).starts_with("unchanged"));
+    assert_eq!(host.run("keva get _services/web/host1 --revision"), revision);
+
+    host.run(&install("--late-after 32d"));
+    assert!(host.run("keva services --strict").contains(UNPROVED));
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_installation_keeps_the_result_of_a_job() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(&install("").replace("true", "false"));
+    host.outcome("systemctl start keva-web");
+    host.run(&install(""));
+    let (code, table, errors) = host.outcome("keva services --strict");
+    assert!(code == 1 && errors.contains("exit code 1 on host1"), "{errors}");
+    assert!(!table.contains(UNPROVED), "{table}");
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_installation_records_a_job_in_place_of_any_other_value() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(&install(""));
+    for change in [
+        "keva rm _services/web/host1",
+        "keva put _services/web/host1 '26h 1'",
+        "keva rm _services/web/host1; keva lock web/lock --service web -- true",
+        r#"keva get _services/web/host1 | sed 's/"at":/&9/' | keva put _services/web/host1"#,
+    ] {
+        host.run(&format!("{change}; {}", install("")));
+        assert!(host.run("keva services --strict").contains(UNPROVED), "{change}");
+    }
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_installation_fails_until_the_cluster_has_recorded_its_job() {
+    let Some(mut host) = BootedHost::start() else { return };
+    host.cluster.node(0).kill();
+    change_config(&mut host.cluster, 0, "[limits]\n", "[limits]\nmemory_max = '32MiB'\n");
+    host.cluster.start_node(0);
+    host.run(
+        "for size in 500000 20000 1000 1; do
+             while n=$((n + 1)); head -c $size /dev/zero | keva put ballast/$n --ttl 1h; do :; done
+         done >/dev/null 2>&1",
+    );
+
+    let (code, output, errors) = host.outcome(&install(""));
+    assert!(
+        code == 1 && errors.contains("has not recorded the job") && errors.contains("memory"),
+        "{errors}"
+    );
+    assert_eq!(output, "");
+    host.run("systemctl is-active keva-web.timer; keva rm --prefix ballast/");
+    host.run(&format!("{}; keva services --strict", install("")));
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_restored_job_is_ok_once_it_is_installed_again() {
+    let Some(host) = BootedHost::start() else { return };
+    host.run(&format!(
+        "{}; keva backup /uncalled; systemctl start keva-web; keva backup /called",
+        install("")
+    ));
+    for backup in ["/uncalled", "/called"] {
+        for loss in ["keva rm _services/web/host1", "keva service uninstall web"] {
+            host.run(&format!("{loss}; keva restore --prefix _services/ {backup}"));
+            let (code, _, errors) = host.outcome("keva services --strict");
+            assert!(code == 1 && errors.contains("install it there again"), "{backup}, {loss}: {errors}");
+            host.run(&format!("{}; keva services --strict", install("")));
+        }
+    }
+}
