@@ -315,16 +315,23 @@ impl Record {
     }
 
     /// The record that a restore writes in place of this one. It says that the host is expected, and how its job last
-    /// ended. The other fields describe a machine that may have been replaced. The end loses its revision, because the
-    /// cluster's may be lower. `is_reported` tells whether a process was alive at the backup.
+    /// ended. The other fields describe a machine that may have been replaced.
+    ///
+    /// The cluster's revisions may be lower than those of the backup. So the end of the job's latest run gets the
+    /// revision 0, and the other ends get none: they keep the job's result, and any new run replaces it.
     #[must_use]
-    pub(crate) fn restored(mut self, is_reported: impl Fn(&str) -> bool) -> Record {
+    pub(crate) fn restored(self, has_latest_run: bool) -> Record {
+        let Some(job) = self.job else { return Record::new(self.kind) };
+        let revision = if has_latest_run { Some(0) } else { None };
+        let last_end = self.last_end.map(|end| End { revision, ..end });
+        Record { last_end, job: Some(JobRecord { is_restored: true, ..job }), ..Record::new(self.kind) }
+    }
+
+    /// Ends the open run as `Vanished`, unless `is_reported` says that its process is alive.
+    pub(crate) fn end_dead_run(&mut self, is_reported: impl Fn(&str) -> bool) {
         if let Some(run) = self.open_run.take_if(|run| !is_reported(&run.process)) {
             self.on_vanished(run);
         }
-        let Some(job) = self.job else { return Record::new(self.kind) };
-        let last_end = self.last_end.map(|end| End { revision: None, ..end });
-        Record { last_end, job: Some(JobRecord { is_restored: true, ..job }), ..Record::new(self.kind) }
     }
 
     /// Records how a run has ended, unless the record already has the end of a run that began later. Runs of a job can

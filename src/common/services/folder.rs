@@ -124,11 +124,9 @@ impl<'a> Folder<'a> {
             if processes.iter().any(Process::uses_lock) {
                 processes.retain(Process::uses_lock);
             }
-            let is_reported =
-                |name: &str| processes.iter().any(|process| process.name == name && !process.has_lost_lock());
-            if let Some(run) = record.open_run.take_if(|run| !is_reported(&run.process)) {
-                record.on_vanished(run);
-            }
+            record.end_dead_run(|name| {
+                processes.iter().any(|process| process.name == name && !process.has_lost_lock())
+            });
         }
     }
 

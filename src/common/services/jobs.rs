@@ -26,8 +26,7 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         }
     }
 
-    // The ends in restored records have no revision.
-    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| (end.revision, end.at.or(end.began_at)))
+    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| end.revision)
         && end.reason != Reason::SUCCESS
     {
         verdict.add_problem(ServiceState::Failed, Some(host), format!("{} on {host}", describe(end.reason)));

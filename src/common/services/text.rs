@@ -136,7 +136,7 @@ impl HostVerdict {
             }
             self = self.with_end(end.reason, end.at, end.ran_s, now);
         }
-        if record.job.is_some() && self.state == HostState::Gone {
+        if record.job.as_ref().is_some_and(|job| !job.is_restored) && self.state == HostState::Gone {
             self.add_remark("has missed a call");
         }
         if record.lacks_program() {

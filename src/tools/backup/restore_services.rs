@@ -5,18 +5,18 @@
 //! bring retired hosts back. Reports are never restored: they say that a process lives. A ping, the key with which a
 //! script reports that it has run, looks like a user's setting. So a ping is restored, but never over a newer one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::listing::{ListedKey, Listing};
 use crate::client::transaction::Operation;
 use crate::client::{Client, Error};
-use crate::common::services::{Fact, KEYS_MAX, RECORD_TTL, folder_of, split_key};
+use crate::common::services::{Fact, KEYS_MAX, RECORD_TTL, Record, folder_of, split_key};
 use crate::tools::bulk::origin::Origin;
 
 /// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
 
-/// The services of a backup. Each set has at most [`KEYS_MAX`] names, as many as a node judges.
+/// The services of a backup. Each collection has at most [`KEYS_MAX`] names, as many as a node judges.
 #[derive(Default)]
 pub(super) struct SavedServices {
     /// The services that have a record among the selected keys.
@@ -25,18 +25,26 @@ pub(super) struct SavedServices {
     kept: BTreeSet<String>,
     /// The keys of the reports, which show the processes that were alive.
     reports: BTreeSet<String>,
+    /// The selected records of jobs, by their keys.
+    jobs: BTreeMap<String, Record>,
 }
 
 impl SavedServices {
     pub(super) fn add(&mut self, line: &Operation, is_selected: bool) {
         let Some((service, _)) = split_key(&line.key) else { return };
-        let (names, name) = match Origin::of_line(line) {
-            Origin::Record if is_selected => (&mut self.selected, service),
-            Origin::Report => (&mut self.reports, line.key.as_str()),
-            _ => return,
-        };
-        if names.len() < KEYS_MAX {
-            names.insert(name.to_owned());
+        match fact_of(line) {
+            Some(Fact::Record(record)) if is_selected => {
+                if self.selected.len() < KEYS_MAX {
+                    self.selected.insert(service.to_owned());
+                }
+                if record.job.is_some() && self.jobs.len() < KEYS_MAX {
+                    self.jobs.insert(line.key.clone(), *record);
+                }
+            }
+            Some(Fact::Report(_)) if self.reports.len() < KEYS_MAX => {
+                self.reports.insert(line.key.clone());
+            }
+            _ => {}
         }
     }
 
@@ -53,19 +61,37 @@ impl SavedServices {
     /// What a restore writes for a line of the backup, if anything.
     pub(super) fn restored(&self, line: Operation) -> Option<Operation> {
         let Some((service, _)) = split_key(&line.key) else { return Some(line) };
-        let fact = line.decode_put().ok().and_then(|fields| Fact::parse(&line.key, &fields.value));
-        match fact {
+        match fact_of(&line) {
             None | Some(Fact::Ping(_)) => Some(line),
             Some(Fact::Report(_)) => None,
             Some(Fact::Record(_)) if self.kept.contains(service) => None,
             Some(Fact::Record(record)) => {
-                let record =
-                    record.restored(|process| self.reports.contains(&(folder_of(service) + process)));
+                let folder = folder_of(service);
+                let has_latest_run = self.key_of_latest_run(&folder) == Some(&line.key);
+                let record = self.as_judged(*record, &folder).restored(has_latest_run);
                 let json = serde_json::to_vec(&record).expect("it has only text and numbers");
                 Some(Operation::put(&line.key, &json, Some("application/json"), Some(RECORD_TTL)))
             }
         }
     }
+
+    /// The key of the record whose end was the result of the job in `folder` at the backup.
+    fn key_of_latest_run(&self, folder: &str) -> Option<&String> {
+        let hosts = self.jobs.iter().filter(|(key, _)| key.starts_with(folder));
+        let ends =
+            hosts.filter_map(|(key, record)| Some((key, self.as_judged(record.clone(), folder).last_end?)));
+        ends.max_by_key(|(_, end)| end.revision).map(|(key, _)| key)
+    }
+
+    /// The record as a node has judged it at the backup: a run without a report has ended.
+    fn as_judged(&self, mut record: Record, folder: &str) -> Record {
+        record.end_dead_run(|process| self.reports.contains(&format!("{folder}{process}")));
+        record
+    }
+}
+
+fn fact_of(line: &Operation) -> Option<Fact> {
+    Fact::parse(&line.key, &line.decode_put().ok()?.value)
 }
 
 /// Whether the cluster has a user's key with this prefix.

@@ -4,8 +4,9 @@ use serde_json::{Value, json};
 
 use super::{has_verdict, one_node, put, retire, wait_verdict, wrap};
 use crate::program::outcome;
+use crate::releases::upgrade::older_program;
 use support::caller::Caller;
-use support::cluster::Cluster;
+use support::cluster::{Cluster, ClusterOptions};
 use support::disks::stop;
 
 fn succeed(caller: &Caller, line: &str) -> (String, String) {
@@ -76,23 +77,49 @@ fn a_job_that_ran_during_the_backup_is_degraded_until_its_host_calls_it() {
 }
 
 #[test]
-fn the_next_run_of_a_job_counts_in_a_cluster_with_lower_revisions() {
-    let (_old_cluster, old) = one_node();
-    let (key, mut record) = run_job(&old, "exit 3");
-    record["last_end"]["revision"] = json!(1_000_000_000);
-    put(&old, &key, &record.to_string());
-    // This host sorts last, and has succeeded before that failure.
-    record["last_end"]["code"] = json!(0);
-    record["last_end"]["at"] = json!(record["last_end"]["at"].as_u64().expect("it has ended") - 60);
-    record["last_end"]["revision"] = json!(999_999_999);
-    put(&old, "_services/s/zzzz", &record.to_string());
-    succeed(&old, "backup saved");
+fn a_job_keeps_its_result_until_its_next_run_in_a_cluster_with_lower_revisions() {
+    let (_cluster, caller) = one_node();
+    restore_failed_job(&caller);
+    assert!(has_verdict(&caller, "failed", "exit code 3"));
+    assert!(!has_verdict(&caller, "failed", "has missed a call"));
+    assert_eq!(wrap(&caller, "once nightly --every 1d", "true").end().0, Some(0));
+    assert!(has_verdict(&caller, "degraded", "zzzz has not called the job"), "it is no longer failed");
+}
 
-    let (_new_cluster, new) = one_node();
-    succeed(&new, &format!("restore --prefix _services/ {}", old.directory.join("saved").display()));
-    assert!(has_verdict(&new, "failed", "exit code 3"));
-    assert_eq!(wrap(&new, "once nightly --every 1d", "true").end().0, Some(0));
-    assert!(has_verdict(&new, "degraded", "zzzz has not called the job"), "it is no longer failed");
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn during_an_upgrade_an_older_node_shows_the_result_of_a_restored_job() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(1));
+    cluster.node(0).set_program(&older_program());
+    cluster.start_all();
+    let caller = Caller::new(&cluster, "caller");
+    restore_failed_job(&caller);
+    assert!(has_verdict(&caller, "failed", "exit code 3"));
+    assert_eq!(wrap(&caller, "once nightly --every 1d", "true").end().0, Some(0));
+    assert!(has_verdict(&caller, "ok", "idle"));
+}
+
+/// Restores the services of another cluster, in which the latest run of the job `s` has failed on the host `mmmm`.
+/// Earlier runs have succeeded on a host that sorts before it, and on one that sorts after it. They ended later.
+fn restore_failed_job(caller: &Caller) {
+    let (_cluster, source) = one_node();
+    let (_, record) = run_job(&source, "true");
+    let now = record["last_end"]["at"].as_u64().expect("it has ended");
+    retire(&source);
+    for (key, code, revision, age_s) in [
+        ("s/aaaa", 0, 1_000_001, 0),
+        ("s/mmmm", 3, 1_000_003, 60),
+        ("s/zzzz", 0, 1_000_002, 0),
+        ("s2/a", 0, 1_000_004, 0),
+    ] {
+        let mut record = record.clone();
+        record["last_end"]["code"] = json!(code);
+        record["last_end"]["revision"] = json!(revision);
+        record["last_end"]["at"] = json!(now - age_s);
+        put(&source, &format!("_services/{key}"), &record.to_string());
+    }
+    succeed(&source, "backup saved");
+    succeed(caller, &format!("restore --prefix _services/ {}", source.directory.join("saved").display()));
 }
 
 #[test]
@@ -125,6 +152,9 @@ fn a_job_that_was_killed_before_the_backup_stays_failed() {
     let process = format!("a:1:{:032x}", 1);
     record["open_run"] = json!({"process": process, "began_at": record["last_end"]["at"], "revision": 1_000});
     put(&caller, &key, &record.to_string());
+    record["open_run"] = Value::Null;
+    record["last_end"]["revision"] = json!(999);
+    put(&caller, "_services/s/zzzz", &record.to_string());
     succeed(&caller, "backup saved");
 
     found_from_backup(&mut cluster, &caller);
