@@ -109,6 +109,9 @@ impl<'a> InstallPlan<'a> {
         for link in &self.group.start_links {
             files::remove(link)?;
         }
+        if self.request.is_job() {
+            unload_if_down(&self.request.enabled_unit(), systemctl)?;
+        }
         // This also reloads the units.
         systemctl.run(&["enable", &self.request.enabled_unit()])?;
         Ok(())
@@ -142,6 +145,11 @@ impl<'a> InstallPlan<'a> {
     /// The advice for a service that was installed but has failed to start: how to retry, or to undo the installation.
     pub(super) fn way_back(&self) -> String {
         let name = &self.request.name;
+        if self.request.is_job() {
+            return format!(
+                "Correct that, and install again. To go back, run: keva service uninstall {name}"
+            );
+        }
         let mut advice = format!(
             "The unit is installed, and keeps trying; see journalctl -u keva-{name}. If an option is wrong, install \
              again with the right one. After any other repair, run: systemctl restart keva-{name}. To go back, run: \
@@ -158,8 +166,30 @@ impl<'a> InstallPlan<'a> {
     }
 }
 
+/// Makes systemd forget a stopped timer. Otherwise its next start would run the job at once, if a scheduled time has
+/// passed since its previous start. systemd forgets only a unit that is not enabled.
+fn unload_if_down(timer: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    if systemctl.show(timer)?.is_down() {
+        turn_off(timer, systemctl)?;
+        systemctl.run(&["daemon-reload"])?;
+    }
+    Ok(())
+}
+
+/// Disables and stops one of Keva's units. It does not reload systemd.
+pub(super) fn turn_off(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+    // systemd refuses a reload if /run is full, and the unit must not keep running while it is disabled.
+    systemctl.run(&["disable", "--no-reload", unit])?;
+    stop(unit, systemctl)?;
+    // systemd would list a failed unit even after its removal.
+    if systemctl.show(unit)?.text("ActiveState") == "failed" {
+        systemctl.run(&["reset-failed", unit])?;
+    }
+    Ok(())
+}
+
 /// Stops one of Keva's units, if it runs.
-pub(super) fn stop(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
+fn stop(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
     if systemctl.show(unit)?.is_down() {
         return Ok(());
     }

@@ -14,7 +14,7 @@ use crate::tools::failover::install::files::{self, ENDPOINT_SETTING, GeneratedUn
 use crate::tools::failover::install::guards::{guarded_units, warn_of_leftover_guards};
 use crate::tools::failover::install::host_checks::require_root_and_systemd;
 use crate::tools::failover::install::names::ServiceName;
-use crate::tools::failover::install::plan::stop;
+use crate::tools::failover::install::plan::turn_off;
 use crate::tools::failover::systemd::systemctl::Systemctl;
 use crate::tools::failover::systemd::unit_path;
 use crate::tools::failure::Failure;
@@ -103,17 +103,6 @@ fn require_stopped_group(service: &ServiceName, systemctl: Systemctl<'_>) -> Res
                  reboot if it hangs, and uninstall again; see journalctl -u keva-{service}"
             )));
         }
-    }
-    Ok(())
-}
-
-fn turn_off(unit: &str, systemctl: Systemctl<'_>) -> Result<(), Failure> {
-    // systemd refuses a reload if /run is full, and the unit must not keep running while it is disabled.
-    systemctl.run(&["disable", "--no-reload", unit])?;
-    stop(unit, systemctl)?;
-    // systemd would list a failed unit even after its removal.
-    if systemctl.show(unit)?.text("ActiveState") == "failed" {
-        systemctl.run(&["reset-failed", unit])?;
     }
     Ok(())
 }

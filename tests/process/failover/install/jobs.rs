@@ -1,4 +1,4 @@
-//! What `keva services` shows of an installed job. No timer here ever starts its job.
+//! The timer of an installed job, and what `keva services` shows of it. No timer here may start its job.
 
 use support::cluster::wait_until;
 
@@ -26,6 +26,25 @@ fn a_job_whose_timer_never_fires_becomes_late() {
 
     host.run(&install("--late-after 32d"));
     assert!(host.run("keva services --strict").contains(UNPROVED));
+}
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn an_installation_starts_no_run_for_a_time_that_has_passed() {
+    let Some(host) = BootedHost::start() else { return };
+    let install_at = |time: &str| {
+        host.run(&format!("keva service install web --at {time} once web/runs --every 1d -- sleep infinity"))
+    };
+    let read_second = || host.run("date +%s").trim().parse::<u64>().expect("a number");
+    install_at("2199-01-01");
+    for step in ["true", "systemctl stop keva-web.timer", "systemctl start --no-block keva-web"] {
+        let started_by = read_second();
+        wait_until("a time after the timer's start", || read_second() > started_by);
+        let tomorrow = host.run(&format!("{step}; date --date=tomorrow '+%F %T'"));
+        let (_, time) = tomorrow.trim().split_once(' ').expect("a date and a time");
+        let output = install_at(time);
+        assert!(output.contains(tomorrow.trim()), "{step}: {output}");
+    }
 }
 
 #[test]
