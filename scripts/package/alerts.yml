@@ -10,7 +10,8 @@
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}
-#     # Only if you use --service. To notice a cron job that never ran, name all services in params: name: ['address,report']
+#     # Only if you use --service. To notice a ping or a job of your own timer or crontab that never ran,
+#     # name all services in params: name: ['address,report']
 #     - job_name: keva-services
 #       metrics_path: /v1/services
 #       params: {format: [prometheus]}

@@ -376,7 +376,7 @@ fn the_limit_of_an_installed_job_counts_from_its_installation() {
     node.write("a", &job(NOW - 25 * HOUR, NO_PERIOD));
     node.expect("ok", "idle  unproved until its first call");
     node.write("b", &job(NOW - 27 * HOUR, NO_PERIOD));
-    node.expect("late", "no success for 27h (limit: 26h); no host has called the job yet");
+    node.expect("late", "no success for 27h (limit: 26h); no host has called the job lately");
     node.write("a", &job(NOW, "1"));
     node.expect("late", "no success for 27h (limit: 26h); if the job runs less often");
 }

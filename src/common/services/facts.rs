@@ -318,7 +318,7 @@ impl Record {
     /// ended. The other fields describe a machine that may have been replaced.
     ///
     /// The cluster's revisions may be lower than those of the backup. So the end of the job's latest run gets the
-    /// revision 0, and the other ends get none: they keep the job's result, and any new run replaces it.
+    /// revision 0, and the other ends get none. That end stays the job's result until a new run replaces it.
     #[must_use]
     pub(crate) fn restored(self, has_latest_run: bool) -> Record {
         let Some(job) = self.job else { return Record::new(self.kind) };
@@ -439,6 +439,17 @@ impl JobRecord {
             key_checksum: None,
             is_restored: false,
         }
+    }
+
+    /// Adds the times and the success of a restored record to that of an installation.
+    pub(crate) fn with_past(self, restored: JobRecord) -> JobRecord {
+        let JobRecord { first_call_at, call, success, run_period, .. } = restored;
+        JobRecord { first_call_at, earlier_call: Some(call), success, run_period, ..self }
+    }
+
+    /// Whether this record has nothing but an installation.
+    pub(crate) fn has_no_past(&self) -> bool {
+        *self == JobRecord::uncalled(self.limit_s, self.call.at)
     }
 
     pub(crate) fn was_called(&self) -> bool {

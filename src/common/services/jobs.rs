@@ -8,7 +8,22 @@ use crate::common::services::overview::{HostState, HostVerdict, ServiceState, Ve
 use crate::common::services::reasons::describe;
 use crate::common::services::text::{retirement_advice, rough_time};
 
-const LIMIT_ADVICE: &str = "if the job runs less often, set --late-after, such as 32d for a monthly job";
+const LIMIT_ADVICE: &str =
+    "if the job runs less often, set --late-after of keva once on all hosts, such as 32d for a monthly job";
+
+/// The time within which a job must succeed, as the records of all its hosts give it.
+pub(crate) struct JobLimit {
+    pub(crate) since: u64,
+    pub(crate) length_s: u64,
+}
+
+impl JobLimit {
+    /// Takes the length from the host that has called or installed the job last. `None` without records.
+    pub(crate) fn of(jobs: &[&JobRecord]) -> Option<JobLimit> {
+        let newest = jobs.iter().max_by_key(|job| job.call.at)?;
+        Some(JobLimit { since: start_of_limit(jobs), length_s: newest.limit_s })
+    }
+}
 
 pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     let mut ends = Vec::new();
@@ -26,13 +41,14 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         }
     }
 
-    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| end.revision)
+    // Of the ends that a restore has written, only the latest has a revision, and its host may be retired since.
+    if let Some((host, end)) = ends.into_iter().max_by_key(|(_, end)| (end.revision, end.at.or(end.began_at)))
         && end.reason != Reason::SUCCESS
     {
         verdict.add_problem(ServiceState::Failed, Some(host), format!("{} on {host}", describe(end.reason)));
     }
 
-    let Some(newest) = jobs.iter().max_by_key(|job| job.call.at) else { return };
+    let Some(limit) = JobLimit::of(&jobs) else { return };
     let run_period = jobs.iter().filter_map(|job| job.run_period.as_ref()).max();
     // A slow call can be answered after one of the next period.
     let call_period = jobs.iter().flat_map(|job| job.calls()).map(|call| &call.period).max();
@@ -40,12 +56,16 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
         let text = "the host of the last run has not reported it: it was cut off or retired, or lacks --service or its right";
         verdict.add_problem(ServiceState::Unknown, None, text);
     }
-    if let Some(delay) = describe_delay(start_of_limit(&jobs), newest.limit_s, now) {
+    if let Some(delay) = describe_delay(limit.since, limit.length_s, now) {
+        let was_called_lately =
+            |job: &&JobRecord| job.was_called() && now.saturating_sub(job.call.at) <= limit.length_s;
         let runner = folder.hosts.iter().find(|(_, host)| !host.processes.is_empty()).map(|(name, _)| *name);
         let cause = match runner {
             Some(name) => format!("it still runs on {name}"),
-            None if jobs.iter().any(|job| job.was_called()) => String::from(LIMIT_ADVICE),
-            None => format!("no host has called the job yet, so check its timer; {LIMIT_ADVICE}"),
+            None if jobs.iter().any(was_called_lately) => String::from(LIMIT_ADVICE),
+            None => format!(
+                "no host has called the job lately, so check its timer or crontab, and its log; {LIMIT_ADVICE}"
+            ),
         };
         verdict.add_problem(ServiceState::Late, runner, format!("no success {delay}; {cause}"));
     }
@@ -71,7 +91,7 @@ fn judge_caller(verdict: &mut Verdict, folder: &Folder<'_>, name: &str, now: u64
     let silent_s = now.saturating_sub(job.call.at);
     if silent_s > job.limit_s.saturating_mul(2) {
         let text = format!(
-            "{name} has not called the job for {}; check its crontab, or {advice}",
+            "{name} has not called the job for {}; check its timer or crontab, or {advice}",
             rough_time(silent_s)
         );
         verdict.add_problem(ServiceState::Degraded, Some(name), text);

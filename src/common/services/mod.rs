@@ -47,6 +47,7 @@ pub(crate) use self::facts::{
 pub use self::facts::{CRASH_LOOP_FAILURES, Kind, LockUse, Marks, Reason, Record, Report, ReportedState};
 pub(crate) use self::failed_start::{HostRuns, counts_failed_start};
 pub use self::folder::{Cluster, LockPosition, ServiceKey};
+pub(crate) use self::jobs::JobLimit;
 pub use self::keys::{FOLDER, Fact, folder_of};
 pub(crate) use self::keys::{
     JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, host_of, is_name, split_key,

@@ -161,6 +161,7 @@ impl Restore {
         if contents.is_continued_by(running.as_deref(), reached) {
             contents.services.keep_existing(&mut client)?;
         }
+        contents.services.find_installed_jobs(&mut client)?;
         if self.dry_run {
             self.check_writes(&mut client, &contents.services)?;
         } else if may_set_history && let Some(bytes) = history_keep {
@@ -187,7 +188,13 @@ impl Restore {
             if self.tokens {
                 saved.report_dry_run();
             }
-        } else if self.tokens {
+            return report.print_summary();
+        }
+        contents
+            .services
+            .complete_installed_jobs(&mut client)
+            .map_err(|error| task.interrupted_by(&error.into()))?;
+        if self.tokens {
             saved.store(&mut client)?;
             saved.report_restored();
         } else if may_lack_tokens && self.selection.is_everything() {

@@ -4,11 +4,14 @@
 //! come back. But a cluster that continues the backup's own keeps the services that it has, because their records would
 //! bring retired hosts back. Reports are never restored: they say that a process lives. A ping, the key with which a
 //! script reports that it has run, looks like a user's setting. So a ping is restored, but never over a newer one.
+//!
+//! A job gets its last result back whether it is installed before the restore or after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::client::error::if_condition_met;
 use crate::client::listing::{ListedKey, Listing};
-use crate::client::transaction::Operation;
+use crate::client::transaction::{Condition, Operation, transaction};
 use crate::client::{Client, Error};
 use crate::common::services::{Fact, KEYS_MAX, RECORD_TTL, Record, folder_of, split_key};
 use crate::tools::bulk::origin::Origin;
@@ -27,6 +30,8 @@ pub(super) struct SavedServices {
     reports: BTreeSet<String>,
     /// The selected records of jobs, by their keys.
     jobs: BTreeMap<String, Record>,
+    /// The keys among `jobs` under which the cluster has only an installation, with the write that adds the past.
+    installed: BTreeMap<String, (Condition, Operation)>,
 }
 
 impl SavedServices {
@@ -58,21 +63,55 @@ impl SavedServices {
         Ok(())
     }
 
-    /// What a restore writes for a line of the backup, if anything.
+    /// Finds the hosts that have installed their job in the cluster, but have not called it yet.
+    pub(super) fn find_installed_jobs(&mut self, client: &mut Client) -> Result<(), Error> {
+        for (key, saved) in &self.jobs {
+            let Some(saved) = self.restored_record(key, saved.clone()) else { continue };
+            let Some(item) = client.call().get(key)? else { continue };
+            let Some(Fact::Record(current)) = Fact::parse(key, &item.value) else { continue };
+            if let (Some(job), Some(past)) = (current.job, saved.job)
+                && job.has_no_past()
+            {
+                let record = Record { job: Some(job.with_past(past)), ..saved };
+                self.installed
+                    .insert(key.clone(), (Condition::Revision(item.revision), put_record(key, &record)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives the installed jobs their past. A record that has changed meanwhile is newer, and stays.
+    pub(super) fn complete_installed_jobs(&self, client: &mut Client) -> Result<(), Error> {
+        for (key, (condition, write)) in &self.installed {
+            if_condition_met(client.call().apply(transaction(vec![condition.to_json(key)], &[write])))?;
+        }
+        Ok(())
+    }
+
+    /// What a restore writes for a line of the backup, together with the other keys.
     pub(super) fn restored(&self, line: Operation) -> Option<Operation> {
-        let Some((service, _)) = split_key(&line.key) else { return Some(line) };
+        if split_key(&line.key).is_none() {
+            return Some(line);
+        }
         match fact_of(&line) {
             None | Some(Fact::Ping(_)) => Some(line),
             Some(Fact::Report(_)) => None,
-            Some(Fact::Record(_)) if self.kept.contains(service) => None,
-            Some(Fact::Record(record)) => {
-                let folder = folder_of(service);
-                let has_latest_run = self.key_of_latest_run(&folder) == Some(&line.key);
-                let record = self.as_judged(*record, &folder).restored(has_latest_run);
-                let json = serde_json::to_vec(&record).expect("it has only text and numbers");
-                Some(Operation::put(&line.key, &json, Some("application/json"), Some(RECORD_TTL)))
+            Some(Fact::Record(_)) if self.installed.contains_key(&line.key) => None,
+            Some(Fact::Record(saved)) => {
+                Some(put_record(&line.key, &self.restored_record(&line.key, *saved)?))
             }
         }
+    }
+
+    /// The record that replaces a `saved` one. `None` if the restore leaves its service alone.
+    fn restored_record(&self, key: &str, saved: Record) -> Option<Record> {
+        let (service, _) = split_key(key)?;
+        if self.kept.contains(service) {
+            return None;
+        }
+        let folder = folder_of(service);
+        let has_latest_run = self.key_of_latest_run(&folder).is_some_and(|latest| latest == key);
+        Some(self.as_judged(saved, &folder).restored(has_latest_run))
     }
 
     /// The key of the record whose end was the result of the job in `folder` at the backup.
@@ -88,6 +127,11 @@ impl SavedServices {
         record.end_dead_run(|process| self.reports.contains(&format!("{folder}{process}")));
         record
     }
+}
+
+fn put_record(key: &str, record: &Record) -> Operation {
+    let json = serde_json::to_vec(record).expect("it has only text and numbers");
+    Operation::put(key, &json, Some("application/json"), Some(RECORD_TTL))
 }
 
 fn fact_of(line: &Operation) -> Option<Fact> {

@@ -87,6 +87,29 @@ fn a_job_keeps_its_result_until_its_next_run_in_a_cluster_with_lower_revisions()
 }
 
 #[test]
+fn the_time_orders_the_restored_ends_after_the_host_of_the_latest_is_retired() {
+    let (_cluster, caller) = one_node();
+    restore_failed_job(&caller);
+    let mut older: Value = serde_json::from_str(&succeed(&caller, "get _services/s/mmmm").0).expect("JSON");
+    older["last_end"]["revision"] = Value::Null;
+    put(&caller, "_services/s/zzzz", &older.to_string());
+    succeed(&caller, "rm _services/s/mmmm");
+    assert!(has_verdict(&caller, "degraded", "aaaa has not called the job"));
+}
+
+#[test]
+fn a_job_that_is_installed_before_the_restore_gets_its_result() {
+    let (_cluster, caller) = one_node();
+    let job = json!({"limit_s": 90_000, "first_call_at": 1, "call": {"at": 1, "period": ""}});
+    let installed = json!({"kind": "once", "has_failed_start": false, "failures": [], "job": job});
+    put(&caller, "_services/s/mmmm", &installed.to_string());
+    let errors = restore_failed_job(&caller);
+    assert!(!errors.contains("skipping"), "{errors}");
+    assert!(has_verdict(&caller, "failed", "exit code 3"));
+    assert!(!has_verdict(&caller, "failed", "mmmm has not called the job since the restore"));
+}
+
+#[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
 fn during_an_upgrade_an_older_node_shows_the_result_of_a_restored_job() {
     let mut cluster = Cluster::create(&ClusterOptions::new(1));
@@ -101,7 +124,8 @@ fn during_an_upgrade_an_older_node_shows_the_result_of_a_restored_job() {
 
 /// Restores the services of another cluster, in which the latest run of the job `s` has failed on the host `mmmm`.
 /// Earlier runs have succeeded on a host that sorts before it, and on one that sorts after it. They ended later.
-fn restore_failed_job(caller: &Caller) {
+/// Returns the warnings.
+fn restore_failed_job(caller: &Caller) -> String {
     let (_cluster, source) = one_node();
     let (_, record) = run_job(&source, "true");
     let now = record["last_end"]["at"].as_u64().expect("it has ended");
@@ -119,7 +143,7 @@ fn restore_failed_job(caller: &Caller) {
         put(&source, &format!("_services/{key}"), &record.to_string());
     }
     succeed(&source, "backup saved");
-    succeed(caller, &format!("restore --prefix _services/ {}", source.directory.join("saved").display()));
+    succeed(caller, &format!("restore --prefix _services/ {}", source.directory.join("saved").display())).1
 }
 
 #[test]

@@ -64,12 +64,14 @@ Examples:
 keva checks the command, writes keva-NAME.service, starts it, and waits until this host is active or ready. A second \
 run restarts the service only if a change needs that. KEVA_ACCESS_FILE and KEVA_ENDPOINT are ignored.
 
+A job is late if it has no success for its period and 2h. If --at is less frequent, add --late-after after once.
+
 With --unit, keva stops those units, and lets them start only on the active host. If a process blocks \
 a move by using a listed mount, keva kills it.
 
 Exit codes:
-  0  this host is active or ready, or the job's timer runs and keva services shows it
-  1  a check or the start has failed
+  0  this host is active or ready, or the job is recorded and its timer runs
+  1  a check, the start or the recording of a job has failed
   2  invalid usage, or a suspected mistake; nothing was written
 
 More help: keva help services, keva lock --help";
@@ -169,8 +171,8 @@ fn record(request: &InstallRequest, client: &mut Client, update: Update) -> Resu
     if let Some(limit) = request.wrapper.job_limit() {
         return client.call().record_installed_job(name, limit).map_err(|error| {
             Failure::failed(format!(
-                "the timer runs, but the cluster has not recorded the job, so a monitor may miss it: {error}; run \
-                 this command again"
+                "the timer runs, but keva cannot record the job, so a monitor may miss it: {error}; run this \
+                 command again"
             ))
         });
     }

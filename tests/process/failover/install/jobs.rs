@@ -17,7 +17,7 @@ fn a_job_whose_timer_never_fires_becomes_late() {
     let Some(host) = BootedHost::start() else { return };
     host.run("keva put _services/other/script 1h; keva services --strict");
     host.run(&install("--late-after 1s"));
-    let is_late = || host.outcome("keva services --strict").2.contains("no host has called the job yet");
+    let is_late = || host.outcome("keva services --strict").2.contains("no host has called the job");
     wait_until("the job is late", is_late);
 
     let revision = host.run("keva get _services/web/host1 --revision");
@@ -36,6 +36,8 @@ fn an_installation_starts_no_run_for_a_time_that_has_passed() {
         host.run(&format!("keva service install web --at {time} once web/runs --every 1d -- sleep infinity"))
     };
     let read_second = || host.run("date +%s").trim().parse::<u64>().expect("a number");
+    // As on a real host, this keeps each enabled timer loaded.
+    host.run("systemctl start timers.target");
     install_at("2199-01-01");
     for step in ["true", "systemctl stop keva-web.timer", "systemctl start --no-block keva-web"] {
         let started_by = read_second();
@@ -57,6 +59,10 @@ fn an_installation_keeps_the_result_of_a_job() {
     let (code, table, errors) = host.outcome("keva services --strict");
     assert!(code == 1 && errors.contains("exit code 1 on host1"), "{errors}");
     assert!(!table.contains(UNPROVED), "{table}");
+
+    host.run(r#"keva get _services/web/host1 | sed 's/"at":/&9/g' | keva put _services/web/host1"#);
+    host.run(&install(""));
+    assert!(host.outcome("keva services --strict").2.contains("dated in the future"));
 }
 
 #[test]
@@ -68,7 +74,6 @@ fn an_installation_records_a_job_in_place_of_any_other_value() {
         "keva rm _services/web/host1",
         "keva put _services/web/host1 '26h 1'",
         "keva rm _services/web/host1; keva lock web/lock --service web -- true",
-        r#"keva get _services/web/host1 | sed 's/"at":/&9/' | keva put _services/web/host1"#,
     ] {
         host.run(&format!("{change}; {}", install("")));
         assert!(host.run("keva services --strict").contains(UNPROVED), "{change}");
@@ -89,10 +94,7 @@ fn an_installation_fails_until_the_cluster_has_recorded_its_job() {
     );
 
     let (code, output, errors) = host.outcome(&install(""));
-    assert!(
-        code == 1 && errors.contains("has not recorded the job") && errors.contains("memory"),
-        "{errors}"
-    );
+    assert!(code == 1 && errors.contains("cannot record the job") && errors.contains("memory"), "{errors}");
     assert_eq!(output, "");
     host.run("systemctl is-active keva-web.timer; keva rm --prefix ballast/");
     host.run(&format!("{}; keva services --strict", install("")));
