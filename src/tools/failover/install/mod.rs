@@ -64,7 +64,7 @@ Examples:
 keva checks the command, writes keva-NAME.service, starts it, and waits until this host is active or ready. A second \
 run restarts the service only if a change needs that. KEVA_ACCESS_FILE and KEVA_ENDPOINT are ignored.
 
-A job is late if it has no success for its period and 2h. If --at is less frequent, add --late-after after once.
+A daily job is late after 26h without a success. If --at is less frequent, give once the option --late-after.
 
 With --unit, keva stops those units, and lets them start only on the active host. If a process blocks \
 a move by using a listed mount, keva kills it.
