@@ -163,7 +163,7 @@ def fail_job(fault: Fault) -> None:
 
 
 def never_run_job(fault: Fault) -> None:
-    """As if the job were in a crontab that never starts it. Only a monitor that names the job can notice that."""
+    """As if a crontab had never started the job. Only a monitor that names the job can notice that."""
     services = fault.services
     with watched(fault, names=["address", JOB]) as monitor:
         run_on(services.hosts, f"systemctl stop keva-{JOB}.timer keva-{JOB}.service")
