@@ -11,8 +11,9 @@
 //! another host is ready to take over. Nodes of the last release call a new key or state `unknown`, so the formats can
 //! only get new fields.
 //!
-//! A service is `ok` only if the reports prove it. A verdict shows a problem at once, without a grace period, because
-//! scripts use it to decide whether a host may reboot. It uses the wall clock, so no replicated state may depend on it.
+//! A service is `ok` only if the reports prove it. For a job that has not run yet, its installation is
+//! enough. A verdict shows a problem at once, without a grace period, because scripts use it to decide whether a host
+//! may reboot. It uses the wall clock, so no replicated state may depend on it.
 //!
 //! | file | what it holds |
 //! |---|---|
