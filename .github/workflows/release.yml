@@ -1,4 +1,4 @@
-# Builds the files of a release from a tag such as v0.9.0, and attaches them to a draft. A maintainer publishes that.
+# Builds the files of a release from a tag such as v0.10.0, and attaches them to a draft. A maintainer publishes that.
 name: Release
 
 on:

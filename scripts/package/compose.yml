@@ -4,7 +4,7 @@
 # From this host they are localhost:8380, localhost:8381 and localhost:8382. From other services in this file they are
 # host1:8380, host2:8380 and host3:8380. They require no token: see compose.toml.
 x-node: &node
-  image: keva:0.9.0
+  image: keva:0.10.0
   environment: {KEVA_CONFIG_FILE: /compose.toml}
   restart: unless-stopped
   # Healthy means that reads and writes work. Other services can wait for that, with "condition: service_healthy".

@@ -74,7 +74,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: keva}
       containers:
         - name: keva
-          image: keva:0.9.0
+          image: keva:0.10.0
           args:
             - --join=keva-0.keva.$(NAMESPACE).svc,keva-1.keva.$(NAMESPACE).svc,keva-2.keva.$(NAMESPACE).svc
             - --secret-file=/run/secrets/keva/keva.secret

@@ -65,7 +65,7 @@ from http.client import HTTPException, HTTPResponse, InvalidURL
 from typing import IO, Any, Literal, NamedTuple, NoReturn, Self, TypeVar, cast
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
-__version__ = "0.9.0"
+__version__ = "0.10.0"
 __all__ = [
     "Answer",
     "Event",
