@@ -16,8 +16,8 @@ use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{get, put};
 use support::launch;
 
-/// Each release, its format level, and the hash that 0.8.0 computes for the state of its directories.
-const RELEASES: [(&str, u16, u64); 9] = [
+/// Each release, its format level, and the hash that 0.9.0 computes for the state of its directories.
+const RELEASES: [(&str, u16, u64); 10] = [
     ("c0db91e", 1, 0xa14f_94bf_7eb5_343d),
     ("ecee644", 2, 0xe671_f9a9_b6e8_44b2),
     ("0d3dfb8", 3, 0x9fae_e53a_f9c7_e1be),
@@ -27,6 +27,7 @@ const RELEASES: [(&str, u16, u64); 9] = [
     ("995fbc9", 4, 0x8c01_0c19_03b9_365c),
     ("c7b09d3", 4, 0x5ba7_dcd1_f4a4_706a),
     ("bd80092", 4, 0x098f_25c8_74aa_d428),
+    ("93f56a7", 5, 0x05f9_4872_16fe_0379),
 ];
 
 /// Clients without a token may read all keys, and write none.
@@ -143,7 +144,7 @@ fn each_access_file_has_its_rights() {
 #[test]
 fn each_cache_starts_a_program_during_an_outage() {
     // The releases before level 4 had no cache.
-    for (release, ..) in RELEASES.into_iter().filter(|(_, level, _)| *level == 4) {
+    for (release, ..) in RELEASES.into_iter().filter(|(_, level, _)| *level >= 4) {
         let cluster = Cluster::create(&ClusterOptions::new(1));
         copy_private(release, "cache", cluster.directory());
         let mut command = launch::keva();

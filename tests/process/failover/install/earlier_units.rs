@@ -8,7 +8,7 @@ use super::host::BootedHost;
 
 /// Commands after a `$`, each with the files that the release prints for it with `--print`.
 const UNITS_OF_995FBC9: &str = include_str!("../../releases/stored/995fbc9-units.txt");
-/// The release bd80092 prints the same bytes.
+/// The releases bd80092 and 93f56a7 print the same bytes.
 const UNITS_OF_C7B09D3: &str = include_str!("../../releases/stored/c7b09d3-units.txt");
 
 fn write_files(host: &BootedHost, listing: &str) {
