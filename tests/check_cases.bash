@@ -4,7 +4,7 @@
 case_a_stage_that_cannot_run_fails_on_the_build_machine() {
     commit_tier_is upgrade
     ends_with 1 .ci/run
-    said 'a check could not run: this copy lacks the release bd80092'
+    said 'a check could not run: this copy lacks the release 93f56a7'
     ends_with 1 scripts/check.sh upgrade
     ends_with 0 scripts/check.sh --commit
     said 'but some checks were skipped'
@@ -65,7 +65,7 @@ case_upgrade_builds_the_last_release_once() {
             [[ $* =~ --target-dir\ ([^ ]+) ]] && directory=${BASH_REMATCH[1]} || directory=$CARGO_TARGET_DIR
             install -D target/upgrade/source/Cargo.toml "$directory/debug/keva"
         elif [[ $1 == test ]]; then
-            [[ $KEVA_BIN == */sim/keva ]] && grep -q "^# bd80092" "$KEVA_OLDER_BIN"
+            [[ $KEVA_BIN == */sim/keva ]] && grep -q "^# 93f56a7" "$KEVA_OLDER_BIN"
         fi'
     ends_with 0 scripts/check.sh upgrade
     grep -q -- --manifest-path calls

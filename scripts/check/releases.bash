@@ -2,7 +2,7 @@
 # The stages that build this release, and compare it with the last one.
 
 # The commit of the last release. Today's nodes must work beside its nodes. The data of all releases is in tests/process/releases/stored.
-readonly RELEASE=bd8009204eed9aba9c5f4960bb8119e74af0619e
+readonly RELEASE=93f56a7e66f186b7a4bc41914c8db4a932184daa
 # Its program never changes, so all clones share it, and `cargo clean` keeps it.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 

@@ -71,13 +71,9 @@ impl Call<'_> {
         Ok(TokenList { json: reply.body, ..list })
     }
 
-    /// How much each token is used at the node that answers. `None` from a node of 0.8.0, which does not count.
-    pub(crate) fn token_usage(&mut self) -> Result<Option<UsageReport>, Error> {
-        let reply = self.fetch(Request::get(ACCESS_PATH).flag("usage"))?;
-        if reply.has_code("unknown-parameter") {
-            return Ok(None);
-        }
-        reply.success()?.parse().map(Some)
+    /// How much each token is used at the node that answers.
+    pub(crate) fn token_usage(&mut self) -> Result<UsageReport, Error> {
+        self.fetch(Request::get(ACCESS_PATH).flag("usage"))?.success()?.parse()
     }
 
     /// Stores a token in the cluster. The caller must have validated the name, because it goes into the URL unencoded.

@@ -12,7 +12,7 @@ use crate::client::transport::request::Request;
 /// The read timeout for a snapshot download. A working node never pauses this long while it sends a snapshot.
 const SNAPSHOT_SILENCE: Duration = Duration::from_secs(30);
 
-/// The cluster as one node sees it. Releases differ in their fields, so only the summary is required.
+/// The cluster as one node sees it.
 #[derive(Deserialize, Debug)]
 pub(crate) struct ClusterView {
     /// Whether the cluster works, and how many more failures it survives.
@@ -38,11 +38,8 @@ pub(crate) struct ClusterView {
     pub(crate) term: u64,
     #[serde(default)]
     pub(crate) keys: u64,
-    /// The cluster's format level.
     #[serde(default)]
-    pub(crate) level: u16,
-    /// `None` from a node of 0.8.0 below format level 3.
-    pub(crate) history: Option<HistoryStatus>,
+    pub(crate) history: HistoryStatus,
     #[serde(default)]
     pub(crate) quorum: usize,
     #[serde(default)]
@@ -81,7 +78,7 @@ pub(crate) struct Problem {
 }
 
 /// The size, limits and age of the cluster's history of changes.
-#[derive(Deserialize, Debug)]
+#[derive(Deserialize, Debug, Default)]
 pub(crate) struct HistoryStatus {
     pub(crate) versions: u64,
     pub(crate) bytes: u64,

@@ -7,7 +7,6 @@ use crate::client::error::Error;
 use crate::client::listing::{ListedKey, Listing, ValuedKey};
 use crate::client::listing_stream::ListingSink;
 use crate::client::scan::{KeyGroup, Targets, key_range};
-use crate::common::limits::levels::PREFIX_LEVEL;
 
 /// The maximum number of bytes of needless keys and values that are read to save a round trip.
 const GAP_BYTES_MAX: u64 = 1 << 20;
@@ -20,7 +19,7 @@ pub(crate) struct KeyValue {
     pub(crate) key: String,
     pub(crate) revision: u64,
     pub(crate) value: Vec<u8>,
-    /// The type that the writer has given. See [`Call::lists_content_types`].
+    /// The type that the writer has given.
     pub(crate) content_type: Option<String>,
 }
 
@@ -82,12 +81,6 @@ impl Call<'_> {
             }
         })?;
         self.read_ranges(group.prefix, &ranges, take)
-    }
-
-    /// Whether a listed key without a content type certainly has none. Below level 5, a node of release 0.8.0 may have
-    /// answered, and only a read of the key shows its type.
-    pub(crate) fn lists_content_types(&mut self) -> bool {
-        self.cluster().is_ok_and(|cluster| cluster.level >= PREFIX_LEVEL)
     }
 
     /// Calls `take` with each key in the ranges.

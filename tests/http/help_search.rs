@@ -76,7 +76,7 @@ fn a_browser_gets_a_page_for_a_missing_topic() {
 #[test]
 fn a_word_of_the_index_is_a_topic_if_it_has_one_meaning() {
     let mut client = Client::new();
-    for (word, page) in [("firewall", "cluster"), ("disks", "recovery"), ("locks-details", "locks")] {
+    for (word, page) in [("firewall", "cluster"), ("disks", "recovery")] {
         let answer = client.tell("GET", &format!("/help/{word}"), "", "");
         assert_eq!(Some(answer.text()), keva::common::help::text(page), "{word}");
     }

@@ -18,15 +18,11 @@ fn hash(token: &str) -> TokenHash {
 
 /// A node with the tokens `derived` (root), `secret`, and `file` from keva.toml, which may write all keys.
 fn client() -> Client {
-    client_at_level(LEVEL)
-}
-
-fn client_at_level(level: u16) -> Client {
     let tokens =
         [("derived", ROOT), ("file", "file")].map(|(token, name)| (hash(token), name.into(), Rights::all()));
     let access = Access::guarded(tokens, None, None).with_secrets([hash("secret")]);
     let context = ClientContext { access, hosts: HostNames::new(&["h"], &[]), ..ClientContext::default() };
-    Client::at_level(level, Rc::new(context))
+    Client::at_level(LEVEL, Rc::new(context))
 }
 
 /// Sends `request`, a method and a target, with a token.
@@ -211,16 +207,6 @@ fn a_condition_on_rights_is_never_ignored() {
     ] {
         assert_eq!(ask(&mut client, "derived", request, body).problem(), (400, "bad-token".into()), "{body}");
     }
-}
-
-#[test]
-fn a_condition_on_rights_needs_level_5() {
-    let mut client = client_at_level(4);
-    add_web(&mut client);
-    assert_eq!(
-        ask(&mut client, "derived", SET_RIGHTS, FROM_A_TO_B).problem(),
-        (409, "upgrade-needed".into())
-    );
 }
 
 /// Without the key, the second swap would fail with 412, and the second removal with 404.

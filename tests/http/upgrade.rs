@@ -16,8 +16,8 @@ fn level_status(client: &mut Client) -> Value {
 #[test]
 fn an_old_cluster_has_renewals_and_queues_without_an_upgrade() {
     let mut client = Client::at_level(LEVEL_FIRST, context());
-    assert_eq!(level_status(&mut client), json!([4, true, 0]));
-    assert_eq!(client.metric("keva_format_level"), 4.0);
+    assert_eq!(level_status(&mut client), json!([5, false, 0]));
+    assert_eq!(client.metric("keva_format_level"), 5.0);
 
     client.tell("PUT", "/v1/storage/key/k?ttl=1m", "", "v");
     for (method, target) in [
@@ -58,26 +58,9 @@ const OF_LEVEL_5: [(&str, &str); 6] = [
 ];
 
 #[test]
-fn requests_of_level_5_are_refused_until_the_upgrade() {
+fn a_cluster_of_level_4_serves_requests_of_level_5_without_an_upgrade() {
     let mut client = Client::at_level(4, context());
-    let revision = client.revision();
-    for (target, body) in OF_LEVEL_5 {
-        let answer = client.tell("POST", target, "", body);
-        assert_eq!(answer.problem(), (409, "upgrade-needed".into()), "{target} {body}");
-        assert!(answer.member("detail").ends_with("run keva upgrade"), "{answer:?}");
-    }
-    assert_eq!(client.revision(), revision);
-
-    assert_eq!(client.tell("POST", UPGRADE, "", "").json(), json!({"level": 5}));
     for (target, body) in OF_LEVEL_5 {
         assert_eq!(client.tell("POST", target, "", body).status, 200, "{target} {body}");
     }
-}
-
-#[test]
-fn below_level_5_an_add_ends_the_time_to_live() {
-    let mut client = Client::at_level(4, context());
-    client.tell("PUT", "/v1/storage/key/k?ttl=1m", "", "1");
-    assert_eq!(client.tell("POST", "/v1/storage/key/k?add=1", "", "").text(), "2");
-    assert_eq!(client.store().get("k").unwrap().expires_at, None);
 }

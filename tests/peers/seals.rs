@@ -88,18 +88,6 @@ fn answer(nodes: &mut [Node], bytes: &[u8]) -> Greeting {
     answer.unwrap().0
 }
 
-/// A node of 0.8.0 checks for a clone only if the greeting says that the newcomer would stop.
-#[test]
-fn a_greeting_says_that_a_clone_yields() {
-    let mut nodes = two_nodes([&[], &[]], |[_, port]| port);
-    let (target, peer) = (nodes[0].id(), nodes[1].id());
-    nodes.truncate(1);
-    let mut hello = Vec::new();
-    Greeting::Hello(identity(peer, 2).hello(Some(NodeId(target)), LOOPBACK)).encode(&mut hello);
-    let Greeting::Welcome(welcome) = answer(&mut nodes, &hello) else { panic!("it was refused") };
-    assert!(welcome.yields);
-}
-
 // A valid greeting without the secret is refused, with a reason that helps the operator.
 #[test]
 fn strangers_read_why_they_are_refused() {

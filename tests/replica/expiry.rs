@@ -267,12 +267,3 @@ fn a_series_of_adds_does_not_keep_a_key() {
     let counter = cluster.replica(leader).store().get("n");
     assert!(counter.as_ref().is_none_or(|counter| counter.expires_at.is_none()), "{counter:?}");
 }
-
-#[test]
-fn an_expiry_below_level_5_is_one_that_the_last_release_can_apply() {
-    let (mut cluster, [leader, ..]) = Cluster::settled(1, |cluster| cluster.first_level = 4);
-    let asked_at = write_with_ttl(&mut cluster, leader, "k", 100);
-    ttl_of(&mut cluster, "k", asked_at);
-    assert_eq!(expiries(&cluster, leader).len(), 1);
-    assert!(cluster.commands(leader).iter().all(|(_, _, command)| command.level() <= 4));
-}

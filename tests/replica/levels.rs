@@ -252,42 +252,31 @@ fn a_node_that_was_down_during_the_raise_attributes_its_writes() {
     assert_eq!(item.attribution, Some(Attribution { writer: WRITER.into(), time_s: 1_000 }));
 }
 
-/// Three nodes at level 4. The leader knows that the last one runs the release before.
-fn with_old_member() -> (Cluster, [NodeId; 3]) {
-    let (mut cluster, [leader, follower, old]) = Cluster::settled(11, |cluster| cluster.first_level = 4);
-    greet(&mut cluster, leader, old, 4);
-    (cluster, [leader, follower, old])
+fn levels(cluster: &Cluster) -> Vec<u16> {
+    cluster.up().into_iter().map(|id| cluster.replica(id).level()).collect()
 }
 
-fn levels(cluster: &mut Cluster) -> Vec<u16> {
-    states(cluster).into_iter().map(|(level, _)| level).collect()
+#[test]
+fn a_leader_raises_level_4_and_leaves_the_history_on() {
+    let mut cluster = old_cluster(3, 4);
+    cluster.start_all();
+    let leader = cluster.await_leader();
+    assert_eq!(states(&mut cluster), [(5, VERSIONS_BYTES_DEFAULT); 3]);
+    assert_eq!(cluster.ask(leader, write_of(put_keeping_ttl("k", "v"))), WRITTEN);
 }
 
+/// The leader's own raise would hide the level that the upgrade has chosen, so that raise is delayed.
 #[test]
 fn an_upgrade_leaves_no_member_behind() {
-    let (mut cluster, ids) = with_old_member();
-    for id in ids {
-        assert_eq!(cluster.ask(id, write_of(Command::Upgrade)), WRITTEN);
-    }
-    assert_eq!(levels(&mut cluster), [4; 3]);
-}
-
-#[test]
-fn only_an_upgrade_begins_level_5() {
-    let (mut cluster, [leader, follower, old]) = with_old_member();
-    greet(&mut cluster, leader, old, 5);
-    assert_eq!(cluster.ask(follower, write_of(put_keeping_ttl("k", "v"))), Outcome::UpgradeNeeded);
-    cluster.write(follower, "k", "v");
-    assert_eq!(levels(&mut cluster), [4; 3]);
-
-    assert_eq!(cluster.ask(follower, write_of(Command::Upgrade)), WRITTEN);
-    assert_eq!(levels(&mut cluster), [5; 3]);
-    assert_eq!(cluster.ask(follower, write_of(put_keeping_ttl("k", "v"))), WRITTEN);
+    let (mut cluster, [leader, old]) = with_delayed_raise();
+    greet(&mut cluster, leader, old, LEVEL - 1);
+    assert_eq!(cluster.ask(leader, write_of(Command::Upgrade)), WRITTEN);
+    assert_eq!(cluster.replica(leader).level(), LEVEL - 1);
 }
 
 #[test]
 fn an_upgrade_that_times_out_behind_large_writes_raises_nothing() {
-    let (mut cluster, [leader, ..]) = Cluster::settled(4, |cluster| cluster.first_level = 4);
+    let (mut cluster, [leader, _]) = with_delayed_raise();
     cluster.lose(is_entries);
     cluster.start_write(leader, "large", &"v".repeat(1 << 20));
     cluster.run(5);
@@ -295,16 +284,19 @@ fn an_upgrade_that_times_out_behind_large_writes_raises_nothing() {
 
     let ticket = cluster.submit(leader, write_of(Command::Upgrade), 20);
     assert!(matches!(cluster.await_reply(ticket).outcome, Outcome::NotApplied(_)));
-    cluster.heal();
-    assert_eq!(levels(&mut cluster), [4; 3]);
+    assert_eq!(levels(&cluster), [LEVEL_FIRST; 3]);
 }
 
-/// A client takes `upgrade-needed` as final, and continues in the old way.
+/// A client takes `upgrade-needed` as final.
 #[test]
-fn a_node_that_missed_the_upgrade_does_not_ask_for_it() {
-    let mut world = World::new(Setup { is_open: true, level: 4, ..Setup::default() });
+fn a_node_that_missed_the_raise_does_not_ask_for_an_upgrade() {
+    let setup = Setup { is_open: true, level: 4, ..Setup::default() };
+    let election_ms = 10 * setup.election_timeout_ms;
+    let mut world = World::without_leader(setup);
+    world.lose = Box::new(|_| true);
+    world.run(election_ms);
     world.lose = Box::new(is_entries);
-    world.administer("POST /v1/cluster/upgrade", "");
+    world.run(election_ms);
 
     let pipes = [world.connect_as_root(world.troubled, "POST /v1/storage/key/k?ttl=keep", "v")];
     world.lose = Box::new(|_| false);

@@ -1,7 +1,6 @@
 //! All keys with a prefix and their values, at one revision.
 //!
-//! The keys are read from a watch. Unlike a listing, a watch shows one revision on nodes of every release, and can
-//! continue with the later changes.
+//! The keys are read from a watch. Unlike a listing, a watch can continue with the later changes.
 
 use std::collections::BTreeMap;
 use std::mem;

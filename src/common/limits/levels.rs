@@ -9,7 +9,7 @@
 pub const LEVEL: u16 = 5;
 /// The lowest format level at which this program runs a cluster. It refuses a peer that supports less, and as leader it
 /// raises a lower level. It must be a level that the release before supports, so that nodes can go back.
-pub const LEVEL_MIN: u16 = 4;
+pub const LEVEL_MIN: u16 = 5;
 /// The oldest format level.
 pub const LEVEL_FIRST: u16 = 1;
 

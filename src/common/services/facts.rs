@@ -97,7 +97,7 @@ pub struct Report {
     pub setup: Setup,
 }
 
-/// What `keva lock --unit` has observed of its group. Wrappers of 0.8.0 write none of these fields.
+/// What `keva lock --unit` has observed of its group.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Setup {
@@ -139,8 +139,8 @@ pub struct OnlyNode {
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[serde(default)]
 pub struct Candidacy {
-    /// Whether this `keva lock` gives up the lock when a host of higher rank (priority) waits for it. Each does,
-    /// but 0.8.0 needs the promise.
+    /// Whether this `keva lock` gives up the lock when a host of higher rank (priority) waits for it. Each does.
+    /// The reports of other commands lack this field, so it tells a service that can be moved.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub yields: bool,
     /// Whether this `keva lock` was given `--prefer` with the name of its own host.

@@ -16,7 +16,7 @@ use crate::node::raft::types::Index;
 use crate::node::replica::io::{Listing, Request};
 use crate::node::watch::Subscription;
 
-/// The response body for a successful write. It is the same as in the original Keva, byte for byte.
+/// The response body for a successful write. Scripts compare it, so no byte may change.
 pub(crate) const DONE: &str = "{\"done\":\"true\"}";
 
 /// The result of routing the head of a request.

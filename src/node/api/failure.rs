@@ -91,7 +91,7 @@ pub(crate) fn nodes_too_old(names: &[String]) -> Problem {
 /// The error when the request needs a higher format level than the cluster has.
 pub(crate) fn upgrade_needed() -> Problem {
     let detail = "this cluster still uses the format of an older Keva, which lacks this feature, so \
-                  nothing was changed; install this version on all nodes, and run keva upgrade";
+                  nothing was changed; run keva upgrade";
     Problem::new(Status::CONFLICT, "upgrade-needed", detail)
 }
 

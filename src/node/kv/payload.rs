@@ -36,7 +36,7 @@ pub(crate) const HEADER_BYTES: usize = 34;
 pub(crate) const PAYLOAD_HEAD_BYTES: usize =
     HEADER_BYTES + IDEMPOTENCY_KEY_BYTES_MAX + ATTRIBUTION_HEADER_BYTES;
 const TIME: Range<usize> = 24..32;
-/// The bit that marks a payload's time field as the client's deadline. Nodes of 0.8.0 set it and look for it.
+/// The bit that marks a payload's time field as the client's deadline. Nodes send it to each other, so it must not change.
 const IS_DEADLINE: u64 = 1 << 62;
 
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It

@@ -62,10 +62,6 @@ pub struct Hello {
     pub has_lost_data: bool,
     /// The sender's program version, for display only.
     pub version: String,
-    /// The sender promises to stop if the field `living` of the reply shows that it is a clone of a running node: see
-    /// `succession.rs`. Every node does, but 0.8.0 needs the promise.
-    #[serde(default)]
-    pub yields: bool,
     /// Another process with the receiver's ID that still answers. If it is set, this welcome is a refusal.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub living: Option<ProcessId>,
@@ -198,7 +194,6 @@ impl Identity {
             claim: if self.membership.is_none() { self.claim } else { None },
             has_lost_data: self.has_lost_data,
             version: env!("KEVA_VERSION").into(),
-            yields: false,
             living: None,
             lost_files: false,
             replaced_directory: false,
@@ -559,8 +554,8 @@ mod tests {
 
         // One of the nodes cannot read the cluster's format.
         refused(
-            |hello| hello.membership = Some(Membership { level: 5, ..CLUSTER }),
-            "Keva on host2 supports only format 4",
+            |hello| hello.membership = Some(Membership { level: 6, ..CLUSTER }),
+            "Keva on host2 supports only format 5",
         );
         // The cluster is at level 1, and its next leader raises that.
         refused(

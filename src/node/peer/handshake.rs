@@ -139,7 +139,6 @@ impl Peers {
         let remote = self.link_mut(key).remote.ip();
         let probe = self.probes.iter().find(|probe| probe.link == Some(key));
         let hello = Hello {
-            yields: true,
             lost_files: self.file_faults.has_lost_files,
             replaced_directory: self.file_faults.is_directory_replaced,
             unusable_certificate: self.file_faults.has_unusable_certificate,

@@ -64,8 +64,8 @@ pub struct Member {
     /// The [`LEVEL`] of the node's program. The stored configurations of 0.1.0 lack this field.
     #[serde(rename = "level_supported", default = "level_first")]
     pub level_max: u16,
-    /// Always [`LEVEL_FIRST`]. Nodes of 0.8.0 require this field, and would raise the level to it.
-    #[serde(rename = "level_max")]
+    /// Always [`LEVEL_FIRST`], and never read. The last release refuses a member without this field.
+    #[serde(rename = "level_max", default = "level_first")]
     pub level_automatic: u16,
     /// Whether `keva recover` made a new cluster from this node's data. The other members accept no writes while it
     /// remains a member, because clients may be using the new cluster: see

@@ -133,7 +133,7 @@ impl<S: NodeStorage> Node<S> {
     /// that the state is up to date.
     fn depends_on_state(&self, action: &Action) -> bool {
         match action {
-            // The cluster may just have been upgraded.
+            // The cluster's level may just have risen.
             Action::Submit(Submission { request: Request::Write(write), .. })
                 if write.command.level() > self.replica.level() =>
             {

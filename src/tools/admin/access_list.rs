@@ -136,9 +136,6 @@ fn node_table(nodes: &[NodeUsage]) -> String {
                 let duration = rough_text(Duration::from_secs(report.counted_seconds));
                 [quoted(&report.node), format!("since {} ({duration})", quoted(&report.since))]
             }
-            NodeUsage::NotCounting { node } => {
-                [quoted(node), String::from("missing: its release of Keva does not count; upgrade the node")]
-            }
             NodeUsage::NoAnswer { node, error } => [quoted(node), missing(error)],
             NodeUsage::MembersUnknown { error } => {
                 [String::from("(others)"), missing(&format!("cannot list the members: {error}"))]

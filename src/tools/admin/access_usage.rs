@@ -23,10 +23,6 @@ const NODE_TIMEOUT_DIVISOR: u32 = 4;
 #[serde(tag = "state", rename_all = "kebab-case")]
 pub(super) enum NodeUsage {
     Counting(UsageReport),
-    /// The node runs a release that does not count.
-    NotCounting {
-        node: String,
-    },
     NoAnswer {
         node: String,
         error: String,
@@ -41,15 +37,13 @@ impl NodeUsage {
     pub(super) fn report(&self) -> Option<&UsageReport> {
         match self {
             NodeUsage::Counting(report) => Some(report),
-            NodeUsage::NotCounting { .. } | NodeUsage::NoAnswer { .. } | NodeUsage::MembersUnknown { .. } => {
-                None
-            }
+            NodeUsage::NoAnswer { .. } | NodeUsage::MembersUnknown { .. } => None,
         }
     }
 }
 
-/// The result of asking one address. `Ok(None)`: the node there does not count.
-type UsageReply = Result<Option<UsageReport>, Error>;
+/// The result of asking one address.
+type UsageReply = Result<UsageReport, Error>;
 
 /// Returns one entry for each member of the cluster, sorted by name.
 ///
@@ -88,7 +82,7 @@ fn distinct_members(mut members: Vec<Member>) -> Vec<Member> {
 /// only some paths.
 fn ask_without_members(client: &mut Client, timeout: Duration, error: &Error) -> Vec<NodeUsage> {
     let mut nodes = Vec::new();
-    if let Ok(Some(report)) = ask(client, timeout) {
+    if let Ok(report) = ask(client, timeout) {
         nodes.push(NodeUsage::Counting(report));
     }
     nodes.push(NodeUsage::MembersUnknown { error: error.to_string() });
@@ -124,17 +118,16 @@ fn assign_replies(members: &[Member], replies: Vec<UsageReply>) -> Vec<NodeUsage
     for (member, reply) in members.iter().zip(&replies) {
         let node = member.identity.clone();
         nodes.push(match reply {
-            Ok(Some(report)) => NodeUsage::NoAnswer {
+            Ok(report) => NodeUsage::NoAnswer {
                 node,
                 error: format!("{} answers at its address", quoted(&report.node)),
             },
-            Ok(None) => NodeUsage::NotCounting { node },
             Err(error) => NodeUsage::NoAnswer { node, error: error.to_string() },
         });
     }
 
     for reply in replies {
-        if let Ok(Some(report)) = reply
+        if let Ok(report) = reply
             && let Some(position) = members.iter().position(|member| member.identity == report.node)
             && nodes[position].report().is_none()
         {
@@ -153,12 +146,7 @@ mod tests {
     }
 
     fn report_of(node: &str) -> UsageReply {
-        Ok(Some(UsageReport {
-            node: node.into(),
-            since: String::new(),
-            counted_seconds: 0,
-            usage: Vec::new(),
-        }))
+        Ok(UsageReport { node: node.into(), since: String::new(), counted_seconds: 0, usage: Vec::new() })
     }
 
     /// For the members `a` and `b`, the node whose report each gets.

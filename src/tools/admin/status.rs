@@ -113,12 +113,9 @@ fn describe(cluster: &ClusterView, has_colours: bool) -> String {
     let mut health = line(&cluster.summary, colour(cluster).bold());
     health.extend(cluster.problems.iter().map(|problem| line(problem, WARNING)));
     health.extend(cluster.notes.iter().map(|note| line(note, PLAIN)));
-    let history = match &cluster.history {
-        Some(history) => format!("history: {}\n", describe_history(history)),
-        None => String::new(),
-    };
+    let history = describe_history(&cluster.history);
     format!(
-        "{health}\nleader: {}\nterm: {}\nkeys: {}\n{history}seen by: {}\n\n{}",
+        "{health}\nleader: {}\nterm: {}\nkeys: {}\nhistory: {history}\nseen by: {}\n\n{}",
         cluster.leader.as_deref().unwrap_or("none"),
         cluster.term,
         cluster.keys,

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::client::Client;
-use crate::common::limits::levels::{KEPT_TTL_LEVEL, LEVEL};
+use crate::common::limits::levels::LEVEL;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::{print_line, warn};
 
@@ -14,8 +14,8 @@ Raises the cluster to the highest format level that all members support. Afterwa
 release without that level. Run it when all nodes have the new release, and you want to keep it. keva status says \
 when it is possible.
 
-Level 5 has prefixes in transactions, and writes that keep a time to live. A cluster reaches level 4 by itself: see \
-keva help upgrade.
+This release adds no level. A cluster reaches level 5 by itself when a node of this release leads: see keva help \
+upgrade.
 
 The cluster keeps working meanwhile. A second run changes nothing. If the cluster checks tokens, this \
 command needs the root token:
@@ -35,13 +35,8 @@ impl Upgrade {
         print_line(format!(
             "the cluster has format level {level}: its nodes cannot go back to a release without that level"
         ))?;
-        if level >= KEPT_TTL_LEVEL {
-            print_line(
-                "folders can be renamed and pushed in one step, and add and append keep a key's time to live",
-            )?;
-        }
         print_line(match client.call().cluster().map(|cluster| cluster.history) {
-            Ok(Some(history)) if history.keep == 0 => "the history is off: see keva history --help",
+            Ok(history) if history.keep == 0 => "the history is off: see keva history --help",
             _ => "replaced and deleted values are kept: see keva history and keva undo",
         })
     }

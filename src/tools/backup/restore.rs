@@ -316,7 +316,7 @@ impl Restore {
         view: Option<&ClusterView>,
         contents: &Contents,
     ) -> Result<Option<u64>, Failure> {
-        let Some(ClusterView { cluster, history: Some(history), .. }) = view else {
+        let Some(ClusterView { cluster, history, .. }) = view else {
             return Ok(None);
         };
         let is_new = *cluster != contents.cluster && history.keep == VERSIONS_BYTES_DEFAULT;

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use crate::client::batch::{Batcher, Size, Write, fit_one_transaction, fitting_conditions};
 use crate::client::scan::Targets;
 use crate::client::transaction::{Condition, Operation, PrefixState};
-use crate::client::{Client, Error, ErrorKind, Refusal};
+use crate::client::{Client, Error, Refusal};
 use crate::common::limits::TRANSACTION_PREFIX_KEYS_MAX;
 use crate::tools::bulk::existing::{Reach, Wanted};
 use crate::tools::bulk::guard::Guard;
@@ -139,17 +139,8 @@ impl Committer<'_> {
             return Ok(Attempt::PlanAgain);
         }
 
-        let send = |client: &mut Client, guard: Guard| {
-            let (conditions, _) = fitting_conditions(&operations, guard.conditions(plan, prefix, state));
-            client.call().write_transaction(conditions, &operations)
-        };
-        let mut result = send(client, self.guard);
-        if self.guard.names_prefix() && state.is_some() && result.as_ref().is_err_and(is_from_older_cluster) {
-            self.guard = Guard::Keys;
-            result = send(client, self.guard);
-        }
-
-        match result {
+        let (conditions, _) = fitting_conditions(&operations, self.guard.conditions(plan, prefix, state));
+        match client.call().write_transaction(conditions, &operations) {
             Ok(revision) => Ok(Attempt::Done(revision)),
             Err(error) if error.is_refused(Refusal::ConditionFailed) => {
                 self.failed_changes = changes_of(plan);
@@ -162,11 +153,6 @@ impl Committer<'_> {
 
 fn changes_of(plan: &Plan<'_>) -> Vec<(String, Condition)> {
     plan.changes().map(|step| (step.key.to_string(), step.found)).collect()
-}
-
-/// Whether the cluster does not know a condition on a prefix. A node of release 0.8.0 calls the request malformed.
-fn is_from_older_cluster(error: &Error) -> bool {
-    error.kind == ErrorKind::NeedsUpgrade || error.is_refused(Refusal::Invalid)
 }
 
 /// The changes of a plan, grouped into requests.

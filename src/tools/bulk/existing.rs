@@ -11,7 +11,6 @@ use crate::client::scan::Targets;
 use crate::client::values::{KeyValue, ValueRanges};
 use crate::client::watch::SET_BYTES_MAX;
 use crate::client::{Client, Error};
-use crate::common::content_type::guessed_content_type;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::bulk::usage::{Usage, usage_of};
 use crate::tools::failure::Failure;
@@ -82,8 +81,6 @@ pub(super) struct Comparison<'a> {
     found_bytes: usize,
     /// The ranges whose values must still be read.
     ranges: ValueRanges,
-    /// The keys that have the wanted value, and that were listed without a content type.
-    without_type: Vec<&'a Wanted<'a>>,
 }
 
 impl<'a> Comparison<'a> {
@@ -96,7 +93,6 @@ impl<'a> Comparison<'a> {
             found: ExistingKeys::default(),
             found_bytes: 0,
             ranges: ValueRanges::default(),
-            without_type: Vec::new(),
         }
     }
 
@@ -136,9 +132,6 @@ impl<'a> Comparison<'a> {
             self.compare(&key, value);
             self.compare_type(&key, content_type.as_deref());
         })?;
-        if !self.without_type.is_empty() && !client.call().lists_content_types() {
-            self.read_types(client)?;
-        }
         Ok(self.found)
     }
 
@@ -202,20 +195,6 @@ impl<'a> Comparison<'a> {
             && self.task.compares_type(existing.revision)
         {
             existing.has_other_type = wanted.content_type != content_type;
-            if existing.has_wanted_value && content_type.is_none() {
-                self.without_type.push(wanted);
-            }
         }
-    }
-
-    /// Compares the content types that the listing may have left out.
-    fn read_types(&mut self, client: &mut Client) -> Result<(), Error> {
-        for wanted in &self.without_type {
-            let served = client.call().get(wanted.key)?.and_then(|item| item.content_type);
-            let expected = wanted.content_type.unwrap_or(guessed_content_type(wanted.value));
-            let existing = self.found.keys.get_mut(wanted.key).expect("it was listed");
-            existing.has_other_type = served.as_deref() != Some(expected);
-        }
-        Ok(())
     }
 }

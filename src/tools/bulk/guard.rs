@@ -20,7 +20,7 @@ pub(super) enum Guard {
     Prefix,
     /// The keys of the plan, and the number of keys with the prefix. Other keys may be rewritten.
     KeysAndCount,
-    /// The keys of the plan. This and the next guard work at every format level.
+    /// The keys of the plan.
     Keys,
     /// The keys that are written or deleted.
     ChangedKeys,
@@ -35,7 +35,7 @@ impl Guard {
         }
     }
 
-    /// Whether this guard has a condition on the prefix, which needs format level 5.
+    /// Whether this guard has a condition on the prefix.
     pub(super) fn names_prefix(self) -> bool {
         matches!(self, Guard::Prefix | Guard::KeysAndCount)
     }

@@ -1,7 +1,7 @@
 //! `--since` and `--writer` of `keva history`.
 //!
-//! The client selects the changes, so nodes of every release can answer. It reads all pages even for a recent
-//! time: they are in the order of revisions, and a leader's clock may have been wrong.
+//! The client selects the changes. It reads all pages even for a recent time:
+//! they are in the order of revisions, and a leader's clock may have been wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -138,7 +138,7 @@ impl<'a> Filter<'a> {
 fn missing_reach(client: &mut Client, since_s: u64) -> Option<String> {
     // A client without a token may be allowed to read the history, but not the status.
     let history = client.call().single_round().cluster().map(|view| view.history);
-    let Ok(Some(status)) = history else {
+    let Ok(status) = history else {
         return Some(String::from("the history may not reach back that far"));
     };
     let Some(oldest_s) = status.oldest_written.as_deref().and_then(parse_time_s) else {

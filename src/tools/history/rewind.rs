@@ -122,9 +122,9 @@ pub(super) fn reaches_back(
         return Ok(true);
     }
     match client.call().cluster().map(|view| view.history) {
-        Ok(Some(status)) => Ok(status.oldest_revision.is_some_and(|oldest| oldest <= revision)),
-        Err(error) if !error.is_denied() => Err(error.into()),
-        _ => Ok(false),
+        Ok(status) => Ok(status.oldest_revision.is_some_and(|oldest| oldest <= revision)),
+        Err(error) if error.is_denied() => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -167,7 +167,6 @@ fn read_present<'a>(
         }
     })?;
 
-    let mut without_type = Vec::new();
     client.call().read_ranges(group.prefix, &ranges, |KeyValue { key, value, content_type, .. }| {
         if let Some(present) = present.get_mut(key.as_str())
             && let Some(listed) = &present.listed
@@ -176,18 +175,8 @@ fn read_present<'a>(
             && may_have_previous_value(change, listed)
         {
             present.has_previous_value = is_old_value(&value, content_type.as_deref(), old);
-            if content_type.is_none() && old.bytes.as_ref() == Some(&value) {
-                without_type.push((key, old));
-            }
         }
     })?;
-
-    if !without_type.is_empty() && !client.call().lists_content_types() {
-        for (key, old) in without_type {
-            let present = present.get_mut(key.as_str()).expect("it was listed");
-            present.has_previous_value = has_value(client, &key, old)?;
-        }
-    }
     Ok(present)
 }
 

@@ -70,7 +70,7 @@ fn unless_repeated(client: &mut Client, neighbour: Scope<'_>, mistake: String) -
 /// Whether the history has dropped no deletion, as far as a client can see: it is far from full, and reaches back to
 /// the creation of the `neighbour`.
 fn has_whole_history(client: &mut Client, neighbour: Scope<'_>) -> Result<bool, Error> {
-    let Some(status) = client.call().cluster()?.history else { return Ok(false) };
+    let status = client.call().cluster()?.history;
     if status.bytes >= status.budget / 2 {
         return Ok(false);
     }

@@ -13,7 +13,6 @@ use crate::client::transaction::{Condition, Operation, PrefixState};
 use crate::client::{Client, Error, Refusal};
 use crate::common::config::pattern_hint;
 use crate::common::content_type::guessed_content_type;
-use crate::common::limits::levels::PREFIX_LEVEL;
 use crate::common::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::common::util::shell::shell_word;
 use crate::tools::failure::Failure;
@@ -74,7 +73,7 @@ impl Rename {
             match client.call().write_transaction(conditions, &operations) {
                 Ok(revision) => return self.report(operations.len() - 1, revision.filter(|_| !has_ttl)),
                 Err(error) if error.is_refused(Refusal::ConditionFailed) => {}
-                Err(error) => return Err(self.explain(&mut client, error)),
+                Err(error) => return Err(self.explain(error)),
             }
         }
         Err(Failure::not_served(format!(
@@ -206,19 +205,9 @@ impl Rename {
     }
 
     /// The failure for a refused transaction, in the terms of this command.
-    fn explain(&self, client: &mut Client, error: Error) -> Failure {
+    fn explain(&self, error: Error) -> Failure {
         if error.is_refused(Refusal::ValueTooLarge) || error.is_refused(Refusal::TooLarge) {
             return self.too_large();
-        }
-        // A node of the last release takes a prefix for a malformed condition.
-        if error.is_refused(Refusal::Invalid)
-            && self.is_folder()
-            && client.call().cluster().is_ok_and(|cluster| cluster.level < PREFIX_LEVEL)
-        {
-            return Failure::not_served(
-                "nothing was renamed, because a folder needs format level 5; install this version on all nodes, and \
-                 run keva upgrade",
-            );
         }
         error.into()
     }

@@ -1,6 +1,5 @@
 //! `keva access list`: the counts of all nodes, and the nodes that are missing.
 
-use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::thread;
 
@@ -25,16 +24,6 @@ fn row(output: &str, name: &str) -> String {
     let mut rows = output.lines().filter_map(|line| line.strip_prefix(&format!("{name}  ")));
     let row = rows.next_back().unwrap_or_else(|| panic!("no row {name} in {output}"));
     row.split_whitespace().collect::<Vec<_>>().join(" ")
-}
-
-/// Answers each request as a node of 0.8.0 answers `/v1/access?usage`.
-fn answer_as_old_node(listener: &TcpListener) {
-    let body = r#"{"status":400,"detail":"usage is unknown","code":"unknown-parameter","applied":"no"}"#;
-    for mut stream in listener.incoming().flatten() {
-        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-        let head = format!("HTTP/1.1 400 Bad Request\r\nKeva-Node: host3\r\nContent-Length: {}", body.len());
-        let _ = write!(stream, "{head}\r\nConnection: close\r\n\r\n{body}");
-    }
 }
 
 #[test]
@@ -103,18 +92,6 @@ fn a_node_that_is_cut_off_from_the_others_still_reports() {
 
     let output = succeed(&cluster, "access list --access-file root.access");
     assert!(row(&output, "host3").starts_with("since "), "{output}");
-}
-
-#[test]
-fn a_node_of_the_last_release_is_shown_as_not_counting() {
-    let mut cluster = start_with_token(ClusterOptions::new(3));
-    stop(&mut cluster, 2);
-    let listener = TcpListener::bind(cluster.client_address(2)).expect("the port is free");
-    thread::spawn(move || answer_as_old_node(&listener));
-
-    let output = succeed(&cluster, &format!("access list --endpoint http://{}", cluster.client_address(0)));
-    assert_eq!(row(&output, "web"), "0+ 0+ 0+ unknown -");
-    assert!(row(&output, "host3").contains("does not count"), "{output}");
 }
 
 #[test]

@@ -177,26 +177,6 @@ fn a_restore_overwrites_a_key_that_changes_all_the_time() {
     assert_eq!(values(&caller, "p/"), "busy=saved");
 }
 
-/// The refusals are those of a cluster below format level 5, and of a node of release 0.8.0.
-#[test]
-fn an_older_cluster_gets_conditions_on_single_keys() {
-    for (status, code) in [(409, "upgrade-needed"), (400, "bad-transaction")] {
-        let (_cluster, caller) = start(&[("p/old", "1"), ("p/one", "base"), ("p/two", "base")]);
-        create_files(&caller, &[("one", "mine"), ("two", "base")]);
-        let node = caller.node;
-        let (older, _) = Proxy::start(&caller, move |number, request| {
-            if number == 1 {
-                put(node, "p/two", "theirs");
-            }
-            let body = format!(r#"{{"code":"{code}","detail":"unknown","applied":"no"}}"#);
-            let head = format!("HTTP/1.1 {status} x\r\nKeva-Node: host1\r\nContent-Length: {}", body.len());
-            request.contains("\"prefix\":").then(|| format!("{head}\r\n\r\n{body}"))
-        });
-        succeed(&older, "push in p/ --delete");
-        assert_eq!(values(&caller, "p/"), "one=mine two=base", "{code}");
-    }
-}
-
 #[cfg(feature = "tls")]
 #[test]
 fn a_push_needs_the_right_to_write_only_for_the_keys_that_differ() {

@@ -48,12 +48,8 @@ fn a_message_can_be_pasted_without_quotes() {
     assert!(section.starts_with("## The status is not healthy\n"), "{section}");
 }
 
-/// Messages of older nodes, and the notes of users, have these names.
 #[test]
-fn the_former_name_of_a_page_finds_its_page() {
-    let topics =
-        ["scripting", "history", "import", "apps", "rollout", "locks", "backup", "monitoring", "upgrade"];
-    let mut pages = Vec::from_iter(topics.map(|page| (format!("{page}-details"), page)));
+fn a_word_of_the_index_finds_its_page() {
     for (name, page) in [
         ("macos", "install"),
         ("members", "cluster"),
@@ -61,11 +57,7 @@ fn the_former_name_of_a_page_finds_its_page() {
         ("disks", "recovery"),
         ("moving", "services"),
     ] {
-        pages.push((name.to_owned(), page));
-    }
-
-    for (name, page) in pages {
-        assert!(help_text(&name).contains(&format!("\nThe whole page: keva help {page}\n")), "{name}");
+        assert!(help_text(name).contains(&format!("\nThe whole page: keva help {page}\n")), "{name}");
     }
 }
 

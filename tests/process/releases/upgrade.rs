@@ -1,8 +1,6 @@
 //! Nodes and commands of two versions in one cluster: today's, and those of the last release. `scripts/check.sh upgrade`
 //! builds that release, and says in `KEVA_OLDER_BIN` where it is.
 
-#[cfg(feature = "tls")]
-mod content_types;
 mod old_levels;
 #[cfg(feature = "tls")]
 mod states;
@@ -255,29 +253,6 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     // They restore a backup, and so have to be alone.
     start(&cluster, &today, "today-asks-an-older-node", 0, COMMANDS).finish(&cluster);
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
-}
-
-/// The older nodes list no content types.
-#[test]
-#[ignore = "scripts/check.sh upgrade builds the older program"]
-fn an_undo_compares_content_types_at_older_nodes() {
-    let script = r#"
-    put() {
-        printf '{"then":[{"put":"%s","value":"%s"%s}]}' "$1" "$2" "${3:+,\"content_type\":\"$3\"}" |
-            keva txn --timeout 4m
-    }
-    put t/retyped one
-    put t/same one text/csv
-    good=$(keva get t/same --revision)
-    put t/retyped one text/html
-    put t/same two
-    put t/same one text/csv
-    keva undo --prefix t/ --to-rev "$good" --dry-run | tee plan >&2
-    grep 'would restore  *t/retyped' plan
-    grep 'already undone  *t/same' plan
-    "#;
-    let cluster = start_older_nodes(SETTINGS);
-    start(&cluster, &launch::program(), "undo", 0, script).finish(&cluster);
 }
 
 /// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the

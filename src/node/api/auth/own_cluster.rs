@@ -68,9 +68,9 @@ impl OwnCluster {
         Err(Problem::new(Status::SERVICE_UNAVAILABLE, "no-cluster", detail))
     }
 
-    /// Refuses a request whose header `Keva-Members` names another cluster. Clients of older releases name their
-    /// cluster only there. A request passes anyway if this cluster stores its token: otherwise those clients could not
-    /// continue with a cluster that was restored from a backup.
+    /// Refuses a request whose header `Keva-Members` names another cluster: the client has learned this address from
+    /// that cluster. Root's token is valid in each cluster with the same secret, so it does not show that this one is
+    /// meant. A stored token does, because a cluster that was restored from a backup has it too.
     pub(crate) fn check_learned(
         self,
         head: &RequestHead<'_, '_>,

@@ -117,7 +117,7 @@ pub enum Command {
         /// written again since then is kept, unless it was due by `due_by`.
         keys: Vec<(String, Index)>,
         /// The time up to which the leader has decided that keys expire. Without it, a series of writes that keep a
-        /// key's time to live could keep that key forever. `None` below [`KEPT_TTL_LEVEL`].
+        /// key's time to live could keep that key forever. `None` in entries from below [`KEPT_TTL_LEVEL`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         due_by: Option<LogicalTime>,
     },

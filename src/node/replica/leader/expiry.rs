@@ -3,7 +3,6 @@
 //! An entry names the revisions, the deadline or the leases that it removes. So an entry of a deposed leader that still
 //! gets committed removes no key that has got a new time to live since.
 
-use crate::common::limits::levels::KEPT_TTL_LEVEL;
 use crate::common::limits::{EXPIRIES_MAX, LEASE_HORIZON_MS};
 use crate::common::util::time::{LogicalTime, Millis};
 use crate::node::kv::command::Command;
@@ -83,9 +82,8 @@ impl<S: NodeStorage> Leader<'_, S> {
         let entries_max =
             if has_expired_leases { EXPIRIES_IN_FLIGHT_MAX / 2 } else { EXPIRIES_IN_FLIGHT_MAX };
         let expired = self.store.expired(expired_by, EXPIRIES_MAX * entries_max);
-        let due_by = if self.raft.configuration().level >= KEPT_TTL_LEVEL { Some(expired_by) } else { None };
         for keys in expired.chunks(EXPIRIES_MAX) {
-            let command = Command::Expire { keys: keys.to_vec(), due_by };
+            let command = Command::Expire { keys: keys.to_vec(), due_by: Some(expired_by) };
             let is_appended = self.append_or_pause(OwnEntry::ExpireKeys, command)?;
             if !is_appended {
                 return Ok(());

@@ -86,7 +86,7 @@ fn compare_with_report(request: &InstallRequest, host: &str, report: &Report) ->
              first"
         )));
     }
-    // An older wrapper reports no addresses.
+    // Only `keva lock` reports addresses.
     if report.candidacy.yields && report.address_checksum != address_checksum(wrapper.addresses()) {
         warn(&format!(
             "{host} runs the service {name} with other addresses; use the same --address on all hosts"

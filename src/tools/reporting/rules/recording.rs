@@ -332,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_run_proves_only_its_own_command() {
-        // A record of 0.8.0 names no command.
+        // A stored record may name no command.
         let mut record = Record { active_at: Some(1), ..Record::new(Kind::Lock) };
         for (checksum, is_proven) in [(7, true), (7, true), (8, false), (7, false)] {
             let mut status = started(1_000, ReportedState::Waiting);

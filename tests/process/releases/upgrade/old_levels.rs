@@ -1,4 +1,4 @@
-//! A rolling upgrade of a cluster that has stayed at an old format level, while the last release leads at first.
+//! A rolling upgrade of a cluster that began at an old format level, while the last release leads at first.
 
 use std::path::Path;
 
@@ -47,7 +47,7 @@ fn upgrade_and_go_back(release: &str, level: u64) {
 
     let mut promises = Vec::new();
     switch_under_load(&mut cluster, 2, &today, &mut promises);
-    assert_eq!(level_of(&cluster, 2), level, "only a leader raises the level");
+    assert_eq!(level_of(&cluster, 2), level.max(4), "only a leader of today raises the level to 5");
     switch_under_load(&mut cluster, 1, &today, &mut promises);
     switch_under_load(&mut cluster, 0, &today, &mut promises);
 
@@ -55,7 +55,7 @@ fn upgrade_and_go_back(release: &str, level: u64) {
         // A leader that restarts passes the leadership on, so each program leads.
         for node in 0..3 {
             switch_under_load(&mut cluster, node, program, &mut promises);
-            assert_eq!(level_of(&cluster, node), 4);
+            assert_eq!(level_of(&cluster, node), 5);
             assert_all_there(&mut cluster.client(node), &promises);
         }
         assert_deleted_values_kept(&cluster, level >= 3);
@@ -71,6 +71,36 @@ fn a_cluster_of_level_1_is_upgraded_under_load_and_goes_back() {
 
 #[test]
 #[ignore = "scripts/check.sh upgrade builds the older program"]
-fn a_cluster_of_level_3_is_upgraded_under_load_and_goes_back() {
-    upgrade_and_go_back("0d3dfb8", 3);
+fn a_cluster_of_level_4_is_upgraded_under_load_and_goes_back() {
+    upgrade_and_go_back("bd80092", 4);
+}
+
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn a_cluster_of_level_5_is_upgraded_under_load_and_goes_back() {
+    upgrade_and_go_back("93f56a7", 5);
+}
+
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn at_level_4_a_command_that_needs_level_5_writes_nothing_and_names_the_step() {
+    let script = r#"
+    refused() { if keva "$@" 2> said; then exit 1; fi; grep 'nothing was changed.*run keva upgrade' said; }
+    mkdir in
+    printf new > in/name
+    before=$(keva get --prefix app/)
+    refused push in app/ --delete
+    refused rename app/ shop/
+    refused put app/name new --keep-ttl
+    expect "$before" "$(keva get --prefix app/)"
+
+    keva token --secret-file ../keva.secret root root.access
+    keva upgrade --access-file root.access
+    keva push in app/ --delete
+    expect app/name "$(keva keys app/)"
+    "#;
+    let mut cluster = unpack_cluster("bd80092", SETTINGS);
+    (0..3).for_each(|node| cluster.node(node).set_program(&older_program()));
+    cluster.start_all();
+    start(&cluster, &launch::program(), "level-4", 0, script).finish(&cluster);
 }

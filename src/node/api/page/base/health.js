@@ -57,11 +57,6 @@ export const health = Object.assign(new EventTarget(), {
   headline: "",
 });
 
-/** Whether the cluster has format level 5: conditions on prefixes and rights, and writes that keep a time to live. */
-export function hasLevel5() {
-  return (health.cluster?.level ?? 0) >= 5;
-}
-
 /** @param {Cluster} cluster */
 function gradeOf(cluster) {
   const voters = cluster.members.filter((member) => member.votes).length;

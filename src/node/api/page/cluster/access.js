@@ -4,7 +4,6 @@
 import { ask, connection, isConflict } from "../base/api.js";
 import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { saveFile } from "../base/download.js";
-import { hasLevel5 } from "../base/health.js";
 import { helpLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { confirmAction, tell } from "../base/notices.js";
@@ -64,16 +63,7 @@ function removeToken(name, refresh) {
  * @param {Token} seen @param {Rights} rights
  */
 async function replaceRights(seen, rights) {
-  // Below format level 5, only the browser can compare them.
-  if (!hasLevel5()) {
-    const current = (await readTokens(null)).find(
-      ({ name, source }) => name === seen.name && source === seen.source,
-    );
-    if (current && describeRights(current) !== describeRights(seen)) {
-      return false;
-    }
-  }
-  const condition = hasLevel5() ? { if_read: seen.read, if_write: seen.write } : {};
+  const condition = { if_read: seen.read, if_write: seen.write };
   try {
     await write(
       tokenPath(seen.name),

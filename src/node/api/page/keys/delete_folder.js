@@ -3,7 +3,7 @@
 import { ask, isConflict, KEYS_PATH, keyPages, TRANSACTION_PATH } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
 import { counted } from "../base/format.js";
-import { hasLevel5, health } from "../base/health.js";
+import { health } from "../base/health.js";
 import { clearNotice, confirmAction, tell } from "../base/notices.js";
 import { SERVICES_FOLDER } from "../base/overview.js";
 import { mayWrite } from "../base/session.js";
@@ -130,7 +130,7 @@ async function deleteIfUnchanged(prefix, { count, revision }) {
 async function askAndDelete(prefix, shown) {
   let { count } = shown;
   let news = WITHOUT_CONDITION;
-  if (hasLevel5() && count <= CONDITION_KEYS_MAX) {
+  if (count <= CONDITION_KEYS_MAX) {
     if (!(await confirmDeletion(prefix, count))) {
       return null;
     }

@@ -4,7 +4,6 @@
 import { conditionOn, isConflict, keyPath } from "../base/api.js";
 import { button, field, focusHeading, make, nameInput, renew } from "../base/dom.js";
 import { durationText } from "../base/format.js";
-import { hasLevel5 } from "../base/health.js";
 import { clearSuccess, confirmAction, tell } from "../base/notices.js";
 import { mayWrite } from "../base/session.js";
 import { act, write } from "../base/write.js";
@@ -47,15 +46,6 @@ addEventListener("beforeunload", (event) => {
 export function missingItem(key) {
   const unknown = { type: null, storedType: null, ttl: null, writer: null, written: null };
   return { key, revision: 0, bytes: new Uint8Array(), ...unknown };
-}
-
-/** The parameter `ttl` with which a write leaves the key's time to live as it is. @param {Item} item */
-export function keptTtl({ ttl }) {
-  // The key may have a time to live that the page has not read yet.
-  if (hasLevel5()) {
-    return "keep";
-  }
-  return ttl === null ? undefined : `${Math.max(1, ttl)}s`;
 }
 
 /** Whether the viewer may change the key in a text field, which would damage other values. @param {Item} item */
@@ -343,7 +333,7 @@ export class Editor {
 
     const typedTtl = this.isTtlEdited ? this.ttl.value : null;
     const body = this.bytes();
-    const ttl = typedTtl === null ? keptTtl(this.current) : typedTtl || undefined;
+    const ttl = typedTtl === null ? "keep" : typedTtl || undefined;
     const saved = await write(keyPath(key), { ttl }, { method: "PUT", headers, body });
     if (this.isSuperseded()) {
       return;

@@ -14,7 +14,6 @@ import { readVersions, versionList } from "../history/versions.js";
 import {
   Editor,
   isEditable,
-  keptTtl,
   LOCK_WARNING,
   missingItem,
   strandedDraft,
@@ -138,7 +137,7 @@ function replaceValue(item, file, refresh) {
       ttl !== null && ` ${LOCK_WARNING}`,
     );
     if (agrees) {
-      return unlessChanged(key, "replaced", putFile(key, file, revision, keptTtl(item)).finally(refresh));
+      return unlessChanged(key, "replaced", putFile(key, file, revision, "keep").finally(refresh));
     }
   });
 }
