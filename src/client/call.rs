@@ -80,6 +80,13 @@ impl Client {
         self.nodes.cluster_switches()
     }
 
+    /// Lets the client switch even to a cluster that was neither restored nor recovered. The cache does not follow, so
+    /// later commands still refuse that cluster.
+    pub(crate) fn accepting_any_cluster(mut self) -> Client {
+        self.nodes.cluster.accept_any();
+        self
+    }
+
     /// Whether the client's own cluster failed to serve the last request, while a different cluster answered at one of
     /// the known addresses, as after a restore. A call with a longer timeout would switch to that cluster.
     pub(crate) fn may_switch_soon(&self) -> bool {

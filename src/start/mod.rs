@@ -18,7 +18,7 @@ use crate::node::server::system::clock::Clock;
 use crate::node::server::system::listeners::Listeners;
 use crate::node::server::system::signals::Signals;
 use crate::node::server::{self, BatchSizes, NodeSetup, RunError};
-use crate::node::storage::{self, DataDir, LogStorage, owner, watch_for_bus_errors};
+use crate::node::storage::{self, DataDir, LogStorage, owner, set_needs_tokens, watch_for_bus_errors};
 use crate::start::settings::StartSettings;
 use crate::tools::Failure;
 use crate::tools::stopped::open_files;
@@ -81,9 +81,13 @@ fn store_new_name(settings: &Settings) -> Result<(), Failure> {
 /// Opens the node's files and its listeners. The order prevents a partial start: lock the directory, bind the ports,
 /// and only then recover the files.
 fn open(settings: &Settings) -> Result<(NodeSetup<'_, LogStorage<DataDir>>, Listeners), Failure> {
-    let directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
+    let mut directory = DataDir::open(&settings.working_directory).map_err(Failure::usage)?;
     let listeners = Listeners::bind(&settings.config, &settings.node).map_err(Failure::usage)?;
-    let storage = open_storage(settings, directory).map_err(Failure::usage)?;
+    let storage = open_storage(settings, directory.clone()).map_err(Failure::usage)?;
+    // A node must start even on a full disk. The next start tries again.
+    if let Err(error) = set_needs_tokens(&mut directory, settings.config.checks_tokens()) {
+        log::warn!(target: LOG_TARGET, "{error}");
+    }
     if storage.is_in_conflict() {
         let directory = settings.working_directory.display();
         return Err(Failure::removed(format!(

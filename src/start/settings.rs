@@ -7,7 +7,8 @@ use crate::common::logging;
 #[cfg(feature = "tls")]
 use crate::common::secrets::tls::server_from_files;
 use crate::common::util::credentials::hide_credentials;
-use crate::node::storage::{DataDir, owner};
+use crate::node::server::setup::NEEDS_TOKENS_ADVICE;
+use crate::node::storage::{DataDir, is_unused, needs_tokens, owner};
 use crate::start::rename::settings_with_new_name;
 use crate::tools::Failure;
 
@@ -33,6 +34,7 @@ impl StartSettings {
         };
         #[cfg(feature = "tls")]
         let settings = with_checked_certificate(settings)?;
+        refuse_to_expose_keys(&settings)?;
 
         Ok(StartSettings { settings, is_renamed })
     }
@@ -44,6 +46,18 @@ impl StartSettings {
         let address = node.client_address();
         format!("node {name}, clients on {address}, data in {}", working_directory.display())
     }
+}
+
+/// Fails if the keys in the working directory need a token, and this node would check none.
+fn refuse_to_expose_keys(settings: &Settings) -> Result<(), Failure> {
+    let directory = &settings.working_directory;
+    if settings.config.checks_tokens() || !needs_tokens(directory) || is_unused(directory) {
+        return Ok(());
+    }
+    Err(Failure::usage(format!(
+        "the keys in {} need a token, and this node would serve them without one; {NEEDS_TOKENS_ADVICE}",
+        directory.display()
+    )))
 }
 
 /// Loads the operator's own certificate, if there is one, and adds a hint if its dates are wrong.

@@ -48,7 +48,9 @@ fn many_new_keys_in_a_row() {
     cluster.write(leader, "a", "old");
     cluster.write(leader, "z", "old");
     let (mut backups, mut client) = (Scans::new(1), Client::default());
-    backups.begin_backup(Ticket(1), cluster.replica_mut(leader), LogicalTime(0)).expect("it is the first");
+    backups
+        .begin_backup(Ticket(1), cluster.replica_mut(leader), false, LogicalTime(0))
+        .expect("it is the first");
     for number in 0..10 {
         cluster.write(leader, &format!("m{number}"), "new");
     }
@@ -98,11 +100,13 @@ fn only_a_backup_gets_more_than_its_share_and_only_while_the_process_has_room() 
 fn a_stopping_node_refuses_backups() {
     let (mut cluster, leader) = Cluster::with_leader(1, 2);
     let (mut backups, mut client) = (Scans::new(1), Client::default());
-    backups.begin_backup(Ticket(1), cluster.replica_mut(leader), LogicalTime(0)).expect("it is the first");
+    backups
+        .begin_backup(Ticket(1), cluster.replica_mut(leader), false, LogicalTime(0))
+        .expect("it is the first");
     backups.abort(cluster.replica_mut(leader), &mut client);
     assert!(client.is_cut && !client.is_complete && !backups.has_work());
     let refusal = backups
-        .begin_backup(Ticket(2), cluster.replica_mut(leader), LogicalTime(0))
+        .begin_backup(Ticket(2), cluster.replica_mut(leader), false, LogicalTime(0))
         .expect_err("it is stopping");
     assert_eq!((refusal.status, refusal.code), (Status::SERVICE_UNAVAILABLE, "stopping"));
 }

@@ -69,7 +69,7 @@ fn the_last_write_has_its_time_in_the_log_and_in_a_snapshot() {
     let mut storage = open(&disk).unwrap();
     assert_eq!(last_write_time(&storage, &Store::default()), Some(200));
 
-    recover(&mut storage, own, NEW).unwrap();
+    recover(&mut storage, own, NEW, Index(RECOVERY_LEAP)).unwrap();
     assert_eq!(storage.log_start().index, storage.last_index());
     assert_eq!(last_write_time(&storage, &read_state(&storage).unwrap()), Some(200));
     assert_eq!(last_write_time(&storage, &Store::default()), None);
@@ -88,7 +88,7 @@ fn a_power_cut_leaves_one_cluster_or_the_other() {
         &disk,
         |disk| {
             let mut storage = open(disk)?;
-            recover(&mut storage, own, NEW)?;
+            recover(&mut storage, own, NEW, Index(RECOVERY_LEAP))?;
             storage.close()
         },
         |disk, done, what| {
@@ -123,7 +123,7 @@ fn a_removal_is_remembered() {
     disk.crash_losing_all();
     let mut storage = must_open(&disk, 3);
     assert!(storage.is_removed());
-    recover(&mut storage, own, NEW).unwrap();
+    recover(&mut storage, own, NEW, Index(RECOVERY_LEAP)).unwrap();
     assert!(!storage.is_removed());
 }
 
@@ -139,7 +139,7 @@ fn a_cluster_from_a_backup_has_the_newest_level() {
         };
         let tokens: Vec<SavedToken> = (0..count).map(token).collect();
         let directory = tempfile::tempdir().unwrap();
-        let earlier = EarlierCluster { revision: 1, tokens, history_keep: None };
+        let earlier = EarlierCluster { revision: 1, tokens, ..EarlierCluster::default() };
         Files.found(directory.path(), Some("host1"), &earlier, &mut std::iter::empty()).unwrap();
 
         let storage = open_single_node(directory.path()).unwrap();
@@ -152,7 +152,7 @@ fn a_cluster_from_a_backup_has_the_newest_level() {
 fn a_node_that_is_no_member_recovers_nothing() {
     let (disk, _) = sample();
     let before = look(&open(&disk).unwrap()).unwrap();
-    let error = recover(&mut open(&disk).unwrap(), NodeId(4), NEW).err();
+    let error = recover(&mut open(&disk).unwrap(), NodeId(4), NEW, Index(RECOVERY_LEAP)).err();
     assert!(matches!(error, Some(StorageError::Refused(_))), "{error:?}");
     assert_eq!(look(&open(&disk).unwrap()).unwrap(), before);
 }
@@ -163,7 +163,7 @@ fn a_full_disk_leaves_the_old_cluster() {
     let mut storage = open(&disk).unwrap();
     let before = look(&storage).unwrap();
     leave_space(&disk, 0);
-    let error = recover(&mut storage, own, NEW).expect_err("nothing fits");
+    let error = recover(&mut storage, own, NEW, Index(RECOVERY_LEAP)).expect_err("nothing fits");
     assert!(error.to_string().contains("no space for a snapshot"), "{error}");
 
     drop(storage);

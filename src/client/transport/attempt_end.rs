@@ -52,6 +52,10 @@ impl Call<'_> {
             matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
 
         match result {
+            Ok(reply) if reply.is_other_cluster() && self.client.nodes.cluster.is_unrelated(&reply.head) => {
+                self.client.writes.on_reply(&exchange.prepared.request, &reply);
+                exchange.retry.on_unrelated_cluster(attempt, endpoint, &reply);
+            }
             Ok(reply) => {
                 self.client.writes.on_reply(&exchange.prepared.request, &reply);
                 if exchange.is_effect_confirmed_by(&reply) {

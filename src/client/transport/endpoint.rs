@@ -62,6 +62,8 @@ pub(crate) struct Endpoint {
     /// Whether the other cluster that last refused a request here has a member on a host that the client knows, as from
     /// its access file.
     pub(super) lists_known_host: bool,
+    /// The ID of the other cluster that last refused a request here, if the client may switch to it.
+    pub(super) other_cluster: Option<u64>,
     /// The addresses whose replies count as Keva's even without `Keva-*` headers, because a proxy there removes them.
     trusted: Vec<SocketAddr>,
 }
@@ -97,6 +99,7 @@ impl Endpoint {
             is_alias: false,
             expected_cluster: None,
             lists_known_host: false,
+            other_cluster: None,
             trusted: Vec::new(),
         })
     }

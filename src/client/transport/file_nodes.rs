@@ -64,6 +64,10 @@ impl FileNodes {
         self.learned.as_ref().map(|learned| learned.cluster)
     }
 
+    pub(super) fn first_cluster(&self) -> Option<u64> {
+        self.learned.as_ref().map(|learned| learned.first_cluster)
+    }
+
     /// Whether the member list in `text` includes a host that the client knows, from the access file or from its
     /// cluster.
     pub(super) fn has_host_in(&self, text: &str) -> bool {
@@ -94,8 +98,8 @@ impl FileNodes {
     pub(super) fn learn(&mut self, host: &dyn Host, text: &str, answered: &Endpoint) {
         let Some(sent) = Members::parse(text) else { return };
         let before = self.learned.as_ref();
-        let is_outdated = before.is_some_and(|before| sent.is_older_than(before));
-        if self.keys.is_empty() || is_outdated || !self.is_own_cluster(&sent, answered) {
+        let may_replace = before.is_none_or(|before| sent.may_replace(before));
+        if self.keys.is_empty() || !may_replace || !self.is_own_cluster(&sent, answered) {
             return;
         }
 

@@ -181,9 +181,9 @@ fn a_node_that_is_behind_takes_no_member_away() {
 #[test]
 fn a_restored_cluster_may_have_lower_revisions() {
     let host = FakeHost::listing(&[A]);
-    host.run(&[A], 9, &[A, B]);
+    host.run(&[A], 2_000_000_000_000, &[A, B]);
     host.get();
-    host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 1 {A},{C}\r\n\r\n"));
+    host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 1000000000000 {A},{C}\r\n\r\n"));
     host.get();
     assert_eq!(host.order(), [A, C]);
 }
@@ -287,7 +287,10 @@ fn another_cluster_with_the_same_secret_does_not_keep_the_client() {
         let host = FakeHost::listing(&[A, B]);
         host.run(&[A], 1, &[A, B]);
         host.get();
-        host.reply(&[stranger], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 9 {its_member}\r\n\r\n"));
+        host.reply(
+            &[stranger],
+            &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 1000000000000 {its_member}\r\n\r\n"),
+        );
         host.get();
         host.get();
         host.run(&[A], 1, &[A]);
@@ -312,7 +315,7 @@ fn a_restored_copy_on_a_former_member_is_a_last_resort_and_teaches_nothing() {
         host.run(&[A], 1, &[members]);
         host.get();
     }
-    host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 9 {A}\r\n\r\n"));
+    host.reply(&[A], &format!("HTTP/1.1 200 OK\r\nKeva-Members: 8 1000000000000 {A}\r\n\r\n"));
     assert_eq!(host.get(), [B, B, B, B, A]);
     assert_eq!(host.order(), [B, A]);
 }

@@ -2,8 +2,9 @@
 //! acts, even if it has the same secret.
 //!
 //! The client knows the cluster's ID from its cache of members, or from its first reply. The access file has no ID,
-//! because it must still work after a restore, which creates a new cluster. As a last resort, a request names no
-//! cluster, and the client switches to the one that answers.
+//! because it must still work after a restore, which creates a new cluster. As a last resort, the client switches
+//! to a cluster that has refused it, but only if that one was restored or recovered, or is the client's first. Any other
+//! cluster lacks the keys and the locks, so the client treats its answer as an outage.
 
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -13,6 +14,7 @@ use std::time::Duration;
 use crate::client::host::BootTime;
 use crate::client::transport::connection::ReplyHead;
 use crate::client::transport::endpoint::Endpoint;
+use crate::common::limits::revisions::RECOVERY_LEAP;
 
 /// The header `Keva-Cluster` of a reply: the cluster's ID and, after a recovery, its previous ID.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +24,7 @@ struct NamedCluster {
 }
 
 impl NamedCluster {
-    /// Parses the header. `None` if it is missing, as from an older release or from a node without a cluster.
+    /// Parses the header. `None` if it is missing, as from a node without a cluster.
     fn of(head: &ReplyHead) -> Option<NamedCluster> {
         let words = head.header("keva-cluster")?.split_ascii_whitespace();
         let mut ids = words.map_while(|word| u64::from_str_radix(word, 16).ok());
@@ -34,6 +36,10 @@ impl NamedCluster {
 #[derive(Clone, Copy, Debug, Default)]
 struct Choice {
     id: Option<u64>,
+    /// The first cluster that the command or its cache has known. The client may return to it from a restored copy.
+    first: Option<u64>,
+    /// Whether the command may switch to any cluster, because its job is to examine or to fill one.
+    accepts_any: bool,
     /// How many times the command has switched to another cluster. A recovered cluster has a new ID but does not count,
     /// because its revisions continue.
     switches: u32,
@@ -46,7 +52,7 @@ struct Choice {
 /// Tracks which cluster a client belongs to, how long that cluster has been unavailable, and whether another cluster
 /// may have replaced it.
 #[derive(Debug, Default)]
-pub(super) struct KnownCluster {
+pub(crate) struct KnownCluster {
     /// The choice of cluster that all clients of one command share, so that they switch together and warn only once.
     shared: Arc<Mutex<Choice>>,
     /// This client's copy of `shared`, as of its last request. A lock holder keeps this cluster even if other clients
@@ -68,8 +74,8 @@ pub(super) struct KnownCluster {
 }
 
 impl KnownCluster {
-    pub(super) fn new(id: Option<u64>) -> KnownCluster {
-        let choice = Choice { id, ..Choice::default() };
+    pub(super) fn new(id: Option<u64>, first: Option<u64>) -> KnownCluster {
+        let choice = Choice { id, first, ..Choice::default() };
         KnownCluster { shared: Arc::new(Mutex::new(choice)), own: choice, ..KnownCluster::default() }
     }
 
@@ -93,6 +99,26 @@ impl KnownCluster {
 
     pub(super) fn may_switch(&self) -> bool {
         !self.is_follower
+    }
+
+    pub(crate) fn accept_any(&mut self) {
+        self.lock().accepts_any = true;
+    }
+
+    /// The ID of the cluster that has sent this refusal, if the client may switch to it.
+    pub(super) fn acceptable_cluster(&self, refusal: &ReplyHead) -> Option<u64> {
+        if self.is_unrelated(refusal) {
+            return None;
+        }
+        NamedCluster::of(refusal).map(|named| named.id)
+    }
+
+    /// Whether this refusal shows a cluster that cannot have the keys of the client's cluster.
+    pub(super) fn is_unrelated(&self, refusal: &ReplyHead) -> bool {
+        let Choice { first, accepts_any, .. } = *self.lock();
+        let is_first = NamedCluster::of(refusal).is_some_and(|named| Some(named.id) == first);
+        let began_empty = refusal.number("keva-revision").is_some_and(|revision| revision < RECOVERY_LEAP);
+        began_empty && !is_first && !accepts_any
     }
 
     /// Whether the client's cluster is failing, and another cluster has answered that could replace it.
@@ -213,6 +239,7 @@ impl KnownCluster {
         let mut shared = self.lock();
         let left = shared.id.filter(|id| *id != named.id && Some(*id) != named.recovered_from);
         shared.id = Some(named.id);
+        shared.first.get_or_insert(named.id);
         if left.is_some() {
             shared.switches = shared.switches.wrapping_add(1);
             shared.has_warned = true;

@@ -3,7 +3,11 @@
 use crate::client::error::Error;
 use crate::client::transport::endpoint::Endpoint;
 use crate::common::limits::MEMBERS_MAX;
+use crate::common::limits::revisions::RECOVERY_LEAP;
 use crate::common::secrets::{split_name, with_name};
+
+/// What precedes [`Members::first_cluster`] in the cache.
+const FIRST_CLUSTER: &str = "first:";
 
 /// A node in the list of an access file or of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -47,6 +51,8 @@ pub(super) fn find<'a>(nodes: &'a [ListedNode], wanted: &ListedNode) -> Option<&
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Members {
     pub(super) cluster: u64,
+    /// The first cluster whose list this client has known. It differs from `cluster` after a switch.
+    pub(super) first_cluster: u64,
     /// The list was current at this revision.
     revision: u64,
     nodes: Vec<ListedNode>,
@@ -66,16 +72,24 @@ impl Members {
         let cluster = words.next()?.parse().ok()?;
         let revision = words.next()?.parse().ok()?;
         let nodes = parse_list(words.next()?)?;
-        Some(Members { cluster, revision, nodes, former: Vec::new(), silent_since: None })
+        Some(Members {
+            cluster,
+            first_cluster: cluster,
+            revision,
+            nodes,
+            former: Vec::new(),
+            silent_since: None,
+        })
     }
 
     pub(super) fn to_cache(&self) -> String {
         let mark = self.silent_since.map(|time| format!(" {time}")).unwrap_or_default();
         format!(
-            "{} {} {}{mark}\n{}\n",
+            "{} {} {}{mark} {FIRST_CLUSTER}{}\n{}\n",
             self.cluster,
             self.revision,
             list_text(&self.nodes),
+            self.first_cluster,
             list_text(&self.former)
         )
     }
@@ -84,7 +98,11 @@ impl Members {
     pub(super) fn from_cache(text: &str) -> Option<Members> {
         let (list, former) = text.strip_suffix('\n')?.split_once('\n')?;
         let silent_since = list.split_ascii_whitespace().nth(3).and_then(|word| word.parse().ok());
-        Some(Members { former: parse_list(former)?, silent_since, ..Members::parse(list)? })
+        let mut members = Members { former: parse_list(former)?, silent_since, ..Members::parse(list)? };
+        if let Some((_, first_cluster)) = list.rsplit_once(FIRST_CLUSTER) {
+            members.first_cluster = first_cluster.parse().ok()?;
+        }
+        Some(members)
     }
 
     /// Whether the two lists differ in anything but their revision.
@@ -96,6 +114,14 @@ impl Members {
     /// or recovered cannot be compared with the earlier ones.
     pub(super) fn is_older_than(&self, other: &Members) -> bool {
         self.cluster == other.cluster && self.revision < other.revision
+    }
+
+    /// Whether this list may take the place of `known`. A cluster that began empty never replaces another one.
+    pub(super) fn may_replace(&self, known: &Members) -> bool {
+        if self.cluster == known.cluster {
+            return !self.is_older_than(known);
+        }
+        self.revision >= RECOVERY_LEAP || self.cluster == known.first_cluster
     }
 
     pub(super) fn has_host_of(&self, node: &ListedNode) -> bool {
@@ -144,7 +170,8 @@ impl Members {
         let has_moved = |node: &ListedNode| node.name.is_some() && self.has_host_of(node);
         former
             .retain(|node| find(&nodes, node).is_none() && (find(&seen, node).is_some() || has_moved(node)));
-        Some(Members { nodes, former, ..*self })
+        let first_cluster = before.unwrap_or(self).first_cluster;
+        Some(Members { nodes, former, first_cluster, ..*self })
     }
 
     /// The nodes to try: those of the access file in their order, without former members, and then the other members.

@@ -44,7 +44,7 @@ pub(crate) struct Nodes {
     /// Whether former members are tried too, because the current members have failed in this request. Until then they
     /// are skipped, so that a host that was removed and switched off costs no time.
     pub(super) tries_former: bool,
-    pub(super) cluster: KnownCluster,
+    pub(crate) cluster: KnownCluster,
     /// How long the last connect or reply took.
     pub(super) usual_time: Duration,
 }
@@ -68,7 +68,7 @@ impl Nodes {
             None => FileNodes::default(),
         };
         let endpoints = nodes.endpoints(file);
-        let cluster = KnownCluster::new(nodes.cluster());
+        let cluster = KnownCluster::new(nodes.cluster(), nodes.first_cluster());
         let mut nodes = Nodes { access_path, file_nodes: Some(nodes), cluster, ..Nodes::fixed(endpoints) };
         nodes.expect_cluster();
         Ok(nodes)
@@ -203,11 +203,12 @@ impl Nodes {
     fn expect_cluster(&mut self) {
         for endpoint in &mut self.endpoints {
             endpoint.expected_cluster = self.cluster.id();
+            endpoint.other_cluster = None;
         }
     }
 
-    /// Lets another cluster answer, as a last resort. Requests no longer carry the expected cluster ID to endpoints
-    /// where a replacement of the cluster may run. Returns whether a node that has refused may accept the request now.
+    /// Lets another cluster answer, as a last resort. At each endpoint where a replacement of the cluster has refused,
+    /// requests name that replacement instead. Returns whether a node that has refused may accept the request now.
     pub(super) fn accept_other_cluster(&mut self) -> bool {
         if !self.cluster.may_switch() {
             return false;
@@ -215,8 +216,10 @@ impl Nodes {
 
         let mut has_changed = false;
         for endpoint in &mut self.endpoints {
-            if endpoint.may_be_successor() && endpoint.expected_cluster.is_some() {
-                endpoint.expected_cluster = None;
+            let is_news =
+                endpoint.other_cluster.is_some() && endpoint.other_cluster != endpoint.expected_cluster;
+            if is_news && endpoint.may_be_successor() {
+                endpoint.expected_cluster = endpoint.other_cluster;
                 has_changed = true;
             }
         }
@@ -233,8 +236,11 @@ impl Nodes {
         patience: Duration,
     ) -> bool {
         let members = refusal.head.header("keva-members").unwrap_or_default();
-        self.endpoints[node.endpoint].lists_known_host = self.has_host_in(members);
-        self.cluster.on_other_cluster(&self.endpoints[node.endpoint], node.address, now, patience)
+        let lists_known_host = self.has_host_in(members);
+        let endpoint = &mut self.endpoints[node.endpoint];
+        endpoint.lists_known_host = lists_known_host;
+        endpoint.other_cluster = self.cluster.acceptable_cluster(&refusal.head);
+        self.cluster.on_other_cluster(endpoint, node.address, now, patience)
     }
 
     pub(super) fn endpoint_mut(&mut self, node: NodePosition) -> &mut Endpoint {
@@ -275,8 +281,8 @@ impl Nodes {
         }
     }
 
-    /// Records the cluster ID and members from a reply of the current node. From then on, requests name that cluster,
-    /// even if any cluster was allowed before. Returns a warning for the user if there may be a second cluster.
+    /// Records the cluster ID and members from a reply of the current node. From then on, requests name that cluster
+    /// at every endpoint. Returns a warning for the user if there may be a second cluster.
     pub(super) fn learn_from(&mut self, host: &dyn Host, reply: &Reply) -> Option<String> {
         if !reply.shows_life() || reply.is_other_cluster() {
             return None;

@@ -319,6 +319,15 @@ impl RetryState {
         None
     }
 
+    /// Records the refusal of a cluster that the client will not switch to. It is not final, because the client's own
+    /// cluster may return to that address, or be restored there.
+    pub(super) fn on_unrelated_cluster(&mut self, attempt: Attempt, endpoint: &Endpoint, refusal: &Reply) {
+        self.verdicts.insert(attempt.node, AttemptResult::Unreachable);
+        let text = refusal.reason();
+        let endpoint = endpoint.to_string();
+        self.reason = Reason { usefulness: Usefulness::Reply, endpoint, text_in_doubt: text.clone(), text };
+    }
+
     /// Records an attempt that got no reply.
     pub(crate) fn on_error(&mut self, attempt: Attempt, endpoint: &Endpoint, error: &AttemptError) {
         let (verdict, error) = match error {

@@ -11,6 +11,7 @@ use crate::client::host::{BootTime, Host as _};
 use crate::client::keys::Put;
 use crate::client::transport::endpoint::ENDPOINT_DEFAULT;
 use crate::client::watch::Watched;
+use crate::common::limits::revisions::RECOVERY_LEAP;
 use crate::common::secrets::Pin;
 
 const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
@@ -19,15 +20,17 @@ const HALF_TIMEOUT: Duration = Duration::from_millis(7_500);
 type Running<'a> = (&'static str, u64, &'a str);
 
 impl FakeHost {
-    /// Runs only these nodes. Each replies with its own address as the body.
+    /// Runs only these nodes. Each replies with its own address as the body. Only the cluster 8 was restored.
     fn run_clusters(&self, nodes: &[Running<'_>]) {
         let mut world = self.world();
         world.replies.clear();
         world.clusters.clear();
         for (node, cluster, members) in nodes {
-            let headers = format!("Keva-Cluster: {cluster:016x}\r\nKeva-Members: {cluster} 1 {members}\r\n");
+            let revision = if *cluster == 8 { RECOVERY_LEAP } else { 1 };
+            let headers =
+                format!("Keva-Cluster: {cluster:016x}\r\nKeva-Members: {cluster} {revision} {members}\r\n");
             world.replies.insert(node.to_string(), format!("HTTP/1.1 200 OK\r\n{headers}\r\n{node}"));
-            world.clusters.insert(node, (*cluster, headers));
+            world.clusters.insert(node, (*cluster, format!("{headers}Keva-Revision: {revision}\r\n")));
         }
     }
 
@@ -76,6 +79,60 @@ fn another_cluster_is_only_a_last_resort() {
             assert_eq!(later.cluster_switches(), 0, "the cache knows the cluster: {nodes:?}");
         }
     }
+}
+
+#[test]
+fn an_empty_cluster_counts_as_an_outage() {
+    let members = &format!("{A},{B}");
+    let rows: [(&[Running<'_>], _); 4] = [
+        (&[(A, 9, members), (B, 9, members)], Err(ErrorKind::NotApplied)),
+        (&[(A, 9, A)], Err(ErrorKind::NotApplied)),
+        (&[(A, 9, A), (B, 7, members)], Ok((B, false))),
+        (&[(A, 9, A), (B, 8, B)], Ok((B, true))),
+    ];
+    for (nodes, expected) in rows {
+        let host = FakeHost::in_cluster_7();
+        host.run_clusters(nodes);
+        let served = host.served_by(&mut host.client(&[]));
+        assert_eq!(served, expected.map(|(node, is_late)| (node.to_owned(), is_late)), "{nodes:?}");
+    }
+}
+
+/// The client has long been willing to switch when the first node starts.
+#[test]
+fn an_empty_cluster_that_starts_late_in_an_outage_gets_no_request() {
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[]);
+    let begun = host.now();
+    let start_late = || {
+        if host.now().since(begun) > HALF_TIMEOUT + Duration::from_secs(1) {
+            host.run_clusters(&[(A, 9, A)]);
+        }
+        false
+    };
+    let read = host.client(&[]).call().unless(&start_late).get("k");
+    assert_eq!(read.map_err(|error| error.kind).err(), Some(ErrorKind::NotApplied));
+}
+
+#[test]
+fn a_client_returns_from_a_copy_to_its_first_cluster() {
+    let members = &format!("{A},{B}");
+    let host = FakeHost::in_cluster_7();
+    let mut running = host.client(&[]);
+    for (cluster, is_served) in [(8, true), (9, false), (7, true)] {
+        host.run_clusters(&[(A, cluster, members), (B, cluster, members)]);
+        assert_eq!(host.served_by(&mut host.client(&[])).is_ok(), is_served, "a new client, {cluster}");
+        assert_eq!(host.served_by(&mut running).is_ok(), is_served, "a running client, {cluster}");
+    }
+}
+
+#[test]
+fn a_command_that_may_use_any_cluster_does_not_move_the_later_ones() {
+    let members = &format!("{A},{B}");
+    let host = FakeHost::in_cluster_7();
+    host.run_clusters(&[(A, 9, members), (B, 9, members)]);
+    host.served_by(&mut host.client(&[]).accepting_any_cluster()).expect("it switches");
+    assert_eq!(host.served_by(&mut host.client(&[])), Err(ErrorKind::NotApplied));
 }
 
 /// A short timeout, as monitoring checks and `keva hold` use, must not make the client switch to another cluster

@@ -1,7 +1,7 @@
 //! Where revisions continue after a recovery or a restore.
 
-/// After a recovery, revisions jump past the next multiple of this number, so that they are above all that the lost
-/// nodes can have issued.
+/// The lowest revision of a cluster that was restored or recovered. No other cluster gets that far, so clients can
+/// tell such a cluster from an empty one. Without a usable clock, revisions leap to the next multiple of this number.
 pub const RECOVERY_LEAP: u64 = 1_000_000_000_000;
 
 /// A revision above all that a cluster can have issued, given one of its latest revisions.

@@ -560,7 +560,7 @@ mod tests {
         // The cluster is at level 1, and its next leader raises that.
         refused(
             |hello| hello.member.level_max = 3,
-            "needs format 4, but Keva on host1 supports only format 3",
+            "needs format 5, but Keva on host1 supports only format 3",
         );
 
         refused(|hello| hello.to = Some(NodeId(3)), "belongs to another node");

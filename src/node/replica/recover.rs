@@ -10,7 +10,6 @@
 //! `keva restore --working-directory` and `keva init` make a new cluster in the same way.
 
 use crate::common::limits::SNAPSHOT_PART_BYTES_MAX;
-use crate::common::limits::revisions::leap_from;
 use crate::node::kv::payload::Payload;
 use crate::node::kv::range::KeyRange;
 use crate::node::kv::store::Store;
@@ -90,7 +89,8 @@ pub(crate) fn cluster_of(storage: &impl Storage) -> Option<ClusterId> {
     members_of(storage).ok().map(|configuration| configuration.cluster)
 }
 
-/// Makes the node `own` the only member of a new cluster with all its data.
+/// Makes the node `own` the only member of a new cluster with all its data. Its revisions continue after
+/// `base_revision`, which must be far above the last entry.
 ///
 /// # Errors
 /// As [`look`], and when the disk fails or has no space. Nothing has changed then.
@@ -98,6 +98,7 @@ pub fn recover(
     storage: &mut impl NodeStorage,
     own: NodeId,
     cluster: ClusterId,
+    base_revision: Index,
 ) -> Result<Recovered, StorageError> {
     let old = members_of(storage)?;
     let Some(old_member) = old.get(own) else {
@@ -110,7 +111,7 @@ pub fn recover(
     configuration.before = Some(old.cluster);
 
     let mut state = read_state(storage)?;
-    state.skip_to(Index(leap_from(storage.last_index().0)));
+    state.skip_to(base_revision);
     let tokens = token_names(&state);
     let revision = found(storage, &configuration, state)?;
     Ok(Recovered { revision, tokens })
@@ -120,7 +121,7 @@ pub fn recover(
 ///
 /// # Errors
 /// When the disk fails or has no space. Nothing has changed then.
-pub(crate) fn found(
+pub fn found(
     storage: &mut impl NodeStorage,
     configuration: &Configuration,
     mut state: Store,

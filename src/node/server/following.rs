@@ -45,7 +45,10 @@ impl<S: NodeStorage> Node<S> {
         let time = self.time();
         let begun = match stream.source {
             StreamSource::Changes(subscription) => self.begin_watch(ticket, subscription, &stream.head),
-            StreamSource::Backup => self.scans.begin_backup(ticket, &mut self.replica, time),
+            StreamSource::Backup => {
+                let needs_tokens = self.context.access.asks_for_tokens();
+                self.scans.begin_backup(ticket, &mut self.replica, needs_tokens, time)
+            }
             StreamSource::Listing(listing) => {
                 self.make_room_for_listing(ticket);
                 let writer = ListingWriter::new(&listing, revision, time, self.pin_rights(ticket));

@@ -109,6 +109,8 @@ pub struct Node<S: NodeStorage> {
     maintenance_at: Millis,
     /// The timeout of the read barriers which confirm that watches and long polls have missed no change.
     pub(super) read_barrier_ms: u64,
+    /// Whether the node checks no tokens, although the operator has not said that every client is trusted.
+    pub(super) is_open_by_default: bool,
     step: Step,
     /// The time of the current step.
     pub(super) now: Millis,
@@ -129,6 +131,7 @@ impl<S: NodeStorage> Node<S> {
         connections_max: usize,
     ) -> Result<Node<S>, StorageError> {
         let context = Rc::new(setup.client_context());
+        let is_open_by_default = !setup.config.checks_tokens() && !setup.config.trusts_network;
         let others = setup.others();
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
@@ -154,6 +157,7 @@ impl<S: NodeStorage> Node<S> {
             maintenance_at: now,
             clients: Clients::new(Rc::clone(&context), connections_max),
             read_barrier_ms: setup.node.wait_time_ms * WATCH_READ_BARRIER_ELECTIONS,
+            is_open_by_default,
             replica,
             peers,
             messages: Vec::new(),
@@ -169,7 +173,7 @@ impl<S: NodeStorage> Node<S> {
             stop_by: None,
         };
         node.publish_status();
-        node.adopt_tokens();
+        node.adopt_tokens()?;
         Ok(node)
     }
 
@@ -363,7 +367,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     fn answer_clients(&mut self) -> Result<(), StorageError> {
-        self.adopt_tokens();
+        self.adopt_tokens()?;
         self.answer_all();
         self.advance_streams();
         self.replica.drain_immediate(self.now, &mut self.messages)?;

@@ -37,10 +37,13 @@ use crate::node::api::failure::{outcome_withheld, tokens_unconfirmed};
 use crate::node::api::responder::failure;
 use crate::node::http::problem::Problem;
 use crate::node::http::status::Status;
-use crate::node::replica::io::{Applied, NodeStorage, NotApplied, Outcome, Reply, Request, Ticket};
+use crate::node::replica::io::{
+    Applied, NodeStorage, NotApplied, Outcome, Reply, Request, StorageError, Ticket,
+};
 use crate::node::replica::submission::Caller;
 use crate::node::server::client::pending::PendingRequest;
 use crate::node::server::node::Node;
+use crate::node::server::setup::NEEDS_TOKENS_ADVICE;
 use crate::node::watch::Outlets;
 
 /// Milliseconds between background read barriers. Each confirms that this node has missed no change to the stored
@@ -384,14 +387,26 @@ impl<S: NodeStorage> Node<S> {
         Some(renew_at.max(self.heartbeat_overdue_at()))
     }
 
-    /// Passes a change of the stored tokens on to the connections. Ends the reads, waits and streams of each
-    /// token that has lost a right. Call it before anything is answered from the state that has the change.
-    pub(super) fn adopt_tokens(&mut self) {
-        let has_changed = self.context.access.set_stored(self.replica.store().tokens());
-        if !has_changed {
-            return;
+    /// Passes a change of the stored tokens on to the connections.
+    /// Call it before anything is answered from the state that has the change.
+    ///
+    /// # Errors
+    /// The cluster stores tokens, and this node would serve every client.
+    pub(super) fn adopt_tokens(&mut self) -> Result<(), StorageError> {
+        if self.is_open_by_default && self.stores_tokens() {
+            return Err(StorageError::Refused(format!(
+                "this cluster has tokens, and this node would serve its keys without one; {NEEDS_TOKENS_ADVICE}"
+            )));
         }
+        let has_changed = self.context.access.set_stored(self.replica.store().tokens());
+        if has_changed {
+            self.end_revoked();
+        }
+        Ok(())
+    }
 
+    /// Ends the reads, waits and streams of each token that has lost a right.
+    fn end_revoked(&mut self) {
         let mut ended = BTreeMap::new();
         for (ticket, pending) in &self.clients.waiting {
             // A change that was admitted may take effect, so it waits for its outcome. A write that waits in a queue

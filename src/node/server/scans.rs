@@ -98,6 +98,7 @@ impl Scans {
         &mut self,
         ticket: Ticket,
         replica: &mut Replica<S>,
+        needs_tokens: bool,
         time: LogicalTime,
     ) -> Result<(), Problem> {
         self.check_running()?;
@@ -107,17 +108,8 @@ impl Scans {
         }
 
         let mut piece = Vec::new();
-        let store = replica.store();
         let cluster = replica.membership().map(|membership| membership.cluster);
-        let writer = BackupWriter::begin(
-            store.applied_index(),
-            store.key_count(),
-            cluster,
-            store.versions().keep_bytes(),
-            store.tokens(),
-            time,
-            &mut piece,
-        );
+        let writer = BackupWriter::begin(replica.store(), cluster, needs_tokens, time, &mut piece);
         replica.begin_scan(ScanId::Backup, KeyRange::default());
         self.running.insert(ticket, Scan { id: ScanId::Backup, writer: Writer::Backup(writer), piece });
         Ok(())

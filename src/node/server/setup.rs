@@ -34,14 +34,18 @@ pub const COMMIT_NEWS_PAUSE_MS: u64 = 2;
 pub(crate) const KEYS_PER_TURN_MAX: usize = 2048;
 /// File descriptors reserved for log files, peer links and listening sockets.
 pub(crate) const DESCRIPTORS_RESERVED: u64 = 128;
-/// Milliseconds that a new node waits before it bootstraps a cluster, if it is the only voter in its keva.toml and other
-/// hosts can reach it. The node may be a member that has lost its data, and the wait lets its former peers connect to
-/// it first.
+/// Milliseconds that a new node waits before it bootstraps a cluster with read-only nodes on other hosts, if it is the
+/// only voter in its keva.toml. The node may be a member that has lost its data, and the wait lets its former peers
+/// connect to it first.
 pub const LONE_PAUSE_MS: u64 = 2_000;
 /// How many election timeouts the new nodes of a `--join` list wait before they bootstrap a cluster, so that an
 /// existing cluster can dial them first. They wait at least [`LONE_PAUSE_MS`]. By default the wait exceeds
 /// [`ADDRESS_TIMEOUT_MS`](crate::common::limits::ADDRESS_TIMEOUT_MS), so that such a cluster has time to try each address.
 pub const LIST_PAUSE_TIMEOUTS: u64 = 5;
+
+/// What the operator can do if a node would serve the keys of a cluster that checks tokens to every client.
+pub(crate) const NEEDS_TOKENS_ADVICE: &str = "give this node a secret with --secret-file or secret_file. If it is \
+    the only node, a new secret will do: keva secret keva.secret. See keva help 'When nodes check tokens'";
 
 /// The parameters that a node starts with.
 #[derive(Debug)]

@@ -15,6 +15,7 @@
 //!  recovery, cases   the decisions after a crash, as tables
 //!  set_aside         moves a damaged log away, so that the other nodes can replace it
 //!  identity          the name of the node that owns the directory
+//!  tokens_mark       whether the node must check tokens
 //!  data_dir          the working directory on a real disk, and its lock
 //!  names             tells a node's files from others
 //!  offline/          check, salvage, single_node: start on a DryRun, which changes no file
@@ -28,6 +29,7 @@
 //! | `keva.id` | the node's name, as text |
 //! | `hard-state` | the node ID and the hard state, twice |
 //! | `keva.hints` | the last committed entry, and the age of the rights; it may be lost |
+//! | `keva.needs-tokens` | empty; no node may serve these keys without checking tokens |
 //! | `seg-<number>.log` | segments of the log |
 //! | `snap-<index>-<term>.snap` | the newest snapshot: the state up to that entry |
 //! | `snapshot.tmp`, `snapshot-2.tmp` | the next snapshot, or the file reserved for it |
@@ -91,6 +93,7 @@ mod recovery;
 pub mod scrub;
 mod set_aside;
 pub mod snapshot;
+mod tokens_mark;
 
 pub use data_dir::DataDir;
 pub use disk::directory::{Directory, DiskChange, Helper, inspect};
@@ -105,3 +108,4 @@ pub use offline::salvage::salvage;
 pub use offline::single_node::open_single_node;
 pub(crate) use offline::single_node::{is_unused, rename};
 pub use recovery::RecoveryReport;
+pub(crate) use tokens_mark::{needs_tokens, set_needs_tokens};

@@ -25,6 +25,7 @@ use crate::node::storage::recovery::{
 use crate::node::storage::set_aside::{parse_set_aside_name, set_aside};
 use crate::node::storage::snapshot::format::{SnapshotFile, parse_snapshot_name};
 use crate::node::storage::snapshot::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
+use crate::node::storage::tokens_mark::TOKENS_MARK;
 
 /// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an
 /// oversized segment.
@@ -32,7 +33,7 @@ const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segme
 
 /// Whether a node may have created a file with this name.
 pub(crate) fn is_known_name(name: &str) -> bool {
-    [IDENTITY_NAME, HARD_STATE_NAME, HINTS_NAME, ERASURE_MARK].contains(&name)
+    [IDENTITY_NAME, HARD_STATE_NAME, HINTS_NAME, ERASURE_MARK, TOKENS_MARK].contains(&name)
         || SNAPSHOT_TEMPORARIES.contains(&name)
         || is_temporary(name)
         || parse_segment_name(name).is_some()

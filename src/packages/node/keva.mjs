@@ -111,6 +111,7 @@ const TRY_NEXT = [0, 408, 502, 503, 504, 507]; // 0 stands for no answer.
 const OUTCOME_UNKNOWN = [0, 500, 502, 504];
 const GRACE_MS = 250; // A node gives up at the call's deadline, and its reason may arrive within this time.
 const RETRY_WINDOW_MS = 300_000; // Later, the cluster may have forgotten a write's idempotency key.
+const RESTORED_REVISION_MIN = 10 ** 12; // Only a cluster that was restored or recovered has such revisions.
 const LASTING_MS = 10_000; // A watch or a waiter that fails for this time gives a warning.
 
 const CALLS_AT_ONCE_MAX = 20; // Further calls of a client queue, except those of locks, waits and watches.
@@ -897,6 +898,7 @@ class Shared {
   /** @type {AccessFile | undefined} */ accessFile;
   /** @type {Set<string>} Proxies that remove Keva's headers. */ trusted = new Set();
   cluster = "";
+  firstCluster = ""; // The client may return to it from a restored copy.
   wasServed = false;
   tlsAgent = DEFAULT_TLS_AGENT;
   queue = new CallQueue();
@@ -1500,6 +1502,7 @@ class Exchange {
     }
     if (reply.clusters.length > 0 && this.call.staysWith === undefined) {
       this.session.shared.cluster = reply.clusters[0];
+      this.session.shared.firstCluster ||= reply.clusters[0];
     }
     this.call.trouble?.clear();
   }
@@ -1550,11 +1553,17 @@ class Exchange {
       }
       return;
     }
+    const [other = ""] = reply.clusters;
+    // A cluster that began empty lacks the keys and the locks.
+    const beganEmpty = Number(reply.headers["keva-revision"]) < RESTORED_REVISION_MIN;
+    if (beganEmpty && other !== this.session.shared.firstCluster) {
+      return;
+    }
     // After a restore, the other cluster is the right one. But it may be a copy, so it comes last.
     const isLate = now() >= this.deadline - this.call.timeoutMs / 2;
     if (isEverywhere || isLate || this.failures.inARow > QUICK_RETRIES_MAX) {
-      this.cluster = "";
-      this.session.shared.cluster = "";
+      this.cluster = other;
+      this.session.shared.cluster = other;
     }
   }
 

@@ -89,7 +89,7 @@ impl Credentials {
     pub(super) fn log_in(&self, options: &ClientOptions) -> Result<Session, Failure> {
         let mut untried = self.tokens.iter();
         loop {
-            let mut client = self.client(options, untried.next())?;
+            let mut client = self.client(options, untried.next())?.accepting_any_cluster();
             match read_after_founding(&mut client, |mut call| call.tokens()) {
                 Ok(TokenList { tokens, json }) => return Ok(Session { client, tokens, json }),
                 Err(error) if error.is_refused(Refusal::Unauthorized) && untried.len() > 0 => {}

@@ -112,6 +112,7 @@ struct Contents {
     revision: u64,
     cluster: Option<String>,
     history_keep: Option<u64>,
+    needs_tokens: bool,
     services: SavedServices,
     guarded: GuardedKeys,
     folders: Folders,
@@ -232,6 +233,7 @@ impl Restore {
             // Every backup comes from an earlier cluster, whatever its revision.
             revision: contents.revision.max(1),
             tokens: saved.tokens.clone(),
+            needs_tokens: contents.needs_tokens,
             history_keep: contents.history_keep,
         };
         let Founded { identity, revision } = stopped.found(directory, identity, &earlier, &mut keys)?;
@@ -286,6 +288,7 @@ impl Restore {
             revision: snapshot.revision,
             cluster: snapshot.cluster.clone(),
             history_keep: snapshot.history_keep,
+            needs_tokens: snapshot.needs_tokens,
             services,
             guarded,
             folders,

@@ -30,6 +30,8 @@ struct FirstJson {
     keys: u64,
     cluster: Option<String>,
     history_keep: Option<u64>,
+    #[serde(default)]
+    needs_tokens: bool,
 }
 
 /// A reader for a snapshot.
@@ -46,6 +48,8 @@ pub(crate) struct SnapshotFile<R> {
     pub(crate) cluster: Option<String>,
     /// The value of `keva history --keep` in bytes, if the backup has one that is not the default.
     pub(crate) history_keep: Option<u64>,
+    /// Whether the backup says that its node checked tokens.
+    pub(crate) needs_tokens: bool,
     /// Keys read so far.
     read: u64,
     /// Checksum of the lines read so far.
@@ -63,6 +67,7 @@ impl<R: BufRead> SnapshotFile<R> {
             revision: 0,
             cluster: None,
             history_keep: None,
+            needs_tokens: false,
             read: 0,
             checksum: 0,
             lines: 0,
@@ -175,6 +180,7 @@ impl<R: BufRead> SnapshotFile<R> {
         self.revision = first.revision;
         self.cluster = first.cluster;
         self.history_keep = first.history_keep;
+        self.needs_tokens = first.needs_tokens;
         self.checksum = crc32c::crc32c(line);
         Ok(())
     }

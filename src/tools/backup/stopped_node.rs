@@ -43,6 +43,8 @@ pub struct EarlierCluster {
     pub revision: u64,
     /// Its stored tokens.
     pub tokens: Vec<SavedToken>,
+    /// Whether its backup says that the node checked tokens.
+    pub needs_tokens: bool,
     /// The size of its history in bytes, if that is not the default.
     pub history_keep: Option<u64>,
 }

@@ -89,7 +89,7 @@ impl Command {
             Command::Txn(arguments) => arguments.run(Txn::run),
             Command::History(arguments) => arguments.run(History::run),
             Command::Undo(arguments) => arguments.run(Undo::run),
-            Command::Status(arguments) => arguments.run(Status::run),
+            Command::Status(arguments) => arguments.run_in_any_cluster(Status::run),
             Command::Init(arguments) => arguments.run(stopped),
             Command::Remove(arguments) => arguments.run(Remove::run),
             Command::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
@@ -102,7 +102,7 @@ impl Command {
             },
             Command::Restore(arguments) => match &arguments.command.working_directory {
                 Some(directory) => arguments.access.run(|| arguments.command.bootstrap(directory, stopped)),
-                None => arguments.run(Restore::run),
+                None => arguments.run_in_any_cluster(Restore::run),
             },
             Command::Import(arguments) => arguments.run(Import::run),
             Command::Lock(arguments) => arguments.run_with(signals, Lock::run).map_err(Failure::of_wrapper),
@@ -125,6 +125,11 @@ type RunWithSignals<C> = fn(&C, Client, &Signals) -> Result<(), Failure>;
 impl<C: Args> WithOptions<C> {
     fn run(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
         self.access.run(|| run(&self.command, self.access.client()?))
+    }
+
+    /// Runs a command that examines or fills a cluster, and so may use an empty one in place of the known one.
+    fn run_in_any_cluster(&self, run: impl FnOnce(&C, Client) -> Result<(), Failure>) -> Result<(), Failure> {
+        self.run(|command, client| run(command, client.accepting_any_cluster()))
     }
 
     /// Runs a command that needs the signal handler as well as a client.

@@ -30,7 +30,8 @@ use crate::node::raft::storage::{NodeStorage, Storage, StorageError};
 use crate::node::raft::types::{ClusterId, Incarnation, Index, NodeId};
 use crate::node::replica::recover::{cluster_of, found, read_state};
 use crate::node::storage::{
-    DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, check, is_unused, salvage,
+    DataDir, LogStorage, RecoveryReport, Salvage, StorageOptions, check, is_unused, needs_tokens, salvage,
+    set_needs_tokens,
 };
 use crate::tools::backup::stopped_node::{
     EarlierCluster, Founded, SavedKey, SavedToken, StoppedNodes, StoredKeys,
@@ -74,7 +75,7 @@ impl StoppedNodes for Files {
         }
 
         let store = read_state(&storage).map_err(Failure::failed)?;
-        let snapshot = Snapshot::begin(store, cluster_of(&storage));
+        let snapshot = Snapshot::begin(store, cluster_of(&storage), needs_tokens(directory));
         Ok(StoredKeys { snapshot: Box::new(snapshot), notes })
     }
 
@@ -103,7 +104,7 @@ impl StoppedNodes for Files {
         let state = state_of(earlier, keys, base_revision)?;
 
         let mut files = open_without_data(directory)?;
-        match make_node(files.clone(), &identity, state) {
+        match make_node(files.clone(), &identity, state, earlier) {
             Ok(revision) => Ok(Founded { identity, revision: revision.0 }),
             Err(error) => {
                 // Report the first error, not one from the cleanup.
@@ -114,10 +115,10 @@ impl StoppedNodes for Files {
     }
 }
 
-/// The revision with which a cluster begins that is restored from a backup of the revision `saved`.
+/// The revision with which a cluster begins that is restored or recovered from data of the revision `saved`.
 ///
-/// It comes from the clock, so it is also above the revisions of each earlier restore of the same backup. If the clock
-/// is wrong, or a recovery has leapt ahead of it, the revision leaps, and the clock still tells two restores apart.
+/// It comes from the clock, so it is also above the revisions of each earlier cluster that was made from such data. If
+/// the clock is wrong or behind `saved`, the revision leaps, and the clock still tells two such clusters apart.
 fn revision_after(saved: Index, now: SystemTime) -> Index {
     let micros = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_micros();
     let of_clock = u64::try_from(micros / REVISION_MICROS).unwrap_or(u64::MAX);
@@ -195,11 +196,17 @@ fn random_cluster_id() -> ClusterId {
 }
 
 /// Creates the only node of a new cluster with this state. Returns its last revision.
-fn make_node(files: DataDir, identity: &str, state: Store) -> Result<Index, StorageError> {
+fn make_node(
+    mut files: DataDir,
+    identity: &str,
+    state: Store,
+    earlier: &EarlierCluster,
+) -> Result<Index, StorageError> {
     let cluster = random_cluster_id();
-    let (mut storage, _) = open_files(files, identity, SEGMENT_BYTES)?;
+    let (mut storage, _) = open_files(files.clone(), identity, SEGMENT_BYTES)?;
     // The flag keeps a node from starting on a half-written directory. `found` clears it.
     storage.set_removed(true)?;
+    set_needs_tokens(&mut files, earlier.needs_tokens || !earlier.tokens.is_empty())?;
 
     let member = NodeConfig::anywhere(identity).member(storage.node_id(), storage.process_id());
     let mut configuration = Configuration::new(cluster, None, vec![member]);
@@ -308,21 +315,10 @@ struct Snapshot {
 }
 
 impl Snapshot {
-    fn begin(mut store: Store, cluster: Option<ClusterId>) -> Snapshot {
+    fn begin(mut store: Store, cluster: Option<ClusterId>, needs_tokens: bool) -> Snapshot {
         let mut piece = Vec::new();
         store.begin_scan(ScanId::Backup, KeyRange::default());
-        let revision = store.applied_index();
-        let time = store.logical_time();
-        let history_keep = store.versions().keep_bytes();
-        let writer = BackupWriter::begin(
-            revision,
-            store.key_count(),
-            cluster,
-            history_keep,
-            store.tokens(),
-            time,
-            &mut piece,
-        );
+        let writer = BackupWriter::begin(&store, cluster, needs_tokens, store.logical_time(), &mut piece);
 
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();

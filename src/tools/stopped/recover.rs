@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::common::util::lookup::socket_addresses;
 use crate::common::util::time_text::time_text;
@@ -18,7 +18,7 @@ use crate::node::replica::recover::{
 use crate::node::storage::{DataDir, Directory, DryRun, LogStorage};
 use crate::tools::backup::restore_tokens::warn_of_recovered_tokens;
 use crate::tools::failure::Failure;
-use crate::tools::stopped::{random_cluster_id, random_rng};
+use crate::tools::stopped::{random_cluster_id, random_rng, revision_after};
 
 /// How long each other node has to answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,11 +73,13 @@ fn describe_set_aside(storage: &impl NodeStorage) -> String {
 /// Returns the message for the user, and the names of the stored tokens.
 fn make_new_cluster(path: &Path) -> Result<(String, Vec<String>), Failure> {
     let directory = DataDir::open(path).map_err(Failure::usage)?;
-    let (mut storage, _) = open_remains(directory)?;
+    let (mut storage, remains) = open_remains(directory)?;
     let own_id = storage.node_id();
 
     let cluster = random_cluster_id();
-    let Recovered { revision, tokens } = recover(&mut storage, own_id, cluster).map_err(Failure::usage)?;
+    let base_revision = revision_after(remains.last.index, SystemTime::now());
+    let Recovered { revision, tokens } =
+        recover(&mut storage, own_id, cluster, base_revision).map_err(Failure::usage)?;
     storage.close().map_err(Failure::failed)?;
 
     let text = format!(

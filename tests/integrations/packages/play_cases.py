@@ -282,7 +282,7 @@ class Play:
         for node in nodes:
             self.cluster.kill(node)
 
-    def world_restart(self, empty: bool = False, new_secret: bool = False) -> None:
+    def world_restart(self, empty: bool = False, new_secret: bool = False, backup: str = "") -> None:
         self.cluster.kill_all()
         if new_secret:
             (self.cluster.directory / "keva.secret").unlink()
@@ -290,6 +290,9 @@ class Play:
         for node in NODES:
             if empty:
                 shutil.rmtree(self.cluster.directory / f"data{node}")
+            if backup and node == NODES[0]:
+                directory = self.cluster.directory / f"data{node}"
+                self.world_keva(f"restore {backup} --node-identity n{node} --working-directory {directory}")
             self.cluster.start(node)
         if new_secret:
             self.cluster.access_file.unlink()

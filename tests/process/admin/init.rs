@@ -1,6 +1,6 @@
 //! `keva init`: a cluster of one host. `tests/system/hosts/first_hour.sh` has the cases with several hosts.
 
-use crate::program::{keva, outcome};
+use crate::program::{change_config, keva, outcome};
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{empty_directory, file_names, get, put, stop, wait_said};
 
@@ -21,7 +21,7 @@ fn init(cluster: &mut Cluster) -> (i32, String, String) {
 fn start_without_a_cluster(cluster: &mut Cluster) {
     let offset = cluster.node(0).log_length();
     cluster.node(0).start();
-    wait_said(cluster, 0, offset, &["--join names only this host", "run keva init once"]);
+    wait_said(cluster, 0, offset, &["names only this host", "run keva init --node-identity host1 once"]);
     wait_until("the refusal of a write", || {
         let answer = cluster.client(0).request("PUT", "/v1/storage/key/k?timeout=10ms", &[], b"v");
         answer.is_ok_and(|answer| answer.status == 503)
@@ -30,7 +30,19 @@ fn start_without_a_cluster(cluster: &mut Cluster) {
 
 #[test]
 fn only_keva_init_creates_the_cluster_of_a_lone_host() {
-    let mut cluster = lone_node();
+    check_lone_host(lone_node());
+}
+
+/// The node listens only on loopback, but its address is one that other hosts could reach.
+#[test]
+fn only_keva_init_creates_the_cluster_of_a_keva_toml_with_one_host() {
+    let mut cluster = Cluster::create(&ClusterOptions::new(1).settings("cluster = 'home'\n"));
+    let address = format!("address = '{}'", cluster.ip());
+    change_config(&mut cluster, 0, &address, &format!("address = '192.0.2.11'\nbind_{address}"));
+    check_lone_host(cluster);
+}
+
+fn check_lone_host(mut cluster: Cluster) {
     start_without_a_cluster(&mut cluster);
     let (code, _, errors) = init(&mut cluster);
     assert!(code == 2 && errors.contains("stop it first"), "{errors}");

@@ -9,4 +9,6 @@ pub(crate) mod access_nodes;
 #[cfg(feature = "tls")]
 mod access_usage;
 pub(crate) mod init;
+#[cfg(feature = "tls")]
+mod replaced_cluster;
 pub(crate) mod status_wait;

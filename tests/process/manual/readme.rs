@@ -193,7 +193,7 @@ newbox$ keva --join host1,host2 --node-identity host3  # host3 is broken: newbox
 host1$ keva remove host2                               # host2 leaves permanently
 removed host2; 2 nodes vote, and both have to run: start another one
 host1$ keva recover --yes                              # host3 is lost, too: no majority is left
-done: revisions continue after 1000000000000. Start this node as usual. Before you start another node, \
+done: revisions continue after 89974741234567. Start this node as usual. Before you start another node, \
 save its keys with keva backup --working-directory, and empty its directory. Do not run keva recover --yes on \
 another node: that would make a second cluster";
 

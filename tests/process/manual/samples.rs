@@ -8,13 +8,14 @@ use std::sync::LazyLock;
 use regex::{Captures, Regex};
 
 /// Each pattern with its replacement. They are applied to a line in this order.
-const MASKS: [(&str, &str); 15] = [
+const MASKS: [(&str, &str); 16] = [
     // The widths of a table's columns depend on the other fields.
     (r" {2,}", "  "),
     // Times.
     (r"\d{4}-\d\d-\d\dT\d\d:?\d\d:?\d\dZ", "TIME"),
     (r#""ttl":\d+"#, r#""ttl":SECONDS"#),
     (r"^\d+ seconds left$", "SECONDS seconds left"),
+    (r"continue after \d{14}\.", "continue after TIME."),
     // The IDs of a cluster, of its key, and of a process that holds a slot.
     (r#""cluster":"[0-9a-f]{16}""#, r#""cluster":"ID""#),
     (r"sha256//[A-Za-z0-9+/]{43}=", "sha256//ID"),

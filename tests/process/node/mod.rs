@@ -9,6 +9,8 @@ pub(crate) mod faults;
 #[cfg(feature = "tls")]
 pub(crate) mod file_systems;
 #[cfg(feature = "tls")]
+mod guarded_keys;
+#[cfg(feature = "tls")]
 pub(crate) mod input;
 pub(crate) mod lost_disks;
 pub(crate) mod lost_tails;

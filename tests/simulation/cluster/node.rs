@@ -13,9 +13,12 @@ use keva::common::limits::ADDRESS_UNKNOWN;
 use keva::common::secrets::TokenHash;
 use keva::common::util::time::Millis;
 use keva::node::kv::attribution::TIME_S_MAX;
+use keva::node::kv::store::Store;
+use keva::node::raft::members::Configuration;
 use keva::node::raft::storage::lost_entry;
-use keva::node::raft::types::{NodeId, ProcessId, Term};
+use keva::node::raft::types::{ClusterId, Index, NodeId, ProcessId, Term};
 use keva::node::replica::io::{NodeStorage, StorageError, Ticket};
+use keva::node::replica::recover::found;
 use keva::node::server::{BatchSizes, NodeSetup};
 use keva::node::storage::{LogStorage, RecoveryReport, StorageOptions};
 
@@ -246,19 +249,39 @@ impl Node {
         }
     }
 
-    /// Opens the storage and begins, as the program does.
-    pub(crate) fn start(&mut self, env: &Env, disk: &SimDisk) -> Result<RecoveryReport, StorageError> {
-        self.starts += 1;
-        self.disk_batch = 0;
-        let plan = &env.plan;
-        let config = self.configuration(env);
+    fn open_storage(
+        &mut self,
+        plan: &Plan,
+        disk: &SimDisk,
+    ) -> Result<(SimStorage, RecoveryReport), StorageError> {
         let options = StorageOptions {
             identity: name_of(self.named),
             segment_bytes: plan.segment_bytes,
             log_margin_bytes: plan.log_margin_bytes,
             rng: self.storage_rng(),
         };
-        let (mut storage, report) = LogStorage::open(disk.directory(), options)?;
+        LogStorage::open(disk.directory(), options)
+    }
+
+    /// Creates a cluster of this host on an empty disk, as `keva init` does.
+    pub(crate) fn init(&mut self, env: &Env, disk: &SimDisk) -> Result<(), StorageError> {
+        let (mut storage, _) = self.open_storage(&env.plan, disk)?;
+        let member =
+            NodeConfig::anywhere(&name_of(self.named)).member(storage.node_id(), storage.process_id());
+        let configuration = Configuration::new(ClusterId(self.rng.u64(1..)), None, vec![member]);
+        let mut state = Store::default();
+        state.skip_to(Index(1));
+        found(&mut storage, &configuration, state)?;
+        storage.close()
+    }
+
+    /// Opens the storage and begins, as the program does.
+    pub(crate) fn start(&mut self, env: &Env, disk: &SimDisk) -> Result<RecoveryReport, StorageError> {
+        self.starts += 1;
+        self.disk_batch = 0;
+        let plan = &env.plan;
+        let config = self.configuration(env);
+        let (mut storage, report) = self.open_storage(plan, disk)?;
         if let Some(lost) = lost_entry(&storage) {
             let is_damaged = env.checks.harms.harm(self.index) == Some(Harm::LostTail);
             assert!(

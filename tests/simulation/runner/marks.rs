@@ -289,6 +289,7 @@ marks! {
     LostPagesSentAgain: "last page lost on all followers, and sent again by the same leader",
     LostPagesAwaited: "last page lost on all disks, and no leader elected",
     EmptyMajorityWaitedForData: "empty majority waited for the host with the data",
+    LoneNodeWaitedForItsCluster: "empty node with a keva.toml of one host waited for its cluster",
     EmptyMajorityWaitedForFounder: "empty majority waited for the last new host",
     GapClosedByLeader: "log dropped for the leader's snapshot",
     GapClosedByNextLeader: "log dropped for the snapshot of a leader that then failed",

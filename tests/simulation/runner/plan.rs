@@ -290,6 +290,10 @@ impl Plan {
         if self.classes.has(Class::OldCopy) {
             self.founders = 1;
         }
+        // On a host of its own, a lone founder would wait for `keva init`. The incident `EmptyMajority` has that case.
+        if self.founders == 1 {
+            self.classes = self.classes.without(Class::SeparateHosts);
+        }
         // The first node must vote, because it may found the cluster alone.
         self.read_only =
             Some(read_only).filter(|read_only| *read_only > 0 && self.classes.has(Class::ReadOnlyNode));

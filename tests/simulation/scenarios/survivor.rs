@@ -112,7 +112,7 @@ impl World {
             let done = opened.and_then(|(mut storage, _): (SimStorage, _)| {
                 if look(&storage)?.last.index < Index(RECOVERY_LEAP) {
                     let own = storage.node_id();
-                    recover(&mut storage, own, ClusterId(rng.u64(1..)))?;
+                    recover(&mut storage, own, ClusterId(rng.u64(1..)), Index(RECOVERY_LEAP))?;
                 }
                 storage.close()
             });

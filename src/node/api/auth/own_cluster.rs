@@ -1,6 +1,7 @@
 //! Refuses a request that is meant for another cluster. Checking the token is not enough for that, because a restored
 //! copy of a cluster has the same secret and the same tokens.
 
+use crate::common::limits::revisions::RECOVERY_LEAP;
 use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
@@ -41,20 +42,25 @@ impl ExpectedCluster {
 pub(crate) struct OwnCluster(pub(crate) Option<Membership>);
 
 impl OwnCluster {
-    /// This cluster's ID, if it is not the cluster that the client expects. A cluster that was recovered from
-    /// `expected` counts as the expected one.
-    fn other_than(self, expected: ClusterId) -> Option<ClusterId> {
-        let Membership { cluster, before, .. } = self.0?;
-        if cluster == expected || before == Some(expected) { None } else { Some(cluster) }
+    /// This cluster, if it is not the one that the client expects. A cluster that was recovered from `expected` counts
+    /// as the expected one.
+    fn other_than(self, expected: ClusterId) -> Option<Membership> {
+        let own = self.0?;
+        if own.cluster == expected || own.before == Some(expected) { None } else { Some(own) }
     }
 
+    /// Refuses a request that names another cluster. The refusal has a revision of this cluster, from which the client
+    /// can tell whether it was restored.
     pub(crate) fn check(self, expected: ClusterId) -> Result<(), Problem> {
-        let Some(own) = self.other_than(expected) else { return Ok(()) };
-        let detail = format!(
-            "this node is in another cluster ({own}, not {expected}), such as a restored copy; to use that \
-             one, name the node with --endpoint"
-        );
-        Err(Problem::new(Status::MISDIRECTED_REQUEST, OTHER_CLUSTER, detail))
+        let Some(Membership { cluster, listed, .. }) = self.other_than(expected) else { return Ok(()) };
+        let advice = if listed.0 >= RECOVERY_LEAP {
+            "such as a restored copy; to use that one, name the node with --endpoint"
+        } else {
+            "which was neither restored nor recovered; start your cluster, or see keva help backup. If you have \
+             started from scratch, delete the client's folder ~/.cache/keva, and start the client again"
+        };
+        let detail = format!("this node is in another cluster ({cluster}, not {expected}), {advice}");
+        Err(Problem::new(Status::MISDIRECTED_REQUEST, OTHER_CLUSTER, detail).at(listed))
     }
 
     /// Refuses a request if this node has no cluster yet. If the request waited instead, it might run in a newly

@@ -13,7 +13,7 @@
 //!
 //! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has
 //! `tokens`: their names, hashes and rights. `history_keep` is the size of the history in bytes, if that is not the
-//! default. Readers ignore fields that they do not know.
+//! default. `"needs_tokens":true` says that the node checked tokens. Readers ignore fields that they do not know.
 //!
 //! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision,
 //! higher than the one in the first line.
@@ -30,8 +30,8 @@ use crate::node::api::request::query::Query;
 use crate::node::http::head::RequestHead;
 use crate::node::http::json::{WRITE_TO_MEMORY, write_string, write_value};
 use crate::node::http::problem::Problem;
-use crate::node::raft::types::{ClusterId, Index};
-use crate::node::replica::io::{Item, KeyRange, Request, StoredToken, Tokens};
+use crate::node::raft::types::ClusterId;
+use crate::node::replica::io::{Item, KeyRange, Request, Store, StoredToken};
 
 /// Parses a request for a backup. `query` is still percent-encoded.
 pub(crate) fn route(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, Problem> {
@@ -54,28 +54,32 @@ pub(crate) struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line: the last applied revision, the number of keys, the cluster, the size of its
-    /// history, and the stored tokens.
+    /// Writes the first line, which describes `store`. `needs_tokens` says whether its node checks tokens.
     #[must_use]
     pub(crate) fn begin(
-        revision: Index,
-        keys: u64,
+        store: &Store,
         cluster: Option<ClusterId>,
-        history_keep: u64,
-        tokens: &Tokens,
+        needs_tokens: bool,
         time: LogicalTime,
         out: &mut Vec<u8>,
     ) -> BackupWriter {
+        let revision = store.applied_index();
+        let keys = store.key_count();
         write!(out, "{BACKUP_BEGINNING}{BACKUP_FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}")
             .expect(WRITE_TO_MEMORY);
         if let Some(cluster) = cluster {
             write!(out, ",\"cluster\":\"{cluster}\"").expect(WRITE_TO_MEMORY);
         }
+        let history_keep = store.versions().keep_bytes();
         if history_keep != VERSIONS_BYTES_DEFAULT {
             write!(out, ",\"history_keep\":{history_keep}").expect(WRITE_TO_MEMORY);
         }
+        if needs_tokens {
+            out.extend_from_slice(b",\"needs_tokens\":true");
+        }
 
-        let tokens: Vec<serde_json::Value> = tokens.iter().map(|(_, token)| token_json(token)).collect();
+        let tokens: Vec<serde_json::Value> =
+            store.tokens().iter().map(|(_, token)| token_json(token)).collect();
         if !tokens.is_empty() {
             write!(out, ",\"tokens\":{}", serde_json::Value::Array(tokens)).expect(WRITE_TO_MEMORY);
         }
@@ -121,19 +125,15 @@ fn token_json(token: &StoredToken) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node::raft::types::Index;
 
     #[test]
     fn a_backup_has_a_header_a_line_per_key_and_a_checksum() {
         let mut out = Vec::new();
-        let mut writer = BackupWriter::begin(
-            Index(8421),
-            3,
-            Some(ClusterId(0xabc)),
-            VERSIONS_BYTES_DEFAULT,
-            &Tokens::default(),
-            LogicalTime(1_000),
-            &mut out,
-        );
+        let mut store = Store::default();
+        store.skip_to(Index(8421));
+        let mut writer =
+            BackupWriter::begin(&store, Some(ClusterId(0xabc)), true, LogicalTime(1_000), &mut out);
         let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {
             value: value.into(),
             content_type: content_type.map(Into::into),
@@ -150,7 +150,7 @@ mod tests {
         writer.end_piece(&mut out, true);
 
         let expected = format!(
-            "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":3,\"cluster\":\"0000000000000abc\"}}\n\
+            "{{\"keva_snapshot\":1,\"revision\":8421,\"keys\":0,\"cluster\":\"0000000000000abc\",\"needs_tokens\":true}}\n\
              {{\"put\":\"app/x\",\"value\":\"a \\\"b\\\"\\n\"}}\n\
              {{\"put\":\"logo\",\"value_base64\":\"/9g=\",\"content_type\":\"image/jpeg\",\
              \"ttl\":\"29500ms\"}}\n\

@@ -8,11 +8,12 @@
 //! | its `--join` list has only new hosts, itself included | founds a cluster after a pause: [`join_list`] |
 //!
 //! A host that does not answer may hold an existing cluster, so no second cluster is founded without it, however long
-//! that takes. A node that is alone in its keva.toml also waits a moment: if it has lost its
-//! data, the other members of its cluster will connect to it. The hosts of a `--join` list wait for the same
-//! reason.
+//! that takes. The only voter of a keva.toml also waits a moment: if it has lost its data, the other members of its
+//! cluster will connect to it. The hosts of a `--join` list wait for the same reason.
 //!
-//! A node founds no cluster in two cases:
+//! A node founds no cluster in three cases:
+//! - It is alone, and other hosts can reach it. Its cluster may have grown, and one lost disk must never be enough to
+//!   create a second cluster. `keva init` creates a cluster of one such node.
 //! - It held data before. The operator may still want that data.
 //! - A host of its keva.toml runs an incompatible version of Keva. That host may hold a cluster that is being
 //!   upgraded.
@@ -27,7 +28,9 @@ use crate::node::raft::message::JoinError;
 use crate::node::raft::quorum::majority;
 use crate::node::raft::storage::{NodeStorage, StorageError};
 use crate::node::raft::types::{ClusterId, NodeId};
-use crate::node::replica::cluster::join_list::{self, ListClaim, NewNode, election_text, pause_text};
+use crate::node::replica::cluster::join_list::{
+    self, ListClaim, NewNode, alone_text, election_text, pause_text,
+};
 use crate::node::replica::replica::Replica;
 
 /// A new node logs why it cannot join after this many consecutive refusals. Each member that it asks sends
@@ -99,10 +102,11 @@ pub(crate) struct Bootstrap {
     /// The hash of the node names in this node's keva.toml: see [`PeerInfo::digest`].
     digest: u64,
     /// Whether a cluster is founded only when all nodes of keva.toml are there, and not just a majority of the voters.
+    /// That is so unless all have loopback addresses.
     needs_all: bool,
     /// This node's `--join` list, and its place in it: see [`PeerInfo::claim`].
     claim: Option<ListClaim>,
-    /// Why the hosts of the `--join` list have not founded a cluster yet.
+    /// Why the hosts of the `--join` list, or a node that is alone, have not founded a cluster yet.
     obstacle: Option<String>,
     /// Since when enough nodes have been present to found a cluster. `None`: there are too few.
     ready_since: Option<Millis>,
@@ -231,7 +235,7 @@ impl Bootstrap {
                  has its data, see keva help 'Save damaged files'",
             ));
         }
-        let other_version = self.other_versions.first()?;
+        let Some(other_version) = self.other_versions.first() else { return self.obstacle.clone() };
         Some(format!(
             "{other_version} runs an incompatible version of Keva and may have a cluster; see keva help upgrade"
         ))
@@ -294,17 +298,27 @@ impl Bootstrap {
             Ok(founders) if is_pause_over => election_text(founders),
             Ok(_) => pause_text(*pause_ms),
         };
-        if self.obstacle.as_ref() != Some(&obstacle) {
-            log::info!("first start: {obstacle}");
-            self.obstacle = Some(obstacle);
-        }
+        self.set_obstacle(obstacle);
 
         if is_pause_over { founders.ok() } else { None }
     }
 
+    /// Records why there is no cluster yet, and logs the reason if it is new.
+    fn set_obstacle(&mut self, obstacle: String) {
+        if self.obstacle.as_ref() != Some(&obstacle) {
+            log::info!("first start: {obstacle}");
+            self.obstacle = Some(obstacle);
+        }
+    }
+
     fn founders_of_file(&mut self, now: Millis) -> Option<Vec<Member>> {
-        let BootstrapConfig { own, others, pause_ms, has_lost_data, .. } = &self.config;
+        let BootstrapConfig { own, others, read_only, pause_ms, has_lost_data, .. } = &self.config;
         if self.digest == 0 || *has_lost_data || !self.other_versions.is_empty() {
+            return None;
+        }
+        if self.needs_all && others.is_empty() && read_only.is_empty() {
+            self.ready_since = None;
+            self.set_obstacle(alone_text("keva.toml", &own.name));
             return None;
         }
 
@@ -555,6 +569,17 @@ mod tests {
 
         bootstrap.meet(new_node(3, "c"));
         assert!(bootstrap.founders(Millis(86_400_000)).is_some());
+    }
+
+    #[test]
+    fn a_lone_node_that_other_hosts_can_reach_waits_for_keva_init() {
+        let mut bootstrap = Bootstrap { needs_all: true, ..bootstrap(false) };
+        bootstrap.config.others.clear();
+        for now in [Millis(0), PAUSE, Millis(86_400_000)] {
+            assert_eq!(bootstrap.founders(now), None);
+        }
+        let obstacle = bootstrap.obstacle().expect("it says why");
+        assert!(obstacle.contains("keva init --node-identity a "), "{obstacle}");
     }
 
     #[test]

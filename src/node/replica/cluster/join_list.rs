@@ -83,11 +83,7 @@ pub(super) fn founders(
     let mut members: Vec<Member> = listed.map(|node| node.member.clone()).collect();
     // One lost disk must never be enough to create a second cluster. `keva init` creates one of a single host.
     if members.len() == 1 {
-        return Err(String::from(
-            "--join names only this host. If it was a member of a cluster, wait: the other members call it. \
-             For a new cluster with one host, stop this node, run keva init once with the same working \
-             directory, and start it again",
-        ));
+        return Err(alone_text("--join", &own.member.name));
     }
 
     members.sort_by(|left, right| left.name.cmp(&right.name));
@@ -97,6 +93,15 @@ pub(super) fn founders(
 
     assign_votes(&mut members)?;
     Ok(members)
+}
+
+/// Says why the node `name` founds no cluster while `source` lists no other host, and what the operator can do.
+pub(super) fn alone_text(source: &str, name: &str) -> String {
+    format!(
+        "{source} names only this host. If it was a member of a cluster, wait: the other members call it. For a \
+         new cluster with one host, stop this node, run keva init --node-identity {name} once with the same \
+         working directory, and start it again"
+    )
 }
 
 /// Fails if a node held data before, or another node has the name or an address of this one.

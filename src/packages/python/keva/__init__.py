@@ -92,6 +92,7 @@ TRY_NEXT = (0, 408, 502, 503, 504, 507)  # 0 stands for no answer.
 OUTCOME_UNKNOWN = (0, 500, 502, 504)
 GRACE_SECONDS = 0.25  # A node gives up at the call's deadline, and its reason may arrive within this time.
 RETRY_WINDOW_SECONDS = 300  # Later, the cluster may have forgotten the idempotency key of a write in doubt.
+RESTORED_REVISION_MIN = 10**12  # Only a cluster that was restored or recovered has such revisions.
 LASTING_SECONDS = 10  # A watch or a waiter that fails for this time logs a warning.
 
 CALLS_AT_ONCE_MAX = 20  # Further calls of a client queue, except those of locks, waits and watches.
@@ -235,6 +236,7 @@ class Keva:
         self.timeout = timeout
         self._access_file: _AccessFile | None = None
         self._cluster = ""
+        self._first_cluster = ""  # The client may return to it from a restored copy.
         self._was_served = False
         self._trusted: set[str] = set()  # Proxies that remove Keva's headers.
         self._pool = _Pool()
@@ -1487,6 +1489,7 @@ class _Exchange:
             self.keva.current = nodes.index(reply.node)
         if reply.clusters and self.call.stays_with is None:
             self.keva._cluster = reply.clusters[0]
+            self.keva._first_cluster = self.keva._first_cluster or reply.clusters[0]
         if self.call.trouble is not None:
             self.call.trouble.clear()
 
@@ -1521,11 +1524,16 @@ class _Exchange:
             if is_everywhere or reply.node == self.call.stays_with.node:
                 self.give_up(reply)
             return
+        other = next(iter(reply.clusters), "")
+        # A cluster that began empty lacks the keys and the locks.
+        revision = reply.headers.get("keva-revision", "")
+        if revision.isdecimal() and int(revision) < RESTORED_REVISION_MIN and other != self.keva._first_cluster:
+            return
         # After a restore, the other cluster is the right one. But it may be a copy, so it comes last.
         is_late = _now() >= self.deadline - self.call.timeout / 2
         if is_everywhere or is_late or self.failures.in_a_row > QUICK_RETRIES_MAX:
-            self.cluster = ""
-            self.keva._cluster = ""
+            self.cluster = other
+            self.keva._cluster = other
 
     def is_denied(self) -> bool:
         """Whether to give up because the token is refused.

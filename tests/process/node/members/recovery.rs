@@ -32,13 +32,31 @@ fn a_lost_majority() {
         assert!(code == Some(0) && has_all, "it only says so: {text}");
     }
     let (code, text) = recover(&directory, &["--yes"]);
-    assert!(code == Some(0) && text.starts_with("done: revisions continue after 1000000000000"), "{text}");
+    assert!(code == Some(0) && text.starts_with("done: revisions continue after "), "{text}");
     let again = recover(&directory, &["--yes"]);
     assert!(again.0 == Some(2) && again.1.contains("this node is the only voter"), "{}", again.1);
     cluster.start_node(2);
     assert_all_there(&mut cluster.client(2), &kept);
     let revision = put(&mut cluster.client(2), "after", "v").revision().expect("a revision");
     assert!(revision > 1_000_000_000_000, "{revision}");
+}
+
+// The recovered cluster is lost too, and another node of the first cluster is recovered.
+#[test]
+fn a_second_recovery_repeats_no_revision() {
+    let mut cluster = Cluster::start(3);
+    assert_eq!(put(&mut cluster.client(0), "config", "base").status, 200);
+    wait_all_synced(&cluster);
+    cluster.kill_at_once(&[0, 1, 2]);
+
+    let revisions = [0, 1].map(|node| {
+        assert_recovers(&mut cluster, node);
+        cluster.start_node(node);
+        let revision = put(&mut cluster.client(node), "config", "new").revision().expect("a revision");
+        stop(&mut cluster, node);
+        revision
+    });
+    assert!(revisions[1] > revisions[0], "{revisions:?}");
 }
 
 // The survivor was down during the last writes, so a backup may be newer than its data.

@@ -109,6 +109,13 @@ impl Site {
         self.world.start_unchecked(node);
     }
 
+    /// Runs `keva init` on a host whose node is stopped.
+    pub(super) fn init(&mut self, node: usize) {
+        self.world.env.trace(|| format!("keva init runs on node{}", node + 1));
+        self.world.disks[node] = SimDisk::default();
+        self.world.nodes[node].init(&self.world.env, &self.world.disks[node]).expect("the disk works");
+    }
+
     pub(super) fn ask_to_stop(&mut self, node: usize) {
         let host = &mut self.world.nodes[node];
         host.process.as_mut().expect("it runs").node.ask_to_stop();

@@ -205,7 +205,9 @@ impl Job {
     /// Runs on the thread of the process.
     pub(super) fn run(mut self, host: &SimHost, site: Option<Site>, server: Option<Shared<Server>>) {
         let mut state = host.state.lock();
-        state.strangers.status = FOREIGN_STATUSES[self.rng.clone().usize(..FOREIGN_STATUSES.len())];
+        let mut rng = self.rng.clone();
+        state.strangers.status = FOREIGN_STATUSES[rng.usize(..FOREIGN_STATUSES.len())];
+        state.strangers.is_restored = rng.bool();
         state.strangers.patience = micros(self.timeout / 2);
         state.strangers.served_at = state.now;
         drop(state);

@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::mem::take;
 use std::net::Ipv4Addr;
 
+use keva::common::limits::revisions::RECOVERY_LEAP;
 use support::http::Client as LoneNode;
 
 use super::host::SimHost;
@@ -32,6 +33,8 @@ pub(super) struct StrangerState {
     /// Its start, or the end of its last successful read or write.
     pub(super) served_at: u64,
     pub(super) has_lock: bool,
+    /// Whether the second cluster claims the revisions of a restored one.
+    pub(super) is_restored: bool,
     /// Nothing protects a client before it knows its cluster, so the second one starts only then.
     pub(super) knows_cluster: bool,
 }
@@ -74,13 +77,18 @@ fn ask_second_cluster(host: &SimHost, request: &[u8]) -> Vec<u8> {
     });
     if Head::parse(&response).is_some_and(|head| head.status == 421) {
         host.mark(Mark::ClientRefusedByOtherCluster);
-        return response;
+        if !host.state.lock().strangers.is_restored {
+            return response;
+        }
+        let restored = format!("Keva-Revision: {RECOVERY_LEAP}\r\n");
+        return String::from_utf8_lossy(&response).replace("Keva-Revision: 1\r\n", &restored).into_bytes();
     }
 
     host.mark(Mark::ClientTriedLastResort);
     let state = host.state.lock();
-    let StrangerState { patience, served_at, has_lock, .. } = state.strangers;
+    let StrangerState { patience, served_at, has_lock, is_restored, .. } = state.strangers;
     let text = String::from_utf8_lossy(request);
+    assert!(is_restored, "an empty cluster accepts {text:?}");
     assert!(!has_lock, "another cluster accepts a request of a lock's holder: {text:?}");
     assert!(served_at + patience <= state.now, "another cluster is no last resort for {text:?}");
     Vec::new()
