@@ -92,17 +92,6 @@ pub(crate) struct PageJson<K> {
     pub(super) next: Option<String>,
 }
 
-/// One page of a listing with `folders`.
-#[derive(Deserialize)]
-struct FoldersJson {
-    folders: Vec<FolderJson>,
-}
-
-#[derive(Deserialize)]
-struct FolderJson {
-    folder: String,
-}
-
 /// One page of the list of lock queues below a prefix.
 #[derive(Deserialize)]
 struct QueuesJson {
@@ -142,13 +131,6 @@ impl<'a> Listing<'a> {
 impl Call<'_> {
     pub(crate) fn first_page(&mut self, listing: Listing<'_>) -> Result<Vec<ListedKey>, Error> {
         Ok(self.page(listing.request(), listing.after)?.keys)
-    }
-
-    /// The folders directly below a prefix, as far as they are on the first page.
-    pub(crate) fn first_folders(&mut self, prefix: &str) -> Result<Vec<String>, Error> {
-        let request = Listing::of(prefix).request().flag("folders").header("Accept", "application/json");
-        let page: FoldersJson = self.execute(request)?.parse()?;
-        Ok(page.folders.into_iter().map(|entry| entry.folder).collect())
     }
 
     /// Calls `take` with each key. Only a page of them is in memory at a time.

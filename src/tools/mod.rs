@@ -7,10 +7,10 @@
 //! | `command_line` | lists all commands, parses the arguments, and runs the chosen command |
 //! | `failover` | `lock`, `hold`, `once`, `service`, `services` and `drain`: what runs on one host at a time |
 //! | `admin` | `init`, `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
+//! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `deliver` | `env`, `push`, `pull` and `rollout`, which turn keys into variables and files |
 //! | `reporting` | the option `--service` of all wrappers |
 //! | `backup` | `backup` and `restore`, and the reader of a backup file |
-//! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `history` | `history` and `undo` |
 //! | `keys` | `get`, `put`, `delete`, `renew`, `keys`, `edit`, `watch` and `txn` |
 //! | `mistakes` | notices a mistyped name, an empty variable, and the wrong file or directory |

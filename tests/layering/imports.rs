@@ -11,8 +11,8 @@ const LAYERS: [(&str, &str); 5] = [
     ("node", "raft storage kv replica net http metrics watch peer api server"),
     (
         "tools",
-        "effects failure terminal duration process wait_notice options founding bulk mistakes history keys import \
-         backup reporting deliver admin failover command_line stopped",
+        "effects failure terminal duration process wait_notice options founding bulk mistakes history keys \
+         backup reporting deliver import admin failover command_line stopped",
     ),
     ("tools::failover", "rules systemd group lock install operate"),
 ];

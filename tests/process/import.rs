@@ -4,7 +4,7 @@ use std::fs::File;
 
 use serde_json::{Value, json};
 
-use crate::program::{outcome, write};
+use crate::program::{HOLDER, outcome, write};
 use crate::used::{Age, test_on_both_ages};
 use support::caller::{Caller, Running, check_end};
 use support::cluster::{Cluster, ClusterOptions};
@@ -133,7 +133,8 @@ fn an_export_of_many_batches_is_copied_through_a_pipe_while_a_node_is_down() {
     lines.extend((0..1100).map(|number| json!({"key": format!("a/{number}"), "value": number.to_string()})));
     let file: Vec<String> = lines.iter().map(Value::to_string).collect();
     let (code, output, errors) = import(&caller, file.join("\n"), "--format keva");
-    assert_eq!((code, output.as_str(), errors.as_str()), (0, "1102\n", ""));
+    assert_eq!((code, output.as_str()), (0, "1102\n"));
+    assert!(errors.lines().count() == 1 && errors.contains("created a/../large again"), "{errors}");
     let original = keys(&caller, "a/");
     assert_eq!(original[0], ("../\"$(x)\"\n\0//".into(), json!("$(x) 'y'\r\n"), false));
     assert!(original[1] == ("../large".into(), json!({"base64": "////".repeat(300_000)}), true));
@@ -210,33 +211,26 @@ fn a_refused_file_changes_no_key(age: Age) {
 fn overwriting_spares_a_held_lock(age: Age) {
     let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
-    caller.check(&["put", "LOCK", "holder", "--ttl", "1h", "--timeout", "4m"], 0, "", "");
+    caller.check(&["put", "LOCK", HOLDER, "--ttl", "1h", "--timeout", "4m"], 0, "", "");
     caller.check(&["put", "A", "old", "--timeout", "4m"], 0, "", "");
 
     let (code, output, errors) = import(&caller, "A=new\nLOCK=thief", "--overwrite");
-    assert!(code == 0 && output == "1\n" && errors.contains("To import it, delete it first"), "{errors}");
-    assert_eq!(
-        keys(&caller, ""),
-        [("A".into(), json!("new"), false), ("LOCK".into(), json!("holder"), true)]
-    );
+    assert!(code == 1 && output == "1\n" && errors.contains("To import it, delete it first"), "{errors}");
+    assert_eq!(keys(&caller, ""), [("A".into(), json!("new"), false), ("LOCK".into(), json!(HOLDER), true)]);
 }
 
-fn an_exported_time_to_live_replaces_no_key_and_is_named(age: Age) {
+fn a_key_that_returns_with_a_time_to_live_is_named(age: Age) {
     let cluster = age.start(1);
     let caller = Caller::new(&cluster, "caller");
-    caller.check(&["put", "kept", "old", "--timeout", "4m"], 0, "", "");
+    caller.check(&["put", "existing", "old", "--timeout", "4m"], 0, "", "");
 
     let line = |key: &str| json!({"key": key, "revision": 1, "value": "new", "ttl": 3600}).to_string();
-    let (code, output, errors) = import(&caller, line("kept") + &line("lock"), "--overwrite");
-    assert_eq!((code, output.as_str()), (0, "1\n"), "{errors}");
-    assert!(
-        errors.contains("skipping kept: it exists, and its copy in the file has a time to live"),
-        "{errors}"
-    );
+    let (code, output, errors) = import(&caller, line("existing") + &line("lock"), "--overwrite");
+    assert_eq!((code, output.as_str()), (0, "2\n"), "{errors}");
     assert!(errors.contains("created lock again") && errors.contains("let it expire"), "{errors}");
     assert_eq!(
         keys(&caller, ""),
-        [("kept".into(), json!("old"), false), ("lock".into(), json!("new"), true)]
+        [("existing".into(), json!("new"), true), ("lock".into(), json!("new"), true)]
     );
 }
 
@@ -250,7 +244,7 @@ fn a_missing_right_for_the_first_or_the_last_key_is_found_before_any_write() {
     for key in ["A", "Z"] {
         write(cluster.directory().join("file"), format!("M_=longest\n{key}=1"));
         let reason = format!("nothing was imported: cannot write {key}");
-        assert_fails(&cluster, "import file --dry-run --access-file web.access --timeout 4m", 1, &reason);
+        assert_fails(&cluster, "import file --access-file web.access --timeout 4m", 1, &reason);
     }
 }
 
@@ -317,5 +311,5 @@ test_on_both_ages!(
     consul_and_etcd_arrive_with_a_word_about_what_is_lost,
     a_refused_file_changes_no_key,
     overwriting_spares_a_held_lock,
-    an_exported_time_to_live_replaces_no_key_and_is_named,
+    a_key_that_returns_with_a_time_to_live_is_named,
 );

@@ -9,6 +9,9 @@ use support::cluster::Cluster;
 use support::disks::copy_directory;
 use support::launch;
 
+/// A value that makes a key with a time to live a held lock.
+pub(crate) const HOLDER: &str = "host1:7:0123456789abcdef0123456789abcdef";
+
 /// The program in `directory`, without a cache, so that no call depends on an earlier one.
 pub(crate) fn keva(directory: &Path) -> Command {
     let mut command = launch::keva();

@@ -5,7 +5,7 @@ use crate::client::call::Call;
 use crate::client::error::Error;
 use crate::client::listing::Listing;
 use crate::client::lock::lock_key::LockKey;
-use crate::common::util::holder_name::is_holder_name;
+use crate::common::util::holder_name::{is_held_value, is_holder_name};
 
 /// The most keys below the name of a lock that are searched for the holder of a slot.
 const SLOT_KEYS_MAX: usize = 100;
@@ -32,8 +32,9 @@ impl LockKey {
 
     fn is_other_form_held(&self, call: &mut Call<'_>, name: &str) -> Result<bool, Error> {
         if self.slots.is_some() {
-            let keys = call.first_page(Listing::limited(name, 1))?;
-            return Ok(keys.iter().any(|listed| listed.key == name && listed.ttl.is_some()));
+            let Some(item) = call.get(name)? else { return Ok(false) };
+            let has_holder = item.ttl.is_some() && str::from_utf8(&item.value).is_ok_and(is_held_value);
+            return Ok(has_holder || call.queue_names(name)?.contains(name));
         }
         let folder = format!("{name}/");
         let keys = call.first_page(Listing::limited(&folder, SLOT_KEYS_MAX))?;

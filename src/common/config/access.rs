@@ -86,11 +86,17 @@ pub(crate) fn pattern_hint(prefix: &str) -> Option<String> {
     if prefix.contains("/,") {
         return Some(format!("'{prefix}' is one prefix with a comma in it; give each prefix separately"));
     }
-    if !prefix.ends_with('*') {
+    let name = prefix.strip_suffix('/').unwrap_or(prefix);
+    if name.contains("*/") {
+        return Some(format!(
+            "'{prefix}' is not a pattern, and matches only keys with a * in their name; name each folder in full"
+        ));
+    }
+    if !name.ends_with('*') {
         return None;
     }
 
-    let meant = prefix.trim_end_matches('*');
+    let meant = name.trim_end_matches('*');
     let which = if meant.is_empty() { "" } else { " that begin with it" };
     Some(format!(
         "'{prefix}' is not a pattern, and matches only keys with a * in their name; write '{meant}' for all \

@@ -9,11 +9,23 @@ pub(crate) fn plain_name(name: &str) -> String {
     name.replace(|character| !is_plain(character), "-")
 }
 
+/// Whether the value names a process. That is also true of a [`run_value`].
 pub(crate) fn is_holder_name(value: &str) -> bool {
     let parts: Vec<&str> = value.splitn(3, ':').collect();
     let [host, process, random] = parts[..] else { return false };
     let is_random_name = random.len() == 32 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
     !host.contains('/') && process.parse::<u32>().is_ok() && is_random_name
+}
+
+/// Whether the value shows that a process holds its key: it begins with the name of that process, as the values of a lock
+/// and of a job's lease do.
+pub(crate) fn is_held_value(value: &str) -> bool {
+    value.split(' ').next().is_some_and(is_holder_name)
+}
+
+/// The value of the key with which `keva once` notes a run. That key outlasts the process, so it must not look held.
+pub(crate) fn run_value(process: &str) -> String {
+    format!("once {process}")
 }
 
 /// Whether two names mean the same host. Case does not count, and one of them may lack the domain.

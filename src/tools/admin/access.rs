@@ -17,11 +17,13 @@ use crate::tools::admin::access_purpose::Purpose;
 use crate::tools::admin::access_rights::{NewRights, RightsChange, describe};
 use crate::tools::admin::access_show::Show;
 use crate::tools::admin::pending_file::PendingFile;
-use crate::tools::admin::token::{ClusterFiles, RightsOptions, is_derived_root, warn_of_readers};
+use crate::tools::admin::token::{
+    ClusterFiles, RightsOptions, access_path, is_derived_root, warn_of_readers,
+};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::files::exposure;
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::names::most_similar;
+use crate::tools::mistakes::names::suggestion;
 use crate::tools::options::ClientOptions;
 use crate::tools::terminal::output::{print_line, warn};
 use crate::tools::terminal::table::quoted;
@@ -86,6 +88,7 @@ struct Add {
     name: String,
 
     /// The access file to write, for curl -K and KEVA_ACCESS_FILE [default: NAME.access]
+    #[arg(value_parser = access_path)]
     file: Option<PathBuf>,
 
     #[command(flatten)]
@@ -162,7 +165,6 @@ impl Add {
         let mut suspicions = Vec::new();
         if !self.is_root() {
             suspicions.extend(self.new_rights(known).suspicions(known));
-            suspicions.extend(self.mistyped_name(&session.tokens, old.is_some()));
         }
         if old.is_some_and(|old| kept.as_ref() == Some(&old.token)) {
             warn_of_readers(&path);
@@ -171,6 +173,12 @@ impl Add {
         }
         suspicions.extend(add_nodes(&mut session.client, &mut credentials, &options.endpoint, old));
         self.force.refuse(suspicions)?;
+        // With a file, --replace also serves to overwrite a token that was removed.
+        if self.replace && known.is_none() && old.is_none() && !self.is_root() {
+            let name = &self.name;
+            let hint = suggestion(name, session.tokens.iter().map(|token| token.name.as_str()));
+            warn(&format!("there is no token {name} to replace, so all tokens stay valid{hint}"));
+        }
 
         let node_warning =
             old.and_then(|old| dropped_node_warning(&path, &old.notes, &credentials.notes.nodes));
@@ -213,23 +221,6 @@ impl Add {
         let is_replaced = known.is_some() && (self.replace || has_file);
         let change = if is_replaced { TokenChange::Replaced } else { TokenChange::Added };
         self.report(change, path, has_file, rights)
-    }
-
-    /// Describes a typo in the name of the token to replace. The user would believe that a stolen token is revoked.
-    fn mistyped_name(&self, tokens: &[KnownToken], has_file: bool) -> Option<String> {
-        let name = &self.name;
-        if !self.replace || tokens.iter().any(|token| token.name == *name) {
-            return None;
-        }
-        let problem = format!("there is no token {name} to replace, so all tokens stay valid");
-        let Some(meant) = most_similar(name, tokens.iter().map(|token| token.name.as_str())) else {
-            // With a file, --replace also serves to overwrite a token that was removed.
-            if !has_file {
-                warn(&problem);
-            }
-            return None;
-        };
-        Some(format!("{problem}; did you mean {}?", quoted(meant)))
     }
 
     fn is_root(&self) -> bool {

@@ -1,20 +1,21 @@
 //! `keva token`: creates an access file without asking the cluster. `keva access` and `keva ca` share its options.
 
-use std::io::Write as _;
+use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use rustix::fs::{FileType, Mode, fstat};
 
 use crate::common::config::{Config, ROOT, TokenSettings, pattern_hint};
 #[cfg(feature = "tls")]
 use crate::common::secrets::certificate::authority_pem;
-use crate::common::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Token};
+use crate::common::secrets::{AccessFile, AccessNotes, DefaultScheme, Keyring, Secret, Token};
 use crate::common::util::files::read_small;
 use crate::common::util::text::decode;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::files::exposure;
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::names::ends_in_word;
+use crate::tools::mistakes::spelling::ends_in_word;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
 
@@ -54,7 +55,7 @@ impl ClusterFiles {
             ));
         }
         let authorities: String = config.secrets.iter().map(authority_pem).collect();
-        write!(std::io::stdout(), "{authorities}").map_err(Failure::failed)
+        write!(stdout(), "{authorities}").map_err(Failure::failed)
     }
 }
 
@@ -128,12 +129,39 @@ pub(crate) fn is_derived_root(token: &Token, secrets: &Keyring) -> bool {
 /// # Errors
 /// Other users could read the file; or see [`Keyring::write_new`].
 pub(in crate::tools) fn write_secret(file: &Path, rotate: bool, force: Force) -> Result<(), Failure> {
+    if file == Path::new("-") {
+        return print_secret(rotate);
+    }
     // In the other cases, the write fails and says why.
     let is_written = if rotate { Keyring::read(file).is_ok() } else { !file.exists() };
     if is_written {
         force.refuse(exposure(file))?;
     }
     Keyring::write_new(file, rotate).map_err(Failure::failed)
+}
+
+/// `keva secret -`: prints a new secret.
+fn print_secret(rotate: bool) -> Result<(), Failure> {
+    if rotate {
+        return Err(Failure::usage(
+            "--rotate adds a secret to a file, and - is standard output; name the file",
+        ));
+    }
+    if let Ok(output) = fstat(stdout())
+        && FileType::from_raw_mode(output.st_mode).is_file()
+        && Mode::from_raw_mode(output.st_mode).contains(Mode::ROTH)
+    {
+        warn("all users of this host can read the file with the secret; restrict it with chmod o-r");
+    }
+    writeln!(stdout(), "{}", Secret::random().to_text()).map_err(Failure::failed)
+}
+
+/// Parses the path of an access file that a command writes. It is also read and updated, so it cannot be standard output.
+pub(crate) fn access_path(text: &str) -> Result<PathBuf, &'static str> {
+    if text.is_empty() || text == "-" {
+        return Err("an access file needs a name, and cannot be standard output");
+    }
+    Ok(text.into())
 }
 
 /// Warns if other users can read an access file that keeps its token. They have that token already.
@@ -155,7 +183,7 @@ pub struct TokenArguments {
 
     /// The access file to create, for curl -K and KEVA_ACCESS_FILE; if it has this token already, it is
     /// updated
-    #[arg(value_name = "FILE")]
+    #[arg(value_name = "FILE", value_parser = access_path)]
     file: PathBuf,
 
     #[command(flatten)]
@@ -243,7 +271,7 @@ impl TokenArguments {
         self.force.refuse(suspicions)?;
 
         self.write_file(config, token, None)?;
-        std::io::stdout().write_all(table.as_bytes()).map_err(Failure::failed)
+        stdout().write_all(table.as_bytes()).map_err(Failure::failed)
     }
 
     /// The `[[token]]` table for keva.toml.

@@ -43,7 +43,8 @@ Get some keys back, after a look at what would change:
   keva restore --merge --key app/config FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, equal keys are not written again, and these are skipped and named: \
-{tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
+{tool_keys}, and existing keys that a client holds or renews. The exit code is then 1, except for locks and \
+reports in a restore of the whole backup. Other keys with a time to live are \
 overwritten and named. Missing ones, such as released locks, are created again and named. Below \
 _services/, only missing hosts and pings are restored, and they need no --merge. In the backup's own cluster, \
 a service that exists stays as it is.
@@ -189,7 +190,7 @@ impl Restore {
             if self.tokens {
                 saved.report_dry_run();
             }
-            return report.print_summary();
+            return report.conclude();
         }
         contents
             .services
@@ -202,7 +203,7 @@ impl Restore {
             // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
             saved.report_not_restored();
         }
-        report.print_summary()
+        report.conclude()
     }
 
     /// Creates the first node of a new cluster in `directory`.
@@ -342,7 +343,7 @@ impl Restore {
             let saved = saved_key(&line).map_err(|reason| self.refusal(reason))?;
             check.add(&saved.key, saved.value.len());
         }
-        check.conclude(client, self.force)
+        check.conclude(client)
     }
 
     /// Iterates over the keys of the backup that are to be restored.

@@ -3,10 +3,10 @@
 use clap::Args;
 
 use crate::client::{Client, Error};
-use crate::common::config::pattern_hint;
 use crate::tools::backup::restore_services::has_data;
-use crate::tools::mistakes::names::{comparable_prefix, empty_prefix, suggestion};
+use crate::tools::mistakes::names::{comparable_prefix, suggestion};
 use crate::tools::mistakes::slash::PrefixReach;
+use crate::tools::mistakes::spelling::mistaken_prefix;
 use crate::tools::terminal::table::quoted;
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -84,9 +84,9 @@ impl<'a> SelectionCheck<'a> {
             }
             Selection { prefix: Some(prefix), .. } if !self.has_match => {
                 let missing = format!("the backup has no key that begins with {}{hint}", quoted(prefix));
-                Some(pattern_hint(prefix).or_else(|| empty_prefix(prefix)).unwrap_or(missing))
+                Some(mistaken_prefix(prefix).unwrap_or(missing))
             }
-            Selection { prefix: Some(prefix), .. } if prefix.is_empty() => empty_prefix(prefix),
+            Selection { prefix: Some(prefix), .. } if prefix.is_empty() => mistaken_prefix(prefix),
             Selection { prefix: Some(_), .. } => self.reach.suspicion("use --key"),
             Selection { .. } => None,
         }

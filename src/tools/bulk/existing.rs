@@ -12,7 +12,7 @@ use crate::client::values::{KeyValue, ValueRanges};
 use crate::client::watch::SET_BYTES_MAX;
 use crate::client::{Client, Error};
 use crate::tools::bulk::task::{Mode, Task};
-use crate::tools::bulk::usage::{Usage, usage_of};
+use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
 
 /// A key as a directory or a file has it.
@@ -144,7 +144,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn add(&mut self, preview: Preview, is_target: bool) {
-        let usage = usage_of(&preview);
+        let usage = Usage::of(&preview);
         let Preview { listed, text, .. } = preview;
         // Only a listing of values has the content types.
         let is_preview_enough =

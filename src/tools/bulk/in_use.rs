@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::time::Duration;
 
 use serde_json::Value;
 
@@ -21,8 +20,6 @@ use crate::tools::failure::Failure;
 use crate::tools::founding::read_after_founding;
 use crate::tools::terminal::table::quoted;
 
-/// The longest time to live with which any key counts as a possible lock, such as one that was taken with curl.
-pub(super) const LOCK_TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The maximum number of folders in which running tools are looked for. With more, the whole prefix is searched.
 const FOLDERS_MAX: usize = 10_000;
 
@@ -35,9 +32,9 @@ pub(crate) enum Skip {
     LiveDirectory { directory: String, reason: &'static str },
     /// This lock of a tool guards the key, and is held.
     Guarded { lock: String },
-    /// A client holds the key, or may hold it.
+    /// The key belongs to a client.
     Held(Usage),
-    /// The key exists, and was to be written only if it is absent.
+    /// Another client has created the key since the plan.
     Exists,
     /// The key exists, and the file's value may be an old ping, with which a job has reported an earlier run.
     NewerPing,
@@ -54,6 +51,17 @@ impl Skip {
             Origin::User | Origin::Rollout => None,
         }
     }
+
+    /// Whether the key is a lock or a report. Such a key describes the present, and is no data of the user.
+    pub(super) fn is_lock_or_report(&self) -> bool {
+        matches!(
+            self,
+            Skip::Lock { .. }
+                | Skip::Held(Usage::Locked | Usage::JobRun)
+                | Skip::NewerPing
+                | Skip::NewerRecord
+        )
+    }
 }
 
 impl fmt::Display for Skip {
@@ -62,9 +70,7 @@ impl fmt::Display for Skip {
             Skip::Lock { reason } | Skip::LiveDirectory { reason, .. } => f.write_str(reason),
             Skip::Guarded { lock } => write!(f, "a run of Terraform holds {}", quoted(lock)),
             Skip::Held(usage) => usage.fmt(f),
-            Skip::Exists => {
-                f.write_str("it exists, and its copy in the file has a time to live, as locks do")
-            }
+            Skip::Exists => f.write_str("another client has just created it"),
             Skip::NewerPing => f.write_str("it exists, and may be a newer ping"),
             Skip::NewerRecord => f.write_str("it exists, and may be a newer report"),
         }

@@ -3,30 +3,23 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::time::Duration;
 
 use crate::client::Client;
 use crate::client::transaction::{Condition, Operation};
-use crate::common::util::holder_name::is_holder_name;
 use crate::tools::bulk::existing::{Comparison, Existing, ExistingKeys, Reach, Wanted};
-use crate::tools::bulk::in_use::{
-    InUse, LOCK_TTL_MAX, LockState, Skip, guarding_lock, lock_reason, lock_state,
-};
+use crate::tools::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_reason, lock_state};
 use crate::tools::bulk::origin::Origin;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
-
-/// `--delete` leaves a key that expires within this time. It may be a lock that was not renewed yet, and
-/// otherwise it goes by itself.
-const EXPIRES_SOON: Duration = Duration::from_secs(10 * 60);
+use crate::tools::terminal::table::{NameList, quoted};
 
 /// What happens to a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Decision {
     Create,
     Overwrite,
-    /// Overwrite an existing key that has a long time to live. It may be a certificate, or a key that another client
+    /// Overwrite an existing key that has a time to live. It may be a certificate, or a key that another client
     /// has claimed.
     OverwriteExpiring,
     Delete,
@@ -81,6 +74,36 @@ impl<'a> Plan<'a> {
     pub(crate) fn changes(&self) -> impl Iterator<Item = &Step<'a>> {
         self.steps.iter().filter(|step| step.decision.is_change())
     }
+
+    /// Describes the mistake if no wanted key exists, and `--delete` would empty a folder below `prefix`. The prefix is
+    /// then one level too high, as `apps/$NAME` is without `NAME`.
+    pub(crate) fn lost_folders(&self, prefix: &str) -> Option<String> {
+        let mut wanted: BTreeSet<&str> = BTreeSet::new();
+        let mut shrinking = BTreeSet::new();
+        for step in &self.steps {
+            if step.wanted.is_some() && step.found != Condition::Absent {
+                return None;
+            }
+            if step.wanted.is_some() {
+                wanted.insert(&step.key);
+            } else if step.decision == Decision::Delete {
+                shrinking.insert(step.key.trim_end_matches(|character| character != '/'));
+            }
+        }
+
+        let mut lost = NameList::default();
+        for folder in shrinking {
+            let has_wanted_key = wanted.range(folder..).next().is_some_and(|key| key.starts_with(folder));
+            if folder != prefix && !has_wanted_key {
+                lost.add(folder);
+            }
+        }
+        Some(format!(
+            "{} has none of the new keys, and --delete would empty {}; is a variable in the prefix empty?",
+            quoted(prefix),
+            lost.describe("folder")?
+        ))
+    }
 }
 
 /// Makes plans. Several threads can share it, each with its own client.
@@ -90,7 +113,8 @@ pub(crate) struct Planner<'a> {
     pub(crate) mode: Mode,
     /// All keys begin with this prefix, and the client may read it.
     pub(crate) prefix: &'a str,
-    /// The keys of tools that are not even created. `None` for a push, and if the cluster had no keys.
+    /// The keys of tools that are not even created. `None` for a push without `--delete`, and for a
+    /// restore into a cluster without keys.
     pub(crate) in_use: Option<&'a InUse>,
 }
 
@@ -155,10 +179,8 @@ impl Planner<'_> {
         let Some(Existing { usage, .. }) = existing else { return Decision::Create };
         if let Some(reason) = Skip::of_newer(self.restored_origin(wanted)) {
             Decision::Skip(reason)
-        } else if usage.may_be_held(self.task.lock_ttl_max()) {
+        } else if usage.is_held_or_renewed() {
             Decision::Skip(Skip::Held(*usage))
-        } else if self.task.may_have_old_locks() && may_be_lock(wanted) {
-            Decision::Skip(Skip::Exists)
         } else if *usage == Usage::Permanent {
             Decision::Overwrite
         } else {
@@ -169,7 +191,8 @@ impl Planner<'_> {
     fn decide_deletion(self, key: &str, existing: &Existing) -> Decision {
         if let Some(reason) = self.use_by_tool(key, true) {
             Decision::Skip(reason)
-        } else if existing.usage.may_be_held(EXPIRES_SOON) {
+        } else if existing.usage.is_held_or_renewed() || existing.usage == Usage::JobRun {
+            // Without the key of its run, a job would run again.
             Decision::Skip(Skip::Held(existing.usage))
         } else {
             Decision::Delete
@@ -177,7 +200,7 @@ impl Planner<'_> {
     }
 
     /// Whether a write would change nothing that the source says about the key. A file of a push has only a value. A
-    /// time to live is never equal, because a write starts it again.
+    /// time to live is equal only if a client renews it, because a write starts it again.
     fn is_equal(self, wanted: &Wanted<'_>, existing: &Existing) -> bool {
         if !existing.has_wanted_value {
             return false;
@@ -186,7 +209,9 @@ impl Planner<'_> {
             Task::Push => true,
             Task::Restore { own_revision } if existing.revision <= own_revision => true,
             Task::Import { .. } | Task::Restore { .. } => {
-                !existing.has_other_type && !existing.has_ttl && wanted.ttl.is_none()
+                let has_equal_ttl =
+                    if wanted.ttl.is_some() { existing.usage == Usage::Renewed } else { !existing.has_ttl };
+                has_equal_ttl && !existing.has_other_type
             }
         }
     }
@@ -241,10 +266,4 @@ impl Planner<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether the key may have been a lock when the file was written.
-fn may_be_lock(wanted: &Wanted<'_>) -> bool {
-    let Some(ttl) = wanted.ttl else { return false };
-    ttl <= LOCK_TTL_MAX || str::from_utf8(wanted.value).is_ok_and(is_holder_name)
 }

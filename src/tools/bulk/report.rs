@@ -15,7 +15,7 @@ use crate::tools::failure::Failure;
 use crate::tools::terminal::changes::{Action, ChangeCounts};
 use crate::tools::terminal::diff;
 use crate::tools::terminal::output::{has_colours, print, print_line, warn};
-use crate::tools::terminal::table::quoted;
+use crate::tools::terminal::table::{counted, quoted};
 
 /// The maximum number of warnings that name skipped keys. The same limit applies separately to restored pings.
 const WARNINGS_MAX: u64 = 100;
@@ -112,9 +112,13 @@ impl RestoredPings {
 pub(crate) struct Report {
     task: Task,
     is_dry_run: bool,
-    /// Whether the cluster had keys before this run.
+    /// Whether clients may use the cluster. Only a restore into a cluster without keys rules that out.
     is_in_use: bool,
+    /// Whether the command restores a whole backup.
+    is_whole_restore: bool,
     counts: ChangeCounts,
+    /// The number of skipped keys that the user has asked to change.
+    missed: u64,
     /// The revision of the last write, if it is known.
     pub(super) revision: Option<u64>,
     warnings: u64,
@@ -135,7 +139,9 @@ impl Report {
             task: planner.task,
             is_dry_run: planner.mode.is_dry_run(),
             is_in_use: planner.in_use.is_some(),
+            is_whole_restore: matches!(planner.task, Task::Restore { .. }) && planner.prefix.is_empty(),
             counts: ChangeCounts::default(),
+            missed: 0,
             revision: None,
             warnings: 0,
             revived: 0,
@@ -211,15 +217,27 @@ impl Report {
         !self.is_dry_run && self.counts.created + self.counts.changed + self.counts.deleted > 0
     }
 
+    /// Prints the last line, and fails if a change was missed. A dry run fails as the real run would.
+    pub(crate) fn conclude(self) -> Result<(), Failure> {
+        // A closed output must not hide a failure.
+        let printed = self.print_summary();
+        if self.missed == 0 {
+            return printed;
+        }
+        let verb = if self.is_dry_run { "would be" } else { "is" };
+        Err(Failure::failed(format!(
+            "the {} {verb} complete except for {} in use; the warnings above say why",
+            self.task.name(),
+            counted(self.missed, "key")
+        )))
+    }
+
     /// Prints the last line. A script gets only a number from an import or a restore: that of the file's keys which the
     /// cluster has now. It includes the equal keys, and no records of services, so that it does not depend on what the
     /// cluster had before.
-    pub(crate) fn print_summary(mut self) -> Result<(), Failure> {
-        if self.task == Task::Push {
-            self.counts.unchanged += std::mem::take(&mut self.counts.skipped);
-            if self.has_written() && self.revision.is_none() {
-                warn("the keys were written, but the cluster no longer knows the revision; see keva history");
-            }
+    fn print_summary(&self) -> Result<(), Failure> {
+        if self.task == Task::Push && self.has_written() && self.revision.is_none() {
+            warn("the keys were written, but the cluster no longer knows the revision; see keva history");
         }
         let mut summary = self.counts.summary("key", self.is_dry_run);
         if let Some(revision) = self.revision {
@@ -273,6 +291,12 @@ impl Report {
 
     fn skip(&mut self, key: &KeyReport, reason: &Skip) {
         self.counts.skipped += 1;
+        // Neither `--delete` nor a whole restore is aimed at the locks and reports of running clients.
+        let is_aimed_at = key.is_wanted && !self.is_whole_restore;
+        if is_aimed_at || !reason.is_lock_or_report() {
+            self.missed += 1;
+        }
+
         let warning = if let Skip::LiveDirectory { directory, .. } = reason {
             let is_first = self.named_directories.insert(directory.clone());
             if !is_first {

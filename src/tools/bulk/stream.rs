@@ -8,11 +8,13 @@ use std::collections::BTreeSet;
 use crate::client::Client;
 use crate::client::batch::{Batcher, Outcome, Size, Write};
 use crate::client::transaction::{Condition, Operation, PutFields};
+use crate::common::util::holder_name::is_held_value;
 use crate::tools::bulk::existing::{Reach, Wanted};
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::bulk::pipeline::{Batch, run_batches};
 use crate::tools::bulk::plan::{Decision, Planner, Step};
 use crate::tools::bulk::report::{KeyReport, Report};
+use crate::tools::bulk::usage::Usage;
 use crate::tools::duration;
 use crate::tools::failure::Failure;
 
@@ -105,7 +107,10 @@ fn restore_batch(
             Outcome::Written { .. } => {}
             Outcome::Locked(lock) => key.decision = Decision::Skip(Skip::Guarded { lock }),
             Outcome::ConditionFailed => {
-                key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(Skip::Exists));
+                let is_lock =
+                    step.wanted.is_some_and(|wanted| str::from_utf8(wanted.value).is_ok_and(is_held_value));
+                let reason = if is_lock { Skip::Held(Usage::Locked) } else { Skip::Exists };
+                key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(reason));
             }
         }
         done.push(key);

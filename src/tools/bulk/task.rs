@@ -1,8 +1,5 @@
 //! The rules in which `keva push`, `keva import` and `keva restore` differ.
 
-use std::time::Duration;
-
-use crate::tools::bulk::in_use::LOCK_TTL_MAX;
 use crate::tools::failure::Failure;
 
 /// The command that writes the keys.
@@ -57,17 +54,8 @@ impl Task {
         }
     }
 
-    /// An existing key that expires within this time may be a lock, and is not overwritten. A file of a push is always
-    /// meant to be its key, so only a clear sign of use protects that key.
-    pub(super) fn lock_ttl_max(self) -> Duration {
-        match self {
-            Task::Push => Duration::ZERO,
-            Task::Import { .. } | Task::Restore { .. } => LOCK_TTL_MAX,
-        }
-    }
-
     /// Whether a key with a time to live in the file may be a lock that was released since. If so, a warning names such
-    /// a key when it is created, and it overwrites no key if it looks like a lock.
+    /// a key when it is created.
     pub(super) fn may_have_old_locks(self) -> bool {
         matches!(self, Task::Import { has_exported_ttl: true, .. } | Task::Restore { .. })
     }

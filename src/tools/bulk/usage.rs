@@ -1,58 +1,65 @@
-//! Distinguishes keys that clients hold, such as locks, from plain values. A time to live alone proves nothing: a
-//! certificate may have one too.
+//! Distinguishes keys that clients hold, such as locks, from plain values. A time to live proves nothing, however short
+//! it is: a cached page has one too.
 
 use std::fmt;
-use std::time::Duration;
 
 use crate::client::listing::Preview;
-use crate::common::util::holder_name::is_holder_name;
+use crate::common::util::holder_name::{is_held_value, is_holder_name};
 
 /// How clients use an existing key, as far as a listing shows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Usage {
+    /// The key is a lock with a holder's value, or belongs to a job that runs.
+    Locked,
     Awaited,
     Renewed,
-    /// The key has a value of the kind that `keva lock` and `keva once` write.
-    Locked,
-    /// The key expires after this time, and shows no other sign of use.
-    Expiring(Duration),
+    /// `keva once` has noted a run in the key.
+    JobRun,
+    Expiring,
     Permanent,
 }
 
 impl Usage {
-    /// Whether the key is in use, or expires within `lock_ttl_max`.
-    pub(crate) fn may_be_held(self, lock_ttl_max: Duration) -> bool {
-        match self {
-            Usage::Awaited | Usage::Renewed | Usage::Locked => true,
-            Usage::Expiring(left) => left <= lock_ttl_max,
-            Usage::Permanent => false,
+    pub(crate) fn of(preview: &Preview) -> Usage {
+        let has_ttl = preview.listed.ttl.is_some();
+        let is_renewed = preview.listed.renewed;
+        let value = preview.text.as_deref().unwrap_or_default();
+        let names_process = has_ttl && is_holder_name(value);
+        if (has_ttl && is_held_value(value)) || (names_process && is_renewed) {
+            Usage::Locked
+        } else if preview.is_awaited {
+            Usage::Awaited
+        } else if names_process {
+            Usage::JobRun
+        } else if !has_ttl {
+            Usage::Permanent
+        } else if is_renewed {
+            Usage::Renewed
+        } else {
+            Usage::Expiring
         }
+    }
+
+    /// Whether a second holder could start beside the first if the key were deleted.
+    pub(crate) fn is_held(self) -> bool {
+        matches!(self, Usage::Locked | Usage::Awaited)
+    }
+
+    /// Whether a push, an import or a restore must leave the key to its client.
+    pub(super) fn is_held_or_renewed(self) -> bool {
+        self.is_held() || self == Usage::Renewed
     }
 }
 
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Usage::Awaited => f.write_str("clients wait in its queue"),
-            Usage::Renewed => f.write_str("a client renews it"),
-            Usage::Locked => f.write_str("it is the key of a keva lock or keva once"),
-            Usage::Expiring(left) => write!(f, "it expires in {} s, so it may be a lock", left.as_secs()),
-            Usage::Permanent => f.write_str("it never expires"),
-        }
-    }
-}
-
-pub(crate) fn usage_of(preview: &Preview) -> Usage {
-    if preview.is_awaited {
-        return Usage::Awaited;
-    }
-
-    let Some(seconds) = preview.listed.ttl else { return Usage::Permanent };
-    if preview.text.as_deref().is_some_and(is_holder_name) {
-        Usage::Locked
-    } else if preview.listed.renewed {
-        Usage::Renewed
-    } else {
-        Usage::Expiring(Duration::from_secs(seconds))
+        f.write_str(match self {
+            Usage::Locked => "a lock or a running job holds it",
+            Usage::Awaited => "clients wait in its queue",
+            Usage::Renewed => "a client renews it",
+            Usage::JobRun => "keva once has noted a run in it",
+            Usage::Expiring => "it has a time to live",
+            Usage::Permanent => "it never expires",
+        })
     }
 }

@@ -100,7 +100,7 @@ Examples (they take effect in new shells):
 
     /// Create the secret file that all nodes of a cluster share
     Secret {
-        /// The file to create; copy it to every node, and set secret_file in keva.toml
+        /// The file to create, or - for standard output; copy it to every node, and set secret_file in keva.toml
         #[arg(value_name = "FILE")]
         file: PathBuf,
 

@@ -20,6 +20,11 @@ pub(super) fn check_names(entries: &[Entry<'_>]) -> Result<(), Failure> {
     check_folders(entries)
 }
 
+/// Like [`check_names`], for keys that have no prefix yet.
+pub(in crate::tools) fn check_paths<'a>(paths: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    check_names(&Vec::from_iter(paths.map(|path| Entry { key: path, name: path, value: &[] })))
+}
+
 /// Checks that no key is also the folder of another key, as `a` is for `a/b`.
 pub(super) fn check_folders(entries: &[Entry<'_>]) -> Result<(), Failure> {
     let keys: BTreeSet<&str> = entries.iter().map(|entry| entry.key).collect();

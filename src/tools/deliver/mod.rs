@@ -18,7 +18,7 @@ mod directory;
 pub(super) mod env;
 mod exclude;
 mod fallback;
-mod file_names;
+pub(super) mod file_names;
 mod file_reader;
 mod follow;
 mod parallel;

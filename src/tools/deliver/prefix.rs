@@ -2,8 +2,8 @@
 
 use crate::client::Client;
 use crate::client::watch::KeySet;
-use crate::common::config::pattern_hint;
 use crate::tools::failure::Failure;
+use crate::tools::mistakes::spelling::pattern_advice;
 use crate::tools::terminal::table::quoted;
 
 /// A key prefix that always ends with a slash, so that `app` does not select `apple/`.
@@ -67,11 +67,7 @@ impl Prefix {
 
     /// Says that the prefix has no keys, and why if it looks like a pattern.
     pub(super) fn describe_absence(&self) -> String {
-        let absence = format!("no key begins with {}", quoted(&self.0));
-        match pattern_hint(&self.0).or_else(|| pattern_hint(self.0.trim_end_matches('/'))) {
-            Some(hint) => format!("{absence}: {hint}"),
-            None => absence,
-        }
+        format!("no key begins with {}{}", quoted(&self.0), pattern_advice(&self.0))
     }
 }
 

@@ -6,11 +6,10 @@ use clap::Args;
 
 use crate::client::Client;
 use crate::client::history::Scope;
-use crate::common::config::pattern_hint;
 use crate::common::util::shell::shell_word;
 use crate::tools::bulk::commit::plan_and_write;
 use crate::tools::bulk::existing::{Reach, Wanted};
-use crate::tools::bulk::in_use::Skip;
+use crate::tools::bulk::in_use::{Folders, InUse, Skip};
 use crate::tools::bulk::plan::{Decision, Plan, Planner};
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::deliver::file_names::{check_folders, check_names};
@@ -22,7 +21,7 @@ use crate::tools::history::next_command;
 use crate::tools::mistakes::dry_run::WriteCheck;
 use crate::tools::mistakes::files::CredentialFinder;
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::names::empty_prefix;
+use crate::tools::mistakes::spelling::{literal_arguments, mistaken_prefix};
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
 
@@ -33,14 +32,14 @@ Each file becomes one key. Only keys that differ are written. Up to 1,000 change
 transaction, so other clients see all of them or none, and two pushes do not mix; keva warns if a push is larger. Nothing is written if \
 the directory has no files, has a symbolic link without --follow-links, or has another access file or a \
 node's data. keva leaves out .git, the cluster's secret and the access file in use. Even with --force, it \
-neither changes nor deletes a key that is in use, such as a held lock.
+neither changes nor deletes a key that a client holds or renews: it writes the other keys, and exits with 1.
 
   keva push conf.d nginx/ --delete")]
 pub struct Push {
     #[command(flatten)]
     selection: FileSelection,
 
-    /// Delete all keys with the prefix that have no file
+    /// Delete all keys with the prefix that have no file, except locks and the keys of keva once
     #[arg(long)]
     delete: bool,
 
@@ -61,8 +60,11 @@ impl Push {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = &self.selection.prefix.0;
         // These come first, because reading a home directory can take long.
-        let suspicions = [empty_prefix(prefix), pattern_hint(prefix), self.selection.special_directory()];
-        self.force.refuse(suspicions.into_iter().flatten())?;
+        let mut suspicions = Vec::from_iter(self.selection.special_directory());
+        if literal_arguments() == 0 {
+            suspicions.extend(mistaken_prefix(prefix));
+        }
+        self.force.refuse(suspicions)?;
         let files = self.selection.read(&CredentialFinder::new(&client))?;
 
         let mut wanted = Vec::new();
@@ -72,7 +74,9 @@ impl Push {
         let has_no_file = |key: &str| self.selection.has_no_file(key, &files);
         let reach = if self.delete { Reach::FolderWithDeletion(&has_no_file) } else { Reach::Folder };
         let mode = Mode::of(self.dry_run, self.diff);
-        let planner = Planner { task: Task::Push, mode, prefix, in_use: None };
+        let in_use =
+            if self.delete { Some(InUse::within(&mut client, prefix, &Folders::All)?) } else { None };
+        let planner = Planner { task: Task::Push, mode, prefix, in_use: in_use.as_ref() };
 
         let mut has_warned = false;
         let report = plan_and_write(&mut client, planner, &wanted, reach, |client, plan, transactions| {
@@ -88,24 +92,21 @@ impl Push {
         })?;
 
         let has_written = report.has_written();
-        report.print_summary()?;
+        let result = report.conclude();
         if has_written {
             suggest_rollout(&client, prefix);
         }
-        Ok(())
+        result
     }
 
-    /// Refuses a plan that is probably a mistake. A dry run also fails if the nodes would refuse a write.
+    /// Refuses a plan that is probably a mistake. A dry run also fails if the nodes would refuse a value.
     fn check_plan(&self, client: &mut Client, files: &Files, plan: &Plan<'_>) -> Result<(), Failure> {
         self.check_result(files, plan)?;
-        let mistyped = self.selection.mistyped_patterns(files, &plan.existing);
-        self.force.refuse([mistyped, missed_changes(plan)].concat())?;
-        if !self.dry_run {
-            return Ok(());
-        }
-        let mut check = WriteCheck::new(client);
-        check.add_plan(plan);
-        check.conclude(client, self.force)
+        let mut suspicions = self.selection.mistyped_patterns(files, &plan.existing);
+        suspicions.extend(plan.lost_folders(&self.selection.prefix.0));
+        suspicions.extend(missed_changes(plan));
+        self.force.refuse(suspicions)?;
+        if self.dry_run { WriteCheck::of_plan(client, plan) } else { Ok(()) }
     }
 
     /// Refuses a push whose files could not be pulled.

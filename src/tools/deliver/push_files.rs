@@ -22,7 +22,7 @@ use crate::tools::mistakes::files::{
     Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
 };
 use crate::tools::mistakes::force::refusal;
-use crate::tools::mistakes::names::most_similar;
+use crate::tools::mistakes::names::closest;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::{NameList, quoted};
 
@@ -212,7 +212,7 @@ impl FileSelection {
             if matches_file || matches_key {
                 continue;
             }
-            if let Some(meant) = self.meant_by(exclude, files) {
+            if let Some(meant) = self.meant_by(exclude, files, existing) {
                 suspicions.push(format!(
                     "--exclude {} matches no path within the directory; did you mean {}?",
                     quoted(&exclude.text),
@@ -223,14 +223,15 @@ impl FileSelection {
         suspicions
     }
 
-    /// The pushed file or folder that a pattern without matches is probably meant for.
-    fn meant_by<'a>(&self, exclude: &Exclude, files: &'a Files) -> Option<&'a str> {
-        let paths = files.contents.keys().map(|key| self.name_of(key));
+    /// The pushed file or folder that a pattern without matches is probably meant for. A similar name counts only if it
+    /// would publish a secret: if a hidden or private file would become a new key.
+    fn meant_by<'a>(&self, exclude: &Exclude, files: &'a Files, existing: &ExistingKeys) -> Option<&'a str> {
+        let mut paths = files.contents.keys().map(|key| self.name_of(key));
         // The pattern may begin with the directory's own path.
         let directory = self.directory.to_string_lossy();
         let directory = Path::new(without_root(&directory));
         if exclude.is_path()
-            && let Some(path) = paths.clone().find(|path| exclude.matches(&directory.join(path)))
+            && let Some(path) = paths.find(|path| exclude.matches(&directory.join(path)))
         {
             return Some(path);
         }
@@ -239,13 +240,25 @@ impl FileSelection {
         }
 
         let typed = without_root(exclude.text.trim_end_matches('/'));
-        if exclude.is_path() {
-            let with_folders = paths.flat_map(|path| Path::new(path).ancestors().filter_map(Path::to_str));
-            most_similar(typed, with_folders)
-        } else {
-            most_similar(typed, paths.flat_map(|path| path.split('/')))
+        let mut candidates = Vec::new();
+        for key in files.contents.keys().filter(|key| !existing.keys.contains_key(*key)) {
+            // A pattern such as `.env` is meant for a hidden name, and never for `env`.
+            let is_private = files.private.contains(key) && !is_hidden(typed);
+            let paths = Path::new(self.name_of(key)).ancestors().filter_map(Path::to_str);
+            for path in paths.filter(|path| is_private || is_hidden(path)) {
+                candidates.push(if exclude.is_path() { path } else { last_name(path) });
+            }
         }
+        closest(typed, candidates)
     }
+}
+
+fn last_name(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+fn is_hidden(path: &str) -> bool {
+    last_name(path).starts_with('.')
 }
 
 /// Finds out whether a file holds credentials. For a link, both its own name and its target's name can show that.

@@ -3,7 +3,7 @@
 use crate::client::history::{Event, HistoryChange, Previous, Query, Scope};
 use crate::tools::bulk::in_use::lock_reason;
 use crate::tools::failure::Failure;
-use crate::tools::mistakes::names::pattern_advice;
+use crate::tools::mistakes::spelling::pattern_advice;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
 

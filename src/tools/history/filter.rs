@@ -12,7 +12,8 @@ use crate::common::util::time_text::time_text;
 use crate::tools::failure::Failure;
 use crate::tools::history::changes::describe_query;
 use crate::tools::history::moment::{Moment, parse_time_s};
-use crate::tools::mistakes::names::{pattern_advice, suggestion};
+use crate::tools::mistakes::names::suggestion;
+use crate::tools::mistakes::spelling::pattern_advice;
 use crate::tools::terminal::table::{counted, quoted};
 
 /// The maximum number of writers that a message lists.

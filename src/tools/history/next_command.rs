@@ -27,7 +27,7 @@ fn with_scope(command: &str, scope: Scope<'_>) -> String {
     }
 }
 
-pub(super) fn get_at(revision: u64, key: &str) -> String {
+pub(in crate::tools) fn get_at(revision: u64, key: &str) -> String {
     format!("keva get --at {revision} {}", key_argument(key))
 }
 

@@ -18,8 +18,8 @@ use crate::tools::history::undo_report::{Counts, describe, explain};
 use crate::tools::history::undo_writer::write_all;
 use crate::tools::history::{last_change, next_command, undo_file};
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::names::empty_prefix;
 use crate::tools::mistakes::slash::PrefixReach;
+use crate::tools::mistakes::spelling::mistaken_prefix;
 use crate::tools::terminal::output::print;
 use crate::tools::terminal::table::{counted, quoted};
 
@@ -134,9 +134,9 @@ impl Undo {
     fn suspicions(&self, client: &mut Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
         let mut suspicions = Vec::new();
         if let Some(prefix) = &self.prefix {
-            suspicions.extend(empty_prefix(prefix));
-            // The undo also brings back keys that the cluster no longer has.
-            let mut reach = PrefixReach::in_cluster(client, prefix)?;
+            suspicions.extend(mistaken_prefix(prefix));
+            let mut reach = PrefixReach::new(prefix);
+            reach.look_up_prefix(client)?;
             for step in steps {
                 reach.add(&step.change.key);
             }

@@ -1,12 +1,8 @@
 //! The checks of `keva import --delete`. A key that the file lacks by mistake would be deleted.
 
-use crate::client::Client;
-use crate::client::transaction::Condition;
-use crate::tools::bulk::plan::{Decision, Plan};
 use crate::tools::import::entry::Completeness;
 use crate::tools::import::keys::KeyOptions;
-use crate::tools::mistakes::folders::similar_folder;
-use crate::tools::terminal::table::{NameList, quoted};
+use crate::tools::terminal::table::quoted;
 
 /// Checks that the prefix is a folder, so that `app` does not reach `apple/`.
 pub(super) fn check_prefix(prefix: &str) -> Result<(), String> {
@@ -59,32 +55,4 @@ pub(super) fn check_complete(
         }
     }
     Ok(())
-}
-
-/// Describes the deletions if the folder has none of the file's keys. Then it is probably another folder than the user
-/// means.
-pub(super) fn unrelated_folder(plan: &Plan<'_>, prefix: &str) -> Option<String> {
-    let mut deleted = NameList::default();
-    for step in &plan.steps {
-        if step.wanted.is_some() && step.found != Condition::Absent {
-            return None;
-        }
-        if step.decision == Decision::Delete {
-            deleted.add(&step.key);
-        }
-    }
-    Some(format!(
-        "{} has none of the file's keys, and would lose {}; check --prefix and --strip-prefix",
-        quoted(prefix),
-        deleted.describe("key")?
-    ))
-}
-
-/// Describes the mistake if the folder has no keys, and a similar one has. `--delete` is meant for one that exists.
-pub(super) fn mistyped_folder(client: &mut Client, plan: &Plan<'_>, prefix: &str) -> Option<String> {
-    if !plan.existing.keys.is_empty() {
-        return None;
-    }
-    let similar = similar_folder(client, prefix)?;
-    Some(format!("{} would be a new folder; did you mean {}?", quoted(prefix), quoted(&similar)))
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::{Args, ValueEnum};
 
 use crate::common::util::text::{TextDefect, TextError, check_zero_bytes, decode, has_byte_order_mark};
+use crate::tools::deliver::file_names::check_paths;
 use crate::tools::import::entry::{Completeness, Entry};
 use crate::tools::import::json::Source;
 use crate::tools::import::{dotenv, etcd_v2, json, json_object, properties};
@@ -37,7 +38,7 @@ const LATIN_1_CONTROLS: RangeInclusive<u8> = 0x80..=0x9f;
 /// The options that change how the file is read.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct ReadOptions {
-    /// The format of the file [default: .env and .properties by the name, others by the content]
+    /// The format of the file [default: .env, .properties and .json by the name, others by the content]
     #[arg(long)]
     format: Option<Format>,
 
@@ -76,14 +77,16 @@ impl ReadOptions {
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
             Some(Format::Env) => self.read_env(&text, overwrites).map(unmarked),
             Some(Format::Properties) => properties::read(&text, self.expand).map(unmarked),
-            Some(Format::Json) => json_object::read(&text).map(closed),
+            Some(Format::Json) => read_json_object(&text, suspicions).map(closed),
             None if name.ends_with(".env") => self.read_env(&text, overwrites).map(unmarked),
             None if name.ends_with(".properties") => {
                 properties::read(&properties::trim_line_ends(&text), self.expand).map(unmarked)
             }
             None if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions).map(closed),
-            None if json_object::is_settings(&text) => json_object::read(&text).map(closed),
-            None if text.trim_start().starts_with(['{', '[']) => json::read(&text, None),
+            None if json_object::is_settings(&text) => read_json_object(&text, suspicions).map(closed),
+            None if name.ends_with(".json") || text.trim_start().starts_with(['{', '[']) => {
+                json::read(&text, None)
+            }
             None => self.read_env(&text, overwrites).map(unmarked),
         }
     }
@@ -117,6 +120,17 @@ impl ReadOptions {
         }
         Ok(entries)
     }
+}
+
+/// Reads a JSON object of settings. Its names are joined to paths, so a path that `keva pull` would refuse is suspect.
+fn read_json_object(text: &str, suspicions: &mut Vec<String>) -> Result<Vec<Entry>, String> {
+    let entries = json_object::read(text)?;
+    // `--strip-prefix` may remove a slash at the beginning, and `keys` checks that.
+    let paths = entries.iter().map(|entry| entry.key.strip_prefix('/').unwrap_or(&entry.key));
+    if let Err(problem) = check_paths(paths) {
+        suspicions.push(format!("keva pull would fail, because {problem}"));
+    }
+    Ok(entries)
 }
 
 /// The sign that a file without a byte-order mark is not in Latin-1, if it has one.

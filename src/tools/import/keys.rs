@@ -7,12 +7,11 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::client::scan::common_prefix;
-use crate::common::config::pattern_hint;
 use crate::common::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::tools::bulk::existing::Wanted;
 use crate::tools::duration::ttl;
 use crate::tools::import::entry::{Doubt, Entry, Expiry};
-use crate::tools::mistakes::names::{empty_prefix, ends_in_word};
+use crate::tools::mistakes::spelling::{ends_in_word, mistaken_prefix};
 use crate::tools::terminal::table::{NameList, quoted};
 
 /// How much of a key that is too long is shown.
@@ -192,7 +191,7 @@ impl FileKeys {
                 quoted(&folder)
             ));
         }
-        empty_prefix(prefix).or_else(|| pattern_hint(prefix))
+        mistaken_prefix(prefix)
     }
 
     /// Names the keys that an option or a rule of the file's format has affected, one line for each kind.

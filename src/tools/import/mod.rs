@@ -55,8 +55,8 @@ Examples:
 
 Only keys that differ are written. Up to 1,000 changes with 1 MiB are one transaction. \
 The whole file is checked before the first write. A value that may be misread, such as one with $NAME, needs \
---force. Even with --overwrite, these are skipped and named: \
-{tool_keys}, and existing keys that are in use or expire within a day. Other keys with a time to live are \
+--force. Even with --overwrite, these are skipped and named, and the exit code is 1: \
+{tool_keys}, and existing keys that a client holds or renews. Other keys with a time to live are \
 overwritten and named.
 
 More help, and the way back to etcd, Consul and .env: keva help import"
@@ -113,7 +113,7 @@ impl Import {
         let mut in_use = None;
         let mut reach = Reach::Nothing;
         if self.delete || !keys.writes.is_empty() {
-            in_use = self.check_cluster(&mut client, prefix, &keys)?;
+            in_use = Some(self.check_cluster(&mut client, prefix, &keys)?);
             reach = if self.delete { Reach::FolderWithDeletion(&is_surplus) } else { Reach::WantedKeys };
         }
 
@@ -131,7 +131,7 @@ impl Import {
             }
             Ok(())
         })?;
-        report.print_summary()
+        report.conclude()
     }
 
     /// Reads the file, and refuses it unless all its keys can be imported.
@@ -197,61 +197,41 @@ impl Import {
         Failure::usage(format!("cannot import {name}: {problem}"))
     }
 
-    /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there, or `None` if
-    /// the cluster has no keys.
-    fn check_cluster(
-        &self,
-        client: &mut Client,
-        prefix: &str,
-        keys: &FileKeys,
-    ) -> Result<Option<InUse>, Failure> {
+    /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there.
+    fn check_cluster(&self, client: &mut Client, prefix: &str, keys: &FileKeys) -> Result<InUse, Failure> {
         probe(client, prefix).map_err(|reason| {
             Failure::caused_by(
                 reason.clone(),
                 format!("nothing was imported: cannot list the keys that begin with {prefix:?}: {reason}"),
             )
         })?;
-        if let Some((key, largest)) = keys.writes.iter().max_by_key(|(_, write)| write.value.len()) {
-            check_write(client, key, largest.value.len())?;
-        }
-        // Rights are prefixes. One that covers the first key and the last covers all. A token with several
-        // prefixes may still lack a key between them: a large import stops there.
-        let mut names = keys.writes.keys();
-        for outer_key in [names.next(), names.next_back()].into_iter().flatten() {
-            check_write(client, outer_key, 0)?;
+        if !self.dry_run {
+            check_writes(client, keys)?;
         }
 
         let mut folders = if self.delete { Folders::All } else { Folders::none() };
         for key in keys.writes.keys() {
             folders.add_key(key);
         }
-        InUse::find(client, prefix, &folders)
+        InUse::within(client, prefix, &folders)
     }
 
     /// Refuses a plan that is probably a mistake, or if the file has `suspicions`. A dry run also fails if the nodes
-    /// would refuse a deletion.
+    /// would refuse a value.
     fn check_plan(&self, client: &mut Client, plan: &Plan<'_>, suspicions: &[String]) -> Result<(), Failure> {
         if !self.overwrite {
             self.refuse_existing(plan)?;
         }
 
         let mut suspicions = suspicions.to_vec();
-        suspicions.extend(deletion::unrelated_folder(plan, self.naming.prefix()));
-        if self.delete && !self.force.is_given() {
-            suspicions.extend(deletion::mistyped_folder(client, plan, self.naming.prefix()));
-        }
+        suspicions.extend(plan.lost_folders(self.naming.prefix()));
         suspicions.extend(plan.steps.iter().find_map(|step| match &step.decision {
             Decision::Skip(Skip::Guarded { lock }) => Some(locked_state(lock)),
             _ => None,
         }));
         self.force.refuse(suspicions)?;
 
-        if !self.dry_run || !self.delete {
-            return Ok(());
-        }
-        let mut check = WriteCheck::new(client);
-        check.add_plan(plan);
-        check.conclude(client, self.force)
+        if self.dry_run { WriteCheck::of_plan(client, plan) } else { Ok(()) }
     }
 
     fn refuse_existing(&self, plan: &Plan<'_>) -> Result<(), Failure> {
@@ -271,6 +251,20 @@ impl Import {
             "nothing was imported: {existing} {verb} already; add --overwrite{alternative}"
         )))
     }
+}
+
+/// Asks whether the nodes take the keys of the file.
+fn check_writes(client: &mut Client, keys: &FileKeys) -> Result<(), Failure> {
+    if let Some((key, largest)) = keys.writes.iter().max_by_key(|(_, write)| write.value.len()) {
+        check_write(client, key, largest.value.len())?;
+    }
+    // Rights are prefixes. One that covers the first key and the last covers all. A token with several
+    // prefixes may still lack a key between them: a large import stops there.
+    let mut names = keys.writes.keys();
+    for outer_key in [names.next(), names.next_back()].into_iter().flatten() {
+        check_write(client, outer_key, 0)?;
+    }
+    Ok(())
 }
 
 /// Asks whether a value of this size may be written to the key.

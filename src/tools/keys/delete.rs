@@ -6,21 +6,20 @@ use crate::client::Client;
 use crate::client::history::Scope;
 use crate::client::keys::Versions;
 use crate::client::listing::Listing;
-use crate::common::config::pattern_hint;
 use crate::tools::failure::Failure;
-use crate::tools::keys::delete_mistakes::{folder_as_key, mistyped_name};
 use crate::tools::mistakes::dry_run::WriteCheck;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::held::held_below;
-use crate::tools::mistakes::names::empty_prefix;
+use crate::tools::mistakes::lookup::look_before;
 use crate::tools::mistakes::slash::PrefixReach;
+use crate::tools::mistakes::spelling::{folder_as_key, literal_arguments, mistaken_prefix};
 use crate::tools::terminal::output::{print_line, warn};
 use crate::tools::terminal::table::{counted, quoted};
 
 /// The arguments of `keva delete`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub struct Delete {
-    /// The key; it is not an error if the key does not exist
+    /// The key; without --forget, it is not an error if the key does not exist
     #[arg(required_unless_present = "prefix", conflicts_with = "prefix")]
     key: Option<String>,
 
@@ -33,7 +32,8 @@ pub struct Delete {
     if_rev: Option<u64>,
 
     /// Also drop the earlier values from the history, even of keys that are deleted already; this cannot be
-    /// undone. Copies remain in files for a while: see keva help security
+    /// undone. It fails if neither the keys nor the history have the name. Copies remain in files for a while: see
+    /// keva help security
     #[arg(long)]
     forget: bool,
 
@@ -56,15 +56,21 @@ impl Delete {
     }
 
     fn delete_key(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
-        if !self.force.is_given() {
-            let suspicions = Vec::from_iter(folder_as_key(client, key)?);
-            self.refuse(client, Scope::Key(key), suspicions)?;
+        // Consul marks a folder with a key of that name.
+        if let Some(suspicion) = folder_as_key(key)
+            && literal_arguments() == 0
+            && !has_keys(client, Scope::Key(key))?
+        {
+            self.force.refuse([suspicion])?;
         }
+
+        let is_unknown = self.forgets_unknown_name(client, Scope::Key(key))?;
         if self.dry_run {
-            return self.show_key(client, key);
+            self.show_key(client, key)?;
+        } else {
+            client.call().delete(key, self.if_rev, self.versions())?;
         }
-        client.call().delete(key, self.if_rev, self.versions())?;
-        Ok(())
+        if is_unknown { Err(unknown_name(key)) } else { Ok(()) }
     }
 
     fn delete_prefix(&self, client: &mut Client, prefix: &str) -> Result<(), Failure> {
@@ -74,36 +80,34 @@ impl Delete {
             ));
         }
         if !self.force.is_given() {
-            let mut suspicions = Vec::new();
-            suspicions.extend(empty_prefix(prefix));
-            suspicions.extend(pattern_hint(prefix));
-            suspicions.extend(PrefixReach::in_cluster(client, prefix)?.suspicion("leave out --prefix"));
-            suspicions.extend(held_below(client, prefix)?);
-            self.refuse(client, Scope::Prefix(prefix), suspicions)?;
-        }
-        if self.dry_run {
-            return self.show_prefix(client, prefix);
+            let mut reach = PrefixReach::new(prefix);
+            let held = held_below(client, prefix, |key| reach.add(key))?;
+            let suspicions = [mistaken_prefix(prefix), reach.suspicion("leave out --prefix"), held];
+            self.force.refuse(suspicions.into_iter().flatten())?;
         }
 
-        let deleted = client.call().delete_prefix(prefix, self.versions())?;
-        let Some(count) = deleted else {
+        let is_unknown = self.forgets_unknown_name(client, Scope::Prefix(prefix))?;
+        if self.dry_run {
+            self.show_prefix(client, prefix)?;
+        } else if let Some(count) = client.call().delete_prefix(prefix, self.versions())? {
+            print_line(count)?;
+        } else {
             warn("the keys were deleted, but the cluster no longer knows how many");
-            return Ok(());
-        };
-        print_line(count)
+        }
+        if is_unknown { Err(unknown_name(prefix)) } else { Ok(()) }
     }
 
-    /// Refuses the `suspicions`, and a typo after `--forget`.
-    fn refuse(
-        &self,
-        client: &mut Client,
-        scope: Scope<'_>,
-        mut suspicions: Vec<String>,
-    ) -> Result<(), Failure> {
-        if self.forget {
-            suspicions.extend(mistyped_name(client, scope)?);
+    /// Whether `--forget` is given for a name that neither the keys nor the history have. After a typo, the user must not
+    /// believe that a secret is gone. The erasure is still sent, because the nodes' files may have older values.
+    fn forgets_unknown_name(&self, client: &mut Client, scope: Scope<'_>) -> Result<bool, Failure> {
+        if !self.forget || self.force.is_given() || has_keys(client, scope)? {
+            return Ok(false);
         }
-        self.force.refuse(suspicions)
+        match client.call().has_changes(scope) {
+            // The history needs the right to write. The deletion or its dry run says that it is missing.
+            Err(error) if error.is_denied() => Ok(false),
+            has_changes => Ok(!has_changes?),
+        }
     }
 
     /// Prints what the deletion of one key would do, for `--dry-run`.
@@ -115,7 +119,7 @@ impl Delete {
             return Err(Failure::no(format!("the key {} is not at revision {required}", quoted(key))));
         }
 
-        self.check_right(client, key)?;
+        check_right(client, key)?;
         if revision.is_some() {
             print_line(format!("to delete  {}", quoted(key)))?;
         }
@@ -124,7 +128,7 @@ impl Delete {
 
     /// Prints the keys that the deletion of a prefix would remove, for `--dry-run`.
     fn show_prefix(&self, client: &mut Client, prefix: &str) -> Result<(), Failure> {
-        self.check_right(client, prefix)?;
+        check_right(client, prefix)?;
         let mut count = 0;
         client.call().each_key(Listing::of(prefix), |listed| {
             count += 1;
@@ -133,15 +137,31 @@ impl Delete {
         print_total(count)
     }
 
-    fn check_right(&self, client: &mut Client, key_or_prefix: &str) -> Result<(), Failure> {
-        let mut check = WriteCheck::new(client);
-        check.add(key_or_prefix, 0);
-        check.conclude(client, self.force)
-    }
-
     fn versions(&self) -> Versions {
         if self.forget { Versions::Forget } else { Versions::Keep }
     }
+}
+
+fn check_right(client: &mut Client, key_or_prefix: &str) -> Result<(), Failure> {
+    let mut check = WriteCheck::new(client);
+    check.add(key_or_prefix, 0);
+    check.conclude(client)
+}
+
+/// Whether the key exists, or a key with the prefix.
+fn has_keys(client: &mut Client, scope: Scope<'_>) -> Result<bool, Failure> {
+    let (Scope::Key(name) | Scope::Prefix(name)) = scope else { unreachable!("a deletion has a name") };
+    let is_prefix = matches!(scope, Scope::Prefix(_));
+    let first = look_before(&mut client.call(), Listing::limited(name, 1))?;
+    Ok(first.iter().any(|listed| is_prefix || listed.key == name))
+}
+
+fn unknown_name(name: &str) -> Failure {
+    Failure::no(format!(
+        "neither the keys nor the history have {}; check the name. If it is right, the nodes erase any old value that \
+         their files still have, and --force accepts it",
+        quoted(name)
+    ))
 }
 
 fn print_total(count: u64) -> Result<(), Failure> {

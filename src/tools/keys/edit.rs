@@ -17,6 +17,8 @@ use crate::client::keys::Put;
 use crate::common::util::entropy::random_name;
 use crate::common::util::files::create_private;
 use crate::tools::failure::Failure;
+use crate::tools::mistakes::force::Force;
+use crate::tools::mistakes::spelling::unfinished_key;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::exit::Exit;
 use crate::tools::process::job::Job;
@@ -52,6 +54,9 @@ pub struct Edit {
     #[arg(long)]
     allow_empty: bool,
 
+    #[command(flatten)]
+    force: Force,
+
     /// A command that reads the value from standard input and prints the new value
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -60,6 +65,7 @@ pub struct Edit {
 impl Edit {
     /// Changes a value with compare-and-swap. After a conflict, a command runs again, but an editor does not.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
+        self.force.refuse(unfinished_key(&self.key))?;
         if self.command.is_empty() {
             self.edit_with_editor(&mut client, signals)
         } else {
@@ -238,7 +244,7 @@ mod tests {
     fn a_long_key_keeps_its_ending_when_the_cut_is_inside_a_character() {
         // Each "é" takes two bytes, so the last 100 bytes begin in the middle of one.
         let key = format!("{}.json", "é".repeat(60));
-        let edit = Edit { key, allow_empty: false, command: Vec::new() };
+        let edit = Edit { key, allow_empty: false, force: Force::default(), command: Vec::new() };
 
         let path = edit.temp_path();
         let ending = format!("-{}.json", "é".repeat(47));

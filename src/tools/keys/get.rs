@@ -15,9 +15,9 @@ use crate::tools::failure::Failure;
 use crate::tools::history::past::{PastFolder, folder_at, key_at};
 use crate::tools::history::rewind::Target;
 use crate::tools::keys::listing::{Format, print_listing};
-use crate::tools::mistakes::folders::{folder_hint, warn_of_awaited_folder};
+use crate::tools::mistakes::folders::folder_hint;
 use crate::tools::mistakes::force::Force;
-use crate::tools::terminal::output::{is_attended, print, print_json, print_line, warn};
+use crate::tools::terminal::output::{print, print_json, print_line, warn};
 
 /// The arguments of `keva get`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
@@ -70,10 +70,6 @@ impl Get {
     }
 
     fn print_one(&self, client: &mut Client, key: &str) -> Result<(), Failure> {
-        if self.wait.is_some() && is_attended() {
-            warn_of_awaited_folder(client, "get", key);
-        }
-
         let found = match (self.at, self.wait) {
             (Some(target), _) => Some(key_at(client, key, target, self.stale)?),
             (None, Some(wait)) => client.call().wait_for(key, wait)?,

@@ -10,6 +10,7 @@ use crate::common::config::pattern_hint;
 use crate::tools::failure::Failure;
 use crate::tools::keys::listing::{Format, print_listing};
 use crate::tools::mistakes::force::Force;
+use crate::tools::mistakes::spelling::literal_arguments;
 use crate::tools::terminal::output::{print, print_json};
 use crate::tools::terminal::table::UNKNOWN;
 
@@ -91,7 +92,9 @@ impl Keys {
     /// Prints the keys with a prefix, or their number.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let prefix = self.same_prefix.as_ref().unwrap_or(&self.prefix);
-        self.force.refuse(pattern_hint(prefix))?;
+        if literal_arguments() == 0 {
+            self.force.refuse(pattern_hint(prefix))?;
+        }
         if self.count {
             return print(&client.call().count(prefix, self.json)?);
         }

@@ -1,7 +1,6 @@
 //! The commands that read, write and watch keys.
 
 pub(crate) mod delete;
-pub(super) mod delete_mistakes;
 pub(crate) mod edit;
 pub(crate) mod get;
 pub(crate) mod list;

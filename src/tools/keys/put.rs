@@ -1,6 +1,5 @@
 //! `keva put`.
 
-use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -15,8 +14,8 @@ use crate::tools::duration::{duration_or_zero, ttl};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::files::CredentialFinder;
 use crate::tools::mistakes::force::Force;
-use crate::tools::mistakes::names::unfinished_key;
-use crate::tools::terminal::input::{has_piped_input, read_input, refuse_empty};
+use crate::tools::mistakes::spelling::{literal_arguments, unfinished_key};
+use crate::tools::terminal::input::{read_input, refuse_empty};
 use crate::tools::terminal::output::{print, print_line};
 use crate::tools::terminal::table::quoted;
 
@@ -30,7 +29,7 @@ pub struct Put {
     /// The key
     key: String,
 
-    /// The value [default: read standard input]
+    /// The value; write -- before one that begins with a dash [default: read standard input]
     #[arg(conflicts_with = "file", allow_negative_numbers = true)]
     value: Option<String>,
 
@@ -91,7 +90,10 @@ impl Put {
     /// Sets a value, appends to it, or adds a number to it.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let value = match self.add {
-            Some(number) => NewValue::Add(number),
+            Some(number) => {
+                self.force.refuse(self.mistaken_key())?;
+                NewValue::Add(number)
+            }
             None => {
                 let bytes = self.value()?;
                 self.force.refuse(self.suspicions(&client, &bytes))?;
@@ -157,14 +159,21 @@ impl Put {
         )))
     }
 
+    fn mistaken_key(&self) -> Option<String> {
+        let arguments = if self.value.is_some() { 2 } else { 1 };
+        if literal_arguments() == arguments { None } else { unfinished_key(&self.key) }
+    }
+
     fn suspicions(&self, client: &Client, value: &[u8]) -> Vec<String> {
         let mut suspicions = Vec::new();
         // Consul marks a folder with such a key and no value.
         if !value.is_empty() {
-            suspicions.extend(unfinished_key(&self.key));
+            suspicions.extend(self.mistaken_key());
         }
 
-        if let Some(advice) = self.value.as_deref().and_then(advice_for_input) {
+        if literal_arguments() == 0
+            && let Some(advice) = self.value.as_deref().and_then(advice_for_input)
+        {
             suspicions.push(advice.to_owned());
         }
 
@@ -195,8 +204,10 @@ impl Put {
 
 /// Advice for a value of `-` or `@FILE`. Keva takes these literally, but other tools read standard input or the file.
 fn advice_for_input(value: &str) -> Option<&'static str> {
-    if value == "-" && (has_piped_input() || stdin().is_terminal()) {
-        return Some("the value is a dash; to store standard input, give no value");
+    if value == "-" {
+        return Some(
+            "the value is a dash; to store standard input, give no value; to store a dash, write -- before it",
+        );
     }
     if Path::new(value.strip_prefix('@')?).is_file() {
         return Some("the value is the name of a file; to store its content, use --file");

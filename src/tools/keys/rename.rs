@@ -11,15 +11,13 @@ use serde_json::Value;
 use crate::client::listing::{Listing, ValuedKey};
 use crate::client::transaction::{Condition, Operation, PrefixState};
 use crate::client::{Client, Error, Refusal};
-use crate::common::config::pattern_hint;
 use crate::common::content_type::guessed_content_type;
 use crate::common::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
 use crate::common::util::shell::shell_word;
 use crate::tools::failure::Failure;
-use crate::tools::mistakes::folders::similar_folder;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::held::{GuardedKeys, held_below, held_key};
-use crate::tools::mistakes::names::pattern_advice;
+use crate::tools::mistakes::spelling::{literal_arguments, mistaken_prefix, pattern_advice};
 use crate::tools::terminal::output::print_line;
 use crate::tools::terminal::table::{counted, quoted};
 
@@ -154,13 +152,7 @@ impl Rename {
 
         let count = operations.len() - 1;
         if count == 0 {
-            let hint =
-                similar_folder(client, old).map(|similar| format!("; did you mean {}?", quoted(&similar)));
-            return Err(Failure::no(format!(
-                "there is no key in {}{}",
-                quoted(old),
-                hint.unwrap_or_default()
-            )));
+            return Err(Failure::no(format!("there is no key in {}{}", quoted(old), pattern_advice(old))));
         }
         if is_taken {
             return Err(Failure::no(format!(
@@ -185,13 +177,12 @@ impl Rename {
     }
 
     fn suspicions(&self, client: &mut Client, puts: &[Operation]) -> Result<Vec<String>, Failure> {
-        let mut suspicions = Vec::from_iter(pattern_hint(self.new.trim_end_matches('/')));
-        if self.new == "/" || self.new.contains("//") {
-            suspicions
-                .push(format!("{} has a folder without a name; is a variable empty?", quoted(&self.new)));
+        let mut suspicions = Vec::new();
+        if literal_arguments() == 0 {
+            suspicions.extend(mistaken_prefix(&self.new));
         }
         if self.is_folder() {
-            suspicions.extend(held_below(client, &self.old)?);
+            suspicions.extend(held_below(client, &self.old, |_| {})?);
         } else {
             suspicions.extend(held_key(client, &self.old)?);
         }

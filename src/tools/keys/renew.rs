@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::Client;
 use crate::tools::duration::ttl;
 use crate::tools::failure::Failure;
-use crate::tools::mistakes::names::pattern_advice;
+use crate::tools::mistakes::spelling::pattern_advice;
 use crate::tools::terminal::output::print_line;
 
 /// The arguments of `keva renew`.

@@ -5,10 +5,10 @@ use crate::common::config::Rights;
 use crate::tools::bulk::commit::too_large;
 use crate::tools::bulk::plan::Plan;
 use crate::tools::failure::Failure;
-use crate::tools::mistakes::force::Force;
+use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
 
-/// Collects the writes of a dry run, to fail if the nodes would refuse one for its size or for a missing right.
+/// Collects the writes of a dry run, to tell whether the nodes would refuse one for its size or for a missing right.
 pub(crate) struct WriteCheck {
     rights: Rights,
     first_forbidden: Option<String>,
@@ -36,22 +36,23 @@ impl WriteCheck {
         }
     }
 
-    pub(crate) fn add_plan(&mut self, plan: &Plan<'_>) {
+    /// Checks the writes of a plan.
+    pub(crate) fn of_plan(client: &mut Client, plan: &Plan<'_>) -> Result<(), Failure> {
+        let mut check = WriteCheck::new(client);
         for step in plan.changes() {
-            self.add(&step.key, step.value_bytes());
+            check.add(&step.key, step.value_bytes());
         }
+        check.conclude(client)
     }
 
-    /// Fails as a real run would. `--force` overrules a missing right, so that a token that may only read can show what
-    /// another one would change.
-    pub(crate) fn conclude(self, client: &mut Client, force: Force) -> Result<(), Failure> {
-        if let Some(key) = &self.first_forbidden
-            && !force.is_given()
-        {
-            return Err(Failure::denied(format!(
-                "this client may not write {}; use another access file, or add --force to see the dry run anyway",
+    /// Fails for a value that is too large. A missing right is only a warning, so that a token that may only read can
+    /// show what another one would change.
+    pub(crate) fn conclude(self, client: &mut Client) -> Result<(), Failure> {
+        if let Some(key) = &self.first_forbidden {
+            warn(&format!(
+                "this client may not write {}, so the real run needs another access file",
                 quoted(key)
-            )));
+            ));
         }
         if client.call().is_too_large(&self.largest_key, self.largest_bytes) {
             return Err(Failure::not_served(too_large(&self.largest_key)));

@@ -6,9 +6,8 @@ use crate::client::Client;
 use crate::client::listing::Listing;
 use crate::client::scan::key_range;
 use crate::common::limits::PAGE_KEYS_MAX;
-use crate::common::services::FOLDER;
 use crate::tools::bulk::in_use::{Folders, InUse, LockState, guarding_lock, lock_state};
-use crate::tools::bulk::usage::{Usage, usage_of};
+use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::table::quoted;
 
@@ -43,35 +42,38 @@ pub(crate) fn locked_state(lock: &str) -> String {
     )
 }
 
-/// Describes a key in use that the deletion of `prefix` would remove. A second holder could then start beside the first.
-///
-/// A time to live alone is no sign of use, or no script could empty a cache.
-pub(crate) fn held_below(client: &mut Client, prefix: &str) -> Result<Option<String>, Failure> {
-    held_in(client, Listing::limited(prefix, PAGE_KEYS_MAX))
+/// Describes a held key that the deletion of `prefix` would remove. A second holder could then start beside the first.
+/// Calls `visit` with each key that the deletion would remove.
+pub(crate) fn held_below(
+    client: &mut Client,
+    prefix: &str,
+    visit: impl FnMut(&str),
+) -> Result<Option<String>, Failure> {
+    held_in(client, Listing::limited(prefix, PAGE_KEYS_MAX), visit)
 }
 
 /// Like [`held_below`], for the deletion of one key.
 pub(crate) fn held_key(client: &mut Client, key: &str) -> Result<Option<String>, Failure> {
-    held_in(client, key_range(key, key, key))
+    held_in(client, key_range(key, key, key), |_| {})
 }
 
-fn held_in(client: &mut Client, listing: Listing<'_>) -> Result<Option<String>, Failure> {
+fn held_in(
+    client: &mut Client,
+    listing: Listing<'_>,
+    mut visit: impl FnMut(&str),
+) -> Result<Option<String>, Failure> {
     let prefix = listing.prefix;
     let mut held = None;
     let mut guarded = GuardedKeys::default();
     let mut has_expiring = false;
     client.call().each_preview(listing, |preview| {
-        let usage = usage_of(&preview);
+        let usage = Usage::of(&preview);
+        has_expiring |= preview.listed.ttl.is_some();
         let key = preview.listed.key;
+        visit(&key);
         guarded.add(&key);
-        match usage {
-            // A wrapper writes its report again.
-            Usage::Renewed if key.starts_with(FOLDER) => {}
-            Usage::Awaited | Usage::Renewed | Usage::Locked => {
-                held.get_or_insert((key, usage));
-            }
-            Usage::Expiring(_) => has_expiring = true,
-            Usage::Permanent => {}
+        if usage.is_held() {
+            held.get_or_insert((key, usage));
         }
     })?;
 

@@ -3,8 +3,12 @@
 //! A command that suspects that it would destroy, publish or miss something refuses before its first write, also in
 //! a dry run. It names the likely meaning, and exits with the usage code. `--force` overrules it: see `force`.
 //!
-//! No refusal may follow from a command's own earlier success, or stop a wrapper that has started before. A warning is
-//! only for cases in which nothing is lost, wrong or disclosed. `tests/process/command_line/mistakes` has rows for every command.
+//! A refusal rests on the command's words, its input, and the keys that it would itself destroy. It never rests on
+//! similar names, a key's age, how full the history is, or a terminal, so a command means the same every day. The one
+//! exception guards secrets: a mistyped `--exclude` of a push.
+//!
+//! A wrapper only warns, so that a service starts at each boot. `tests/process/command_line/mistakes` has rows for
+//! every command.
 
 pub(super) mod delegated;
 pub(super) mod dry_run;
@@ -15,3 +19,4 @@ pub(super) mod held;
 pub(super) mod lookup;
 pub(super) mod names;
 pub(super) mod slash;
+pub(super) mod spelling;

@@ -2,16 +2,16 @@
 
 use crate::client::listing::Listing;
 use crate::client::{Client, Error};
-use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
+use crate::common::limits::KEY_BYTES_MAX;
 use crate::tools::mistakes::lookup::look_before;
-use crate::tools::mistakes::names::{ends_in_word, is_in_other_folder};
+use crate::tools::mistakes::spelling::ends_in_word;
 use crate::tools::terminal::table::quoted;
 
-/// What a prefix selects among some keys: those of the cluster, of a backup or of the history.
+/// What a prefix selects among the keys that a command would change.
 ///
-/// The prefix `app` is suspect if it selects a key of another folder, such as `app-prod/db`. If `app` is itself a key
-/// or a folder, any longer name is suspect, such as `apple`. Otherwise the prefix is probably intended, as `job` is for
-/// `job1` and `job2`.
+/// If `app` is itself a key or a folder, it must select no longer name, such as `apple`. Otherwise it may, as `job` does
+/// with `job1` and `job2`, but not in another folder, such as `app-prod/`. A prefix that ends in a digit may also select
+/// folders, as `log/202601` does with the days of a month.
 pub(crate) struct PrefixReach<'a> {
     prefix: &'a str,
     is_key: bool,
@@ -27,25 +27,16 @@ impl<'a> PrefixReach<'a> {
         PrefixReach { prefix, is_key: false, is_folder: false, longer_name: None, in_other_folder: None }
     }
 
-    /// Finds out what the prefix selects among the keys of the cluster. It reads at most one page on each side of the
-    /// folder, and nothing if the prefix ends with a slash.
-    pub(crate) fn in_cluster(client: &mut Client, prefix: &'a str) -> Result<PrefixReach<'a>, Error> {
-        let mut reach = PrefixReach::new(prefix);
-        if !ends_in_word(prefix) || prefix.len() >= KEY_BYTES_MAX {
-            return Ok(reach);
+    /// Asks the cluster whether the prefix is itself a key or a folder, for a command that may change neither.
+    pub(crate) fn look_up_prefix(&mut self, client: &mut Client) -> Result<(), Error> {
+        if !ends_in_word(self.prefix) || self.prefix.len() >= KEY_BYTES_MAX {
+            return Ok(());
         }
-
-        let folder = format!("{prefix}/");
-        let page = Listing::limited(prefix, PAGE_KEYS_MAX);
-        let before_folder = Listing { end: Some(folder.clone()), ..page.clone() };
-        // 0 is the character after the slash.
-        let after_folder = Listing { start: Some(format!("{prefix}0")), ..page };
-        for listing in [before_folder, Listing::limited(&folder, 1), after_folder] {
-            for listed in look_before(&mut client.call(), listing)? {
-                reach.add(&listed.key);
-            }
-        }
-        Ok(reach)
+        let folder = format!("{}/", self.prefix);
+        let first = look_before(&mut client.call(), Listing::limited(self.prefix, 1))?;
+        self.is_key |= first.iter().any(|listed| listed.key == self.prefix);
+        self.is_folder |= !look_before(&mut client.call(), Listing::limited(&folder, 1))?.is_empty();
+        Ok(())
     }
 
     /// Counts one key. A key without the prefix is ignored.
@@ -55,7 +46,7 @@ impl<'a> PrefixReach<'a> {
             self.is_key = true;
         } else if rest.starts_with('/') {
             self.is_folder = true;
-        } else if is_in_other_folder(key, self.prefix) {
+        } else if rest.contains('/') && !self.prefix.ends_with(char::is_numeric) {
             self.in_other_folder.get_or_insert_with(|| key.to_owned());
         } else {
             self.longer_name.get_or_insert_with(|| key.to_owned());
@@ -107,6 +98,7 @@ mod tests {
             ("app", &["app-prod/db"][..], "write app/"),
             ("app", &["app/db", "apple"], "write app/"),
             ("user/1", &["user/1", "user/10"], "use --key"),
+            ("user/1", &["user/1/name", "user/10/name"], "write user/1/"),
         ] {
             let text = suspicion(prefix, keys).expect(prefix);
             assert!(text.ends_with(advice), "{text}");
@@ -121,6 +113,7 @@ mod tests {
             ("app-", &["app-prod/db", "app-test/db"]),
             ("job", &["job1", "job2"]),
             ("log/2026-01", &["log/2026-01-31/a"]),
+            ("log/202601", &["log/20260131/a"]),
         ] {
             assert_eq!(suspicion(prefix, keys), None);
         }

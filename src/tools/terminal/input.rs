@@ -6,8 +6,6 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::fs::{FileType, fstat};
 use rustix::io::ioctl_fionbio;
 
 use crate::common::limits::VALUE_BYTES_MAX;
@@ -105,16 +103,4 @@ pub(crate) fn read_output(mut pipe: PipeReader, has_ended: &AtomicBool) -> io::R
             }
         }
     }
-}
-
-/// Whether standard input is a file, or a pipe that has data or may still get some. Cron gives its jobs a closed pipe.
-pub(crate) fn has_piped_input() -> bool {
-    let input = io::stdin();
-    let is_redirected = fstat(&input).is_ok_and(|stat| {
-        matches!(FileType::from_raw_mode(stat.st_mode), FileType::Fifo | FileType::RegularFile)
-    });
-    let mut events = [PollFd::new(&input, PollFlags::IN)];
-    is_redirected
-        && poll(&mut events, Some(&Timespec::default())).is_ok()
-        && events[0].revents() != PollFlags::HUP
 }

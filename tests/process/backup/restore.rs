@@ -4,7 +4,7 @@ use std::io::{BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use crate::program::{keva, outcome, read_request, write};
+use crate::program::{HOLDER, keva, outcome, read_request, write};
 use crate::used::{Age, test_on_both_ages};
 use support::cluster::{Cluster, ClusterOptions};
 use support::disks::{empty_directory, put};
@@ -22,10 +22,15 @@ fn write_backup(cluster: &Cluster, revision: u64, lines: &[&str]) {
 /// Runs a command that must succeed. Returns its standard output and standard error.
 #[track_caller]
 fn run(cluster: &Cluster, line: &str) -> (String, String) {
+    run_with_code(cluster, line, 0)
+}
+
+#[track_caller]
+fn run_with_code(cluster: &Cluster, line: &str, expected_code: i32) -> (String, String) {
     let mut command = keva(cluster.directory());
     command.args(line.split(' ')).env("KEVA_ENDPOINT", cluster.client_address(0).to_string());
     let (code, output, errors) = outcome(&mut command);
-    assert_eq!(code, 0, "{line}: {errors}");
+    assert_eq!(code, expected_code, "{line}: {errors}");
     (output, errors)
 }
 
@@ -105,7 +110,7 @@ fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
 fn many_batches_are_restored_and_reported_in_order() {
     let mut cluster =
         Cluster::start_with(&ClusterOptions::new(1).settings("[limits]\nclient_connections = 2\n"));
-    assert_eq!(put(&mut cluster.client(0), "15?ttl=1h", "new").status, 200);
+    assert_eq!(put(&mut cluster.client(0), "15?ttl=1h", HOLDER).status, 200);
     let long = "v".repeat(140_000);
     let mut lines: Vec<String> =
         (10..22).map(|key| format!(r#"{{"put":"{key}","value":"{long}"}}"#)).collect();
@@ -124,10 +129,11 @@ fn many_batches_are_restored_and_reported_in_order() {
     let mut client = cluster.client(0);
     let texts = ["key/10", "key/15", "keys?count"]
         .map(|path| client.ask("GET", &format!("/v1/storage/{path}"), &[], b"").text());
-    assert_eq!(texts, ["last", "new", "12\n"]);
+    assert_eq!(texts, ["last", HOLDER, "12\n"]);
 }
 
-/// Keys as a backup has them, keys as they are now, and whether a restore into the cluster in use writes them.
+/// Keys as a backup has them, keys as they are now, and whether a restore into the cluster in use writes them. A
+/// client renews each key that has a time to live now.
 const KEYS: [(&str, Option<&str>, bool); 17] = [
     ("app/config", Some(""), true),
     ("app/deleted", None, true),
@@ -164,7 +170,14 @@ fn cluster_in_use(age: Age) -> Cluster {
 
     for (target, query, _) in KEYS {
         if let Some(query) = query {
-            assert_eq!(put(&mut client, &format!("{}{query}", without_query(target)), "new").status, 200);
+            let key = without_query(target);
+            assert_eq!(put(&mut client, &format!("{key}{query}"), "new").status, 200);
+            if !query.is_empty() {
+                assert_eq!(
+                    client.ask("POST", &format!("/v1/storage/key/{key}{query}&renew"), &[], b"").status,
+                    200
+                );
+            }
         }
     }
     assert_eq!(put(&mut client, "service/pg/members/host2?ttl=1h", "new").status, 200);
@@ -177,7 +190,7 @@ fn cluster_in_use(age: Age) -> Cluster {
 
 fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty(age: Age) {
     let cluster = cluster_in_use(age);
-    let (count, errors) = run(&cluster, "restore --merge saved");
+    let (count, errors) = run_with_code(&cluster, "restore --merge saved", 1);
     for (target, now, is_written) in KEYS {
         let key = without_query(target);
         let expected = if is_written { "old" } else { now.map_or("", |_| "new") };
@@ -204,15 +217,15 @@ fn locks_and_a_running_patroni_are_skipped_unless_the_cluster_is_empty(age: Age)
 fn a_dry_run_tells_what_a_restore_with_a_prefix_does(age: Age) {
     let cluster = cluster_in_use(age);
     let before = revision(&cluster);
-    let (plan, _) = run(&cluster, "restore --merge --dry-run --prefix terraform/a/ saved");
+    let (plan, _) = run_with_code(&cluster, "restore --merge --dry-run --prefix terraform/a/ saved", 1);
     assert_eq!(plan, "skip terraform/a/lock\nskip terraform/a/lock-id\noverwrite terraform/a/state\n");
     assert_eq!(run(&cluster, "restore --dry-run --prefix app/del saved").0, "create app/deleted\n");
     assert_eq!(revision(&cluster), before);
 
-    assert_eq!(run(&cluster, "restore --merge --prefix terraform/a/ saved").0, "1\n");
+    assert_eq!(run_with_code(&cluster, "restore --merge --prefix terraform/a/ saved", 1).0, "1\n");
     assert_eq!(run(&cluster, "restore --prefix app/del saved").0, "1\n");
     // The members are outside of this prefix, and the cluster has no key inside of it.
-    assert_eq!(run(&cluster, "restore --prefix service/pg/leader saved").0, "0\n");
+    assert_eq!(run_with_code(&cluster, "restore --prefix service/pg/leader saved", 1).0, "0\n");
     let values = ["terraform/a/state", "app/deleted", "app/config"].map(|key| value(&cluster, key));
     assert_eq!(values, ["old", "old", "new"]);
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use crate::bulk::proxy::Proxy;
 use crate::bulk::{create_files, create_many_files, put, put_many, revisions, run, start, succeed, values};
-use crate::program::write;
+use crate::program::{HOLDER, write};
 use support::caller::Caller;
 
 /// A caller before whose first transaction another client writes a key.
@@ -67,8 +67,8 @@ fn a_push_deletes_a_key_that_appears_meanwhile() {
 fn a_push_spares_a_key_that_becomes_a_lock_meanwhile() {
     let (_cluster, caller) = start(&[("p/lock", "free")]);
     create_files(&caller, &[("mine", "1")]);
-    succeed(&after_one_write(&caller, "p/lock?ttl=9m", "held"), "push in p/ --delete");
-    assert_eq!(values(&caller, "p/"), "lock=held mine=1");
+    succeed(&after_one_write(&caller, "p/lock?ttl=9m", HOLDER), "push in p/ --delete");
+    assert_eq!(values(&caller, "p/"), format!("lock={HOLDER} mine=1"));
 }
 
 #[test]
@@ -82,24 +82,24 @@ fn a_push_refuses_a_state_that_terraform_locks_meanwhile() {
 
 #[test]
 fn a_push_notices_a_new_key_beside_a_heartbeat_that_never_rests() {
-    let (_cluster, caller) = start(&[("p/heartbeat?ttl=9m", "alive")]);
+    let (_cluster, caller) = start(&[("p/heartbeat?ttl=9m", HOLDER)]);
     create_files(&caller, &[("mine", "1")]);
     let busy = beside(&caller, |node, number| {
-        put(node, "p/heartbeat?ttl=9m", "alive");
+        put(node, "p/heartbeat?ttl=9m", HOLDER);
         // The first two transactions require the whole prefix to be unchanged.
         if number == 2 {
             put(node, "p/theirs", "1");
         }
     });
     succeed(&busy, "push in p/ --delete");
-    assert_eq!(values(&caller, "p/"), "heartbeat=alive mine=1");
+    assert_eq!(values(&caller, "p/"), format!("heartbeat={HOLDER} mine=1"));
 }
 
 #[test]
 fn a_push_succeeds_beside_locks_that_appear_all_the_time() {
     let (_cluster, caller) = start(&[("p/old", "1")]);
     create_files(&caller, &[("mine", "1")]);
-    let busy = beside(&caller, |node, number| put(node, &format!("p/locks/{number}?ttl=9m"), "held"));
+    let busy = beside(&caller, |node, number| put(node, &format!("p/locks/{number}?ttl=9m"), HOLDER));
     let output = succeed(&busy, "push in p/ --delete");
     assert!(output.starts_with("created  p/mine\ndeleted  p/old\n"), "{output}");
 }

@@ -1,7 +1,7 @@
 //! `keva import --delete`.
 
 use crate::bulk::{run, start, succeed, values};
-use crate::program::write;
+use crate::program::{HOLDER, write};
 use support::caller::Caller;
 
 const KEYS: [(&str, &str); 6] = [
@@ -89,10 +89,11 @@ fn the_export_of_a_part_of_the_folder_is_refused() {
 }
 
 #[test]
-fn a_folder_that_has_none_of_the_keys_is_not_emptied() {
+fn a_folder_may_get_all_new_names() {
     let (_cluster, caller) = start(&KEYS);
     write(caller.directory.join("file"), "OTHER=1\n");
-    check_refused(&caller, "import file --prefix prod/ --delete", "prod/ has none of the file's keys");
+    succeed(&caller, "import file --prefix prod/ --delete");
+    assert_eq!(values(&caller, "prod/"), "OTHER=1");
 }
 
 #[test]
@@ -105,19 +106,19 @@ fn a_prefix_that_is_no_folder_is_refused() {
 }
 
 #[test]
-fn a_key_that_may_be_a_lock_stays() {
-    let (_cluster, caller) = start(&[("p/A", "1"), ("p/cache?ttl=1h", "1"), ("p/lock?ttl=9m", "held")]);
+fn a_lock_stays_and_a_key_that_only_expires_soon_goes() {
+    let (_cluster, caller) = start(&[("p/A", "1"), ("p/cache?ttl=9m", "1"), ("p/lock?ttl=9m", HOLDER)]);
     write(caller.directory.join("file"), "A=1\n");
     let (code, _, errors) = run(&caller, "import file --prefix p/ --overwrite --delete");
     assert!(code == 0 && errors.contains("leaving p/lock as it is"), "{errors}");
-    assert_eq!(values(&caller, "p/"), "A=1 lock=held");
+    assert_eq!(values(&caller, "p/"), format!("A=1 lock={HOLDER}"));
 }
 
 #[test]
 fn a_locked_state_of_terraform_stays_even_with_force() {
     let (_cluster, caller) = start(&[("terraform/a/lock", "run"), ("terraform/a/state", "1")]);
     write(caller.directory.join("file"), "A=1\n");
-    succeed(&caller, "import file --prefix terraform/ --delete --force");
+    assert_eq!(run(&caller, "import file --prefix terraform/ --delete --force").0, 1);
     assert_eq!(values(&caller, "terraform/"), "A=1 a/lock=run a/state=1");
 }
 
@@ -125,7 +126,7 @@ fn a_locked_state_of_terraform_stays_even_with_force() {
 fn the_directory_of_a_running_patroni_stays() {
     let (_cluster, caller) = start(&[("service/pg/config", "1"), ("service/pg/members/a?ttl=1h", "1")]);
     write(caller.directory.join("file"), "A=1\n");
-    succeed(&caller, "import file --prefix service/ --delete");
+    assert_eq!(run(&caller, "import file --prefix service/ --delete").0, 1);
     assert_eq!(values(&caller, "service/"), "A=1 pg/config=1 pg/members/a=1");
 }
 

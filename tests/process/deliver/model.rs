@@ -148,8 +148,12 @@ impl Model {
 
         let mut after = self.clone();
         after.keys.retain(|key, _| is_kept(key) || !options.contains(&"--delete"));
+        let is_all_new = pushed.keys().all(|path| !self.keys.contains_key(path));
+        let loses_folder = self.keys.keys().filter(|key| !after.keys.contains_key(*key)).any(|key| {
+            key.rsplit_once('/').is_some_and(|(folder, _)| !pushed.keys().any(|path| is_below(path, folder)))
+        });
         after.keys.extend(pushed);
-        if has_collision(&after.keys) { None } else { Some(after) }
+        if has_collision(&after.keys) || (is_all_new && loses_folder) { None } else { Some(after) }
     }
 
     /// The model after a pull. `None` if the pull must fail, and change nothing.

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::program::{outcome, write};
+use crate::program::{HOLDER, outcome, write};
 use support::caller::Caller;
 use support::cluster::Cluster;
 
@@ -50,7 +50,7 @@ to delete  p/old
 #[test]
 fn an_import_shows_only_the_keys_that_differ() {
     let (_cluster, caller) = start(&[("p/CHANGED", "1"), ("p/SAME", "1"), ("p/HELD", "holder")]);
-    assert_eq!(outcome(&mut caller.keva(&["put", "p/HELD", "holder", "--ttl", "1h"])).0, 0);
+    assert_eq!(outcome(&mut caller.keva(&["put", "p/HELD", HOLDER, "--ttl", "1h"])).0, 0);
     write(caller.directory.join("file"), "CHANGED=2\nHELD=2\nNEW=2\nSAME=1\n");
 
     let expected = "\
@@ -65,6 +65,6 @@ create p/NEW
 ";
     let words = ["import", "file", "--prefix", "p/", "--overwrite", "--dry-run", "--diff"];
     let (code, output, errors) = outcome(&mut caller.keva(&words));
-    assert_eq!((code, output.as_str()), (0, expected), "{errors}");
+    assert_eq!((code, output.as_str()), (1, expected), "{errors}");
     caller.check(&["keys"], 0, "p/CHANGED\np/HELD\np/SAME\n", "");
 }

@@ -1,6 +1,6 @@
 //! `keva get` and `keva watch` with a folder instead of a key, and `keva ls --folders`.
 
-use std::io::{BufRead as _, BufReader, Read};
+use std::io::{BufRead as _, BufReader};
 
 use crate::keys::commands::Shell;
 use support::cluster::Cluster;
@@ -10,12 +10,6 @@ fn start() -> (Cluster, Shell) {
     let shell = Shell::new(&[cluster.client_address(0)]);
     shell.run(&["put", "flags/beta", "false"]);
     (cluster, shell)
-}
-
-fn first_line(stream: Option<impl Read>) -> String {
-    let mut line = String::new();
-    BufReader::new(stream.expect("it is piped")).read_line(&mut line).expect("text");
-    line
 }
 
 #[test]
@@ -29,16 +23,14 @@ fn get_looks_for_a_folder_only_at_a_terminal() {
 }
 
 #[test]
-fn a_forced_watch_of_a_folder_warns_and_goes_on() {
+fn a_forced_watch_follows_a_key_that_is_spelled_like_a_folder() {
     let (cluster, shell) = start();
-    let mut watch = shell.spawn(&["watch", "flags/", "--force", "--", "sh", "-c", "cat; echo"]);
-    let warning = first_line(watch.stderr.take());
     assert_eq!(cluster.client(0).ask("PUT", "/v1/storage/key/flags/", &[], b"a key").status, 200);
-    let value = first_line(watch.stdout.take());
+    let mut watch = shell.spawn(&["watch", "flags/", "--force", "--", "sh", "-c", "cat; echo"]);
+    let mut value = String::new();
+    BufReader::new(watch.stdout.take().expect("it is piped")).read_line(&mut value).expect("text");
     watch.kill().expect("it runs");
     watch.wait().expect("it ends");
-
-    assert!(warning.ends_with("use keva watch --prefix flags/\n"), "{warning}");
     assert_eq!(value, "a key\n");
 }
 

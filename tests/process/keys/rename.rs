@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use crate::history::undo_interrupted::run_intercepted;
 use crate::keys::commands::Shell;
+use crate::program::HOLDER;
 use support::cluster::Cluster;
 use support::http_message::Answer;
 
@@ -78,8 +79,7 @@ fn the_printed_undo_takes_a_rename_back() {
 #[test]
 fn a_refused_rename_changes_nothing() {
     let (cluster, shell) = with_folder();
-    shell.run(&["put", "locks/job", "holder", "--ttl", "1h"]);
-    shell.run(&["renew", "locks/job", "--ttl", "1h"]);
+    shell.run(&["put", "locks/job", HOLDER, "--ttl", "1h"]);
     let puts: Vec<Value> = (0..1_000).map(|key| json!({"put": format!("many/{key}"), "value": ""})).collect();
     ask(&cluster, "POST", "txn", json!({"then": puts}).to_string().as_bytes());
     for key in ["large/1", "large/2"] {

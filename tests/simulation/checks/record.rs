@@ -69,6 +69,8 @@ pub(crate) struct Record {
 pub(crate) fn value_number(value: &[u8]) -> Option<u64> {
     // The report of a rollout is JSON.
     let value = value.strip_prefix(br#"{"tag":"#).unwrap_or(value);
+    // The key of a job's run has a word before the name of its process.
+    let value = value.strip_prefix(b"once ").unwrap_or(value);
     let digits = value.iter().take_while(|byte| byte.is_ascii_digit()).count();
     std::str::from_utf8(&value[..digits]).ok()?.parse().ok()
 }

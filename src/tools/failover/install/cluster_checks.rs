@@ -8,7 +8,7 @@ use crate::tools::deliver::rules::Rollout;
 use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failover::install::wrapper::Wrapper;
 use crate::tools::failure::Failure;
-use crate::tools::mistakes::names::ends_in_word;
+use crate::tools::mistakes::spelling::ends_in_word;
 use crate::tools::reporting::rules::reported_name;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;

@@ -7,9 +7,11 @@ use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failover::lock::address::members::nodes_at;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::delegated::delegated_service;
-use crate::tools::mistakes::names::{most_similar, unfinished_key};
+use crate::tools::mistakes::names::suggestion;
+use crate::tools::mistakes::spelling::unfinished_key;
 use crate::tools::reporting::rules::reported_name;
 use crate::tools::terminal::output::warn;
+use crate::tools::terminal::table::quoted;
 
 /// Describes the mistakes that the command line alone shows.
 pub(super) fn doubts_of_line(request: &InstallRequest) -> Vec<String> {
@@ -32,9 +34,13 @@ pub(super) fn doubts_of_cluster(
 ) -> Result<Vec<String>, Failure> {
     let wrapper = &request.wrapper;
     let mut doubts = Vec::new();
-    // The wrapper refuses this too, so only its own `--force` counts.
-    if let Some(hold) = wrapper.hold() {
-        hold.force.refuse(hold.permanent_key(&mut client.call())?)?;
+    if let Some(hold) = wrapper.hold()
+        && hold.permanent_revision(&mut client.call())?.is_some()
+    {
+        doubts.push(format!(
+            "{} is a permanent key, which keva hold would replace and then delete; name another key",
+            quoted(&hold.key)
+        ));
     }
     if !wrapper.addresses().is_empty() {
         doubts.extend(nodes_at(&client.call().cluster()?.members, wrapper.addresses()));
@@ -47,31 +53,27 @@ pub(super) fn doubts_of_cluster(
     if let Some(lock) = wrapper.lock()
         && let Some(preferred) = lock.preferred_host()
     {
-        doubts.extend(mistyped_host(request, client, preferred)?);
+        warn_of_unknown_host(request, client, preferred)?;
     }
     Ok(doubts)
 }
 
-/// Describes a typo in `--prefer`. An unknown host without a similar one only gets a warning, because hosts are
-/// installed one at a time.
-fn mistyped_host(
+/// Warns if no host of the service has the name in `--prefer`. That is no error, because hosts are installed one at a time.
+fn warn_of_unknown_host(
     request: &InstallRequest,
     client: &mut Client,
     preferred: &str,
-) -> Result<Option<String>, Failure> {
+) -> Result<(), Failure> {
     let folder = folder_of(request.name.as_str());
     let mut hosts = vec![reported_name(client.host())];
     for key in client.call().read_set(&folder)?.values.keys() {
         hosts.push(host_of(&key[folder.len()..]).to_owned());
     }
-    if hosts.iter().any(|host| is_same_host(host, preferred)) {
-        return Ok(None);
+    if !hosts.iter().any(|host| is_same_host(host, preferred)) {
+        let hint = suggestion(preferred, hosts.iter().map(String::as_str));
+        warn(&format!(
+            "no host named {preferred} has this service yet; install it there, or correct --prefer{hint}"
+        ));
     }
-
-    let problem = format!("no host named {preferred} has this service yet");
-    let Some(meant) = most_similar(preferred, hosts.iter().map(String::as_str)) else {
-        warn(&format!("{problem}; install it there, or correct --prefer"));
-        return Ok(None);
-    };
-    Ok(Some(format!("{problem}; did you mean --prefer {meant}?")))
+    Ok(())
 }

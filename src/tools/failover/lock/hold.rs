@@ -14,9 +14,10 @@ use crate::tools::duration::{duration_or_zero, lock_ttl};
 use crate::tools::failover::lock::check::{Check, CheckOptions};
 use crate::tools::failover::lock::deletion::deletion_timeout;
 use crate::tools::failure::Failure;
+use crate::tools::history::next_command;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::lookup::{find_permanent, look_before};
-use crate::tools::mistakes::names::warn_of_unfinished_key;
+use crate::tools::mistakes::spelling::warn_of_unfinished_key;
 use crate::tools::process::boot_time::{BootTime, IDLE_WAIT};
 use crate::tools::process::exit::Exit;
 use crate::tools::process::job::Job;
@@ -78,7 +79,7 @@ pub struct Hold {
     pub(in crate::tools) grace: Option<Duration>,
 
     #[command(flatten)]
-    pub(in crate::tools) force: Force,
+    force: Force,
 
     #[command(flatten)]
     service: ServiceOption,
@@ -120,7 +121,7 @@ impl Hold {
         let order = if check.is_none() { KeyOrder::Keep } else { KeyOrder::Delete };
         let mut key = HeldKey::new(&self.key, &self.value, self.ttl);
         if order == KeyOrder::Keep {
-            self.force.refuse(self.permanent_key(&mut client.call())?)?;
+            self.warn_of_permanent_key(&mut client.call())?;
             key.keep(&mut client, &|| false)?;
         } else {
             self.check_key(&mut client, &key)?;
@@ -145,25 +146,33 @@ impl Hold {
         let deadline = BootTime::now() + START_TIMEOUT;
         let is_late = || deadline.has_passed();
         let call = &mut client.call().before(deadline).unless(&is_late);
-        match key.check_write(call).and_then(|()| self.permanent_key(call)) {
+        match key.check_write(call).and_then(|()| self.warn_of_permanent_key(call)) {
             Err(error) if error.is_unanswered() => {
                 warn(&format!("starting the command, and writing its key when the cluster answers: {error}"));
                 Ok(())
             }
-            suspicion => self.force.refuse(suspicion?),
+            result => Ok(result?),
         }
     }
 
-    /// Describes the mistake if the key exists and has no time to live.
-    pub(in crate::tools) fn permanent_key(&self, call: &mut Call<'_>) -> Result<Option<String>, Error> {
-        let listed = look_before(call, Listing::limited(&self.key, 1))?;
-        if find_permanent(&listed, &self.key).is_none() {
-            return Ok(None);
+    /// Says how to get the value of a permanent key back. A refusal would keep a service down after one `keva put`.
+    fn warn_of_permanent_key(&self, call: &mut Call<'_>) -> Result<(), Error> {
+        if !self.force.is_given()
+            && let Some(revision) = self.permanent_revision(call)?
+        {
+            warn(&format!(
+                "{} is a permanent key, which keva hold replaces and then deletes; to get its value from the history: {}",
+                quoted(&self.key),
+                next_command::get_at(revision, &self.key)
+            ));
         }
-        Ok(Some(format!(
-            "{} is a permanent key, which keva hold would replace and then delete; name another key",
-            quoted(&self.key)
-        )))
+        Ok(())
+    }
+
+    /// The revision of the key, if it exists and has no time to live.
+    pub(in crate::tools) fn permanent_revision(&self, call: &mut Call<'_>) -> Result<Option<u64>, Error> {
+        let listed = look_before(call, Listing::limited(&self.key, 1))?;
+        Ok(find_permanent(&listed, &self.key).map(|listed| listed.revision))
     }
 
     /// Runs the command, and tells the other thread whether the key should exist meanwhile.

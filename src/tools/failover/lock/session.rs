@@ -21,7 +21,7 @@ use crate::tools::failover::lock::workload::Workload;
 use crate::tools::failover::rules::{Ranking, Standby};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::delegated::warn_of_delegated_service;
-use crate::tools::mistakes::names::warn_of_unfinished_key;
+use crate::tools::mistakes::spelling::warn_of_unfinished_key;
 use crate::tools::process::signals::{Deferral, Signals};
 use crate::tools::process::worker::{IdleWorker, start_log_writer};
 use crate::tools::reporting;

@@ -14,6 +14,7 @@ use crate::client::keys::{Put, Written};
 use crate::client::lock::{LAST_RELEASE_TIMEOUT, LockKey, RELEASE_TIMEOUT, own_name, send_lock_write};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::client::transport::request::Prepared;
+use crate::common::util::holder_name::run_value;
 use crate::tools::failover::rules::job_keys::{JobLease, JobPlan};
 
 /// The most attempts to start a run. A call tries again if the key that was in its way is gone.
@@ -78,10 +79,11 @@ impl JobRun {
 
     fn new(host: &dyn Host, plan: &JobPlan) -> JobRun {
         let ttl = if plan.until_success { plan.lease_ttl } else { plan.ttl };
-        let period_key = LockKey::new(host, &plan.period_key(), ttl);
+        let mut period_key = LockKey::new(host, &plan.period_key(), ttl);
+        let process = period_key.value;
+        period_key.value = run_value(&process);
         let mut lease = None;
         if !plan.allows_overlap {
-            let process = period_key.value.clone();
             let mut key = LockKey::new(host, &plan.lease_key(), plan.lease_ttl);
             key.value =
                 JobLease { process, called_at: plan.called_at, period: plan.period.clone() }.to_string();
@@ -235,7 +237,7 @@ impl JobRun {
         }
         // With a new value, a delayed renewal of this run cannot shorten the key's time again. The length is the same,
         // so a full disk accepts the write.
-        let value = own_name(call.host());
+        let value = run_value(&own_name(call.host()));
         call.store(Put { ttl: Some(time_left), ..Put::new(&self.period_key.key, value) })
     }
 }

@@ -15,8 +15,8 @@ use crate::tools::duration::duration_or_zero;
 use crate::tools::failure::Failure;
 use crate::tools::keys::mirror::{Mirror, SETTLE_DEFAULT, SETTLE_HELP};
 use crate::tools::keys::watch::key_feed::KeyFeed;
-use crate::tools::mistakes::folders::{warn_of_awaited_folder, written_folder};
 use crate::tools::mistakes::force::Force;
+use crate::tools::mistakes::spelling::folder_as_key;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::job::Job;
 use crate::tools::process::retries::Retries;
@@ -108,9 +108,6 @@ impl Watch {
         }
 
         let prefix = self.prefix.as_deref().unwrap_or_default();
-        if let Some(key) = &self.key {
-            warn_of_awaited_folder(&client, "watch", key);
-        }
         let watched = self.key.as_deref().map_or(Watched::Prefix(prefix), Watched::Key);
         if !has_command {
             return client
@@ -134,9 +131,10 @@ impl Watch {
     /// Describes a key or a prefix with which the watch would miss all changes. Only the spelling counts, so that a
     /// watch which has started once starts at each boot.
     fn suspicion(&self) -> Option<String> {
-        let Some(key) = &self.key else { return pattern_hint(self.prefix.as_deref()?) };
-        let folder = quoted(written_folder(key)?);
-        Some(format!("{} names one key; for the keys in that folder, use --prefix {folder}", quoted(key)))
+        match &self.key {
+            Some(key) => folder_as_key(key),
+            None => pattern_hint(self.prefix.as_deref()?),
+        }
     }
 
     /// Runs the command for each value of one key. Deletions are skipped, so that the command does not write an empty

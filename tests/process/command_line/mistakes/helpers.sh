@@ -18,6 +18,9 @@ intact() { test "$(cat "$1")" = mine; }
 has() { test "$(keva get "$1")" = "$2"; }
 absent() { test "$(keva get "$1" --default absent)" = absent; }
 
+# Takes a lock with the value that the recipe for curl gives it.
+curl_lock() { keva put "$1" "host1:$$:$(tr -d - < /proc/sys/kernel/random/uuid)" --if-absent --ttl 1h; }
+
 # Creates the directory of a stopped node.
 node() {
     keva backup saved

@@ -161,11 +161,9 @@ fn a_mistyped_address_or_preferred_host_is_noticed() {
     wait_until("the other host is active", || {
         host.outcome("keva services web | grep 'host10 *active'").0 == 0
     });
-    let mistyped = "keva service install web --address 192.0.2.100 --prefer hots10";
-    assert_refused(&host, mistyped, "did you mean --prefer host10?");
     for (options, warnings) in [
         ("--address 192.0.2.101 --address 192.0.2.100 --prefer HOST10", [false, false]),
-        ("--address 192.0.2.100 --prefer host11", [true, true]),
+        ("--address 192.0.2.100 --prefer hots10", [true, true]),
         ("--address 192.0.2.100 --address 192.0.2.102 --prefer host1", [true, false]),
     ] {
         let output = host.run(&format!("keva service install web --ttl 1h {options} 2>&1"));

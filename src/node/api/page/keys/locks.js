@@ -17,8 +17,8 @@ import { terraformLocks } from "./tools.js";
 
 const LOCK_ROWS = 200;
 const WAITERS_SHOWN_MAX = 50;
-/** The value of a lock: HOST:PID:RANDOM. */
-const HOLDER_NAME = /^([\w.-]+):(\d+):[\da-f]{32}$/i;
+/** The value of a lock: HOST:PID:RANDOM. The key of a job's run has "once " before it. */
+const HOLDER_NAME = /^(?:once )?([\w.-]+):(\d+):[\da-f]{32}$/i;
 /** @type {[string, string][]} */
 const LOCK_COLUMNS = [
   ["Key", "name"],

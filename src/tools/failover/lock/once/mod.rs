@@ -25,7 +25,7 @@ use crate::tools::failover::lock::once::skip::{explain_busy, explain_taken};
 use crate::tools::failover::rules::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::lookup::look_before;
-use crate::tools::mistakes::names::warn_of_unfinished_key;
+use crate::tools::mistakes::spelling::warn_of_unfinished_key;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::exit::Exit;
 use crate::tools::process::job::Job;
