@@ -1,6 +1,7 @@
 //! What holds for all commands: flags, help, exit codes and mistakes.
 
 pub(crate) mod cli;
+mod every_day;
 #[cfg(feature = "tls")]
 pub(crate) mod exit_codes;
 pub(crate) mod generated_pages;
