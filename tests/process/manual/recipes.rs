@@ -117,6 +117,8 @@ fn the_lock_has_one_holder_and_is_passed_on_in_order() {
     }
     assert_eq!(log(&caller).len(), 1, "the others wait");
 
+    caller.check(&["rm", "--prefix", "lock/"], 2, "", "a lock or a running job holds it");
+
     // The first host is paused for too long. Afterwards, it cannot touch the lock of the next one.
     expire(&caller, LOCK);
     wait_log(&caller, 2);
@@ -126,7 +128,7 @@ fn the_lock_has_one_holder_and_is_passed_on_in_order() {
 
     for (host, mut script) in (1..).zip(hosts) {
         assert_eq!(wait_log(&caller, host + 1).len(), host + 1);
-        assert_eq!(value(&caller, LOCK), format!("host{host}"));
+        assert_eq!(value(&caller, LOCK).split(':').next(), Some(format!("host{host}").as_str()));
         assert_eq!(waiter_count(&caller, LOCK), HOSTS - host - 1);
         resume(&mut script);
         check_end(script, 0, "", "");
