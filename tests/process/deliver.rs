@@ -167,12 +167,6 @@ fn options_that_do_not_fit_are_refused() {
     caller.check(&["watch", "key", "--all"], 2, "", "--all");
     caller.check(&["watch", "--prefix", "a/", "--all", "--since", "1"], 2, "", "--since");
     caller.check(&["watch", "--prefix", "a/", "--settle", "1s"], 2, "", "--all");
-    caller.check(
-        &["watch", "--prefix", "a/", "--command-retries=1", "--", "true"],
-        2,
-        "",
-        "one key or --all",
-    );
     caller.check(&["pull", "a/", "out", "--", "true"], 2, "", "--watch");
     caller.check(&["watch", "--prefix", "a/", "--all", "cat"], 2, "", "put -- before");
     caller.check(&["pull", "--watch", "a/", "out", "true"], 2, "", "put -- before");

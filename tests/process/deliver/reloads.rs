@@ -1,8 +1,9 @@
 //! The command of `keva pull --watch` or `keva watch` fails or hangs.
 
-use super::{expect_warning, set, start, wait_text};
+use super::{change, expect_warning, set, start, wait_text};
 use crate::program::write;
 use support::caller::runs;
+use support::caller::{Caller, Running};
 
 #[test]
 fn each_change_has_its_retries() {
@@ -59,12 +60,44 @@ fn a_new_value_ends_the_retries_of_the_old_one() {
     wait_text(&caller, "loaded", "good\n");
 }
 
+/// A watch of `app/` that has handled `app/a`. Its command fails for the value `bad`, until the file `well` exists.
+fn watch_prefix(caller: &Caller, options: &[&str]) -> Running {
+    set(caller, "app/a", "1\n");
+    let script = "cat > value; [ ! -e well ] && grep -q bad value && exit 1; cat value >> handled";
+    let watch =
+        caller.start(&[&["watch", "--prefix", "app/"], options, &["--", "sh", "-c", script]].concat());
+    wait_text(caller, "handled", "1\n");
+    set(caller, "app/b", "bad\n");
+    set(caller, "app/c", "3\n");
+    watch
+}
+
 #[test]
-fn a_single_event_of_a_prefix_is_not_repeated() {
+fn a_failed_change_of_a_prefix_is_repeated_before_the_next_one() {
     let (_cluster, caller) = start();
-    set(&caller, "app/n", "1");
-    let mut watch = caller.start(&["watch", "--prefix", "app/", "--", "false"]);
+    let mut watch = watch_prefix(&caller, &[]);
+    expect_warning(&mut watch, "trying again");
+    write(caller.directory.join("well"), "");
+    wait_text(&caller, "handled", "1\nbad\n3\n");
+}
+
+#[test]
+fn a_newer_change_of_its_key_ends_the_retries_of_a_prefix() {
+    for (value, handled) in [(Some("good\n"), "1\n3\ngood\n"), (None, "1\n3\n")] {
+        let (_cluster, caller) = start();
+        let mut watch = watch_prefix(&caller, &[]);
+        expect_warning(&mut watch, "trying again");
+        change(&caller, &[("app/b", value)]);
+        wait_text(&caller, "handled", handled);
+    }
+}
+
+#[test]
+fn a_prefix_goes_on_when_the_retries_are_used_up() {
+    let (_cluster, caller) = start();
+    let mut watch = watch_prefix(&caller, &["--command-retries=0"]);
     expect_warning(&mut watch, "(1); continuing");
+    wait_text(&caller, "handled", "1\n3\n");
 }
 
 #[test]

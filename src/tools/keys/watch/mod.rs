@@ -39,7 +39,7 @@ keva exits when its output is closed, or with code 1 when no node could continue
 
 With a command, keva runs it for the current value and then for each new value, one at a time, so the latest \
 value is never missed. A command that fails is repeated until it succeeds or the key changes. With --prefix, it \
-runs once for every change. keva keeps running until you stop it, and \
+runs for every change, and later changes wait while it is repeated. keva keeps running until you stop it, and \
 warns when no node has answered for --timeout. The command gets the value on standard input, and these \
 environment variables:
   KEVA_EVENT     put; with --prefix also delete, expire, and reset (all current keys follow)
@@ -75,8 +75,7 @@ pub struct Watch {
     #[arg(default_value = SETTLE_DEFAULT, help = SETTLE_HELP)]
     settle: Duration,
 
-    /// For one key or with --all: run a command that has failed again, at most N times for each change [default:
-    /// until it succeeds]
+    /// Run a command that has failed again, at most N times for each change [default: until it succeeds]
     #[arg(long, value_name = "N", requires = "command")]
     command_retries: Option<u32>,
 
@@ -91,11 +90,6 @@ pub struct Watch {
 impl Watch {
     /// Prints each change, or runs the command for it.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        if self.command_retries.is_some() && self.key.is_none() && !self.all {
-            return Err(Failure::usage(
-                "--command-retries needs one key or --all, because a retry would hold back the changes of other keys",
-            ));
-        }
         self.force.refuse(self.suspicion())?;
 
         let has_command = !self.command.is_empty();
@@ -120,12 +114,7 @@ impl Watch {
         if let Some(key) = &self.key {
             return self.follow_key(&KeyFeed::start(client, key.clone(), since, signals)?, signals);
         }
-        client.call().endless().watch(watched, Some(since), |event| {
-            if let Some(failure) = self.run_for_change(&event.decode()?, signals)? {
-                warn(&format!("{failure}; continuing"));
-            }
-            Ok(ControlFlow::Continue(()))
-        })
+        self.follow_prefix(client, prefix, since, signals)
     }
 
     /// Describes a key or a prefix with which the watch would miss all changes. Only the spelling counts, so that a
@@ -151,6 +140,28 @@ impl Watch {
                 _ => feed.next_before(BootTime::NEVER, signals)?,
             };
         }
+    }
+
+    /// Runs the command for each change below the prefix. Later changes wait during a retry, so that they stay in order.
+    fn follow_prefix(
+        &self,
+        mut client: Client,
+        prefix: &str,
+        since: u64,
+        signals: &Signals,
+    ) -> Result<(), Failure> {
+        let mut reader = client.another();
+        client.call().endless().watch(Watched::Prefix(prefix), Some(since), |event| {
+            let change = event.decode()?;
+            let pause = |deadline: BootTime| {
+                while !deadline.has_passed() {
+                    Job::new(signals).wait(deadline);
+                }
+                if is_superseded(&mut reader, &change) { Ok(Some(())) } else { Ok(None) }
+            };
+            self.run_with_retries(change.revision, || self.run_for_change(&change, signals), pause)?;
+            Ok(ControlFlow::Continue(()))
+        })
     }
 
     /// Runs `keva watch --all`: after each burst of changes, prints all keys with the prefix, or runs the command for
@@ -218,7 +229,11 @@ impl Watch {
 
         let exit = Job::run(&self.command, signals, |process| process.envs(environment).stdin(input))?;
         let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
-        Ok(Some(format!("the command failed for \"{key}\" at revision {revision} ({code})")))
+        let subject = match &change.key {
+            Some(key) => format!("\"{key}\""),
+            None => format!("the event {}", change.kind.name()),
+        };
+        Ok(Some(format!("the command failed for {subject} at revision {revision} ({code})")))
     }
 
     /// Runs the command for the keys of one revision. Returns a message if the command has failed.
@@ -229,5 +244,16 @@ impl Watch {
             Job::run(&self.command, signals, |process| process.env("KEVA_REVISION", &revision).stdin(input))?;
         let Err(Failure { code, .. }) = exit.result() else { return Ok(None) };
         Ok(Some(format!("the command failed at revision {revision} ({code})")))
+    }
+}
+
+/// Whether the key of `change` is known to have changed again. The watch then delivers that newer change, so a corrected
+/// value ends the retries of a bad one.
+fn is_superseded(client: &mut Client, change: &WatchChange) -> bool {
+    let Some(key) = &change.key else { return false };
+    match client.call().single_round().get(key) {
+        Ok(Some(item)) => item.revision != change.revision,
+        Ok(None) => change.kind == EventKind::Put,
+        Err(_) => false,
     }
 }
