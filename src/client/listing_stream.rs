@@ -1,20 +1,23 @@
 //! Lists keys as one stream, with the node's JSON for each.
 //!
 //! A stream shows one revision, and costs one round trip. The client falls back to pages if the node cannot send a
-//! stream, or if the stream ends early. The pages continue after the last key that has arrived.
+//! stream, or if the stream ends early. The pages continue after the last key that has arrived. They can show newer
+//! revisions, so the client then proves that the keys which it has received have existed together.
 
 use std::io::{BufRead as _, BufReader, Read as _};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::client::call::Call;
-use crate::client::error::Error;
+use crate::client::error::{Error, ErrorKind};
 use crate::client::listing::{ListedKey, Listing, PageJson};
 use crate::client::transport::connection::Connection;
 use crate::client::transport::fetch::Opened;
 use crate::client::value_json::LINE_BYTES_MAX;
+use crate::common::limits::PAGE_KEYS_MAX;
 
 /// The read timeout of a streamed listing. A node sends the next keys as soon as the last ones were read.
 const SILENCE: Duration = Duration::from_secs(5);
@@ -36,28 +39,81 @@ pub trait ListingSink {
     fn flush(&mut self) -> Result<(), Self::Error>;
 }
 
-/// The last line of a streamed listing: the number of keys sent.
+/// The number of keys in a listing: the last line of a stream, or the reply to `?count`.
 #[derive(Deserialize)]
-struct EndJson {
+struct CountJson {
+    revision: u64,
     count: u64,
 }
 
 /// Passes the keys of a listing to a sink, and remembers the last key so that the listing can resume.
 struct Reader<'a, S> {
     sink: &'a mut S,
-    has_begun: bool,
+    received: Received,
     last_key: Option<String>,
 }
 
+/// What a sink has received.
+#[derive(Default)]
+pub(super) struct Received {
+    /// The lowest and the highest revision at which keys were read. A stale read can go back to a lower one.
+    revisions: Option<RangeInclusive<u64>>,
+    count: u64,
+}
+
 impl Call<'_> {
-    /// Gives all keys of the listing to `sink`.
+    /// Gives `sink` all keys of the listing as they were at one revision, and returns that revision. Fails after the
+    /// last key if the listing needed several requests, and its keys have changed between them.
     pub fn stream_keys<S: ListingSink>(
         &mut self,
         listing: Listing<'_>,
         sink: &mut S,
-    ) -> Result<(), S::Error> {
+    ) -> Result<u64, S::Error> {
+        let received = self.stream_or_page_keys(listing.clone(), sink)?;
+        let revisions = received.revisions.expect("each stream and each page has one");
+        if revisions.start() == revisions.end() {
+            return Ok(*revisions.end());
+        }
+        Ok(self.prove_unchanged(listing, revisions, received.count)?)
+    }
+
+    /// Returns a revision at which the listing had exactly the `count` keys that were received at `revisions`.
+    ///
+    /// A key that is no newer than the lowest of them has existed all the time. So it was received, and it existed when
+    /// the node counted. If there are `count` such keys, and the node has counted as many, there was no other key.
+    fn prove_unchanged(
+        &mut self,
+        listing: Listing<'_>,
+        revisions: RangeInclusive<u64>,
+        count: u64,
+    ) -> Result<u64, Error> {
+        let names = Listing { limit: None, with_values: false, ..listing };
+        let request = names.request().maybe_parameter("after", names.after.as_ref()).flag("count");
+        let counted: CountJson = self.execute(request.header("Accept", "application/json"))?.parse()?;
+
+        let mut unchanged = 0;
+        self.each_key(Listing { limit: Some(PAGE_KEYS_MAX), ..names }, |key| {
+            if key.revision <= *revisions.start() {
+                unchanged += 1;
+            }
+            Ok::<(), Error>(())
+        })?;
+        if counted.revision >= *revisions.end() && counted.count == count && unchanged == count {
+            return Ok(counted.revision);
+        }
+        let reason = "no node could send the listing in one piece, and its keys have changed meanwhile; discard \
+                      the output, and try again";
+        Err(Error::new(ErrorKind::NotApplied, reason))
+    }
+
+    /// Like [`Call::stream_keys`], for a caller that accepts keys of different revisions.
+    pub(super) fn stream_or_page_keys<S: ListingSink>(
+        &mut self,
+        listing: Listing<'_>,
+        sink: &mut S,
+    ) -> Result<Received, S::Error> {
         let pages = listing.request();
-        let mut reader = Reader { sink, has_begun: false, last_key: listing.after.clone() };
+        let mut reader = Reader { sink, received: Received::default(), last_key: listing.after.clone() };
         let stream = Listing { limit: None, ..listing }
             .request()
             .maybe_parameter("after", reader.last_key.as_ref())
@@ -70,7 +126,7 @@ impl Call<'_> {
                     reader.begin(revision);
                     let is_complete = reader.read_stream(connection)?;
                     if is_complete {
-                        return Ok(());
+                        return Ok(reader.received);
                     }
                 }
             }
@@ -78,15 +134,18 @@ impl Call<'_> {
             Opened::Refused(reply) if reply.is_out_of_listings() => {}
             Opened::Refused(reply) => return Err(reply.into_error().into()),
         }
-        self.each_page(&pages, reader.last_key.clone(), |page| reader.read_page(page))
+        self.each_page(&pages, reader.last_key.clone(), |page| reader.read_page(page))?;
+        Ok(reader.received)
     }
 }
 
 impl<S: ListingSink> Reader<'_, S> {
     fn begin(&mut self, revision: u64) {
-        if !self.has_begun {
+        if let Some(known) = &mut self.received.revisions {
+            *known = revision.min(*known.start())..=revision.max(*known.end());
+        } else {
             self.sink.begin(revision);
-            self.has_begun = true;
+            self.received.revisions = Some(revision..=revision);
         }
     }
 
@@ -94,7 +153,6 @@ impl<S: ListingSink> Reader<'_, S> {
     fn read_stream(&mut self, connection: Connection) -> Result<bool, S::Error> {
         let mut input = BufReader::with_capacity(READ_BYTES, connection);
         let mut line = String::new();
-        let mut count = 0;
         let mut unflushed_bytes = 0;
         loop {
             line.clear();
@@ -102,7 +160,6 @@ impl<S: ListingSink> Reader<'_, S> {
             if read.is_err() || self.add(line.trim_ascii_end()).is_err() {
                 break;
             }
-            count += 1;
             unflushed_bytes += line.len();
             if unflushed_bytes >= READ_BYTES || input.buffer().is_empty() {
                 self.sink.flush()?;
@@ -111,8 +168,8 @@ impl<S: ListingSink> Reader<'_, S> {
         }
 
         self.sink.flush()?;
-        let end = serde_json::from_str::<EndJson>(&line);
-        Ok(end.is_ok_and(|end| end.count == count))
+        let end = serde_json::from_str::<CountJson>(&line);
+        Ok(end.is_ok_and(|end| end.count == self.received.count))
     }
 
     fn read_page(&mut self, page: PageJson<Map<String, Value>>) -> Result<(), S::Error> {
@@ -127,6 +184,7 @@ impl<S: ListingSink> Reader<'_, S> {
     fn add(&mut self, json: &str) -> serde_json::Result<()> {
         let listed: ListedKey = serde_json::from_str(json)?;
         self.sink.key(&listed, json);
+        self.received.count += 1;
         self.last_key = Some(listed.key);
         Ok(())
     }
@@ -187,7 +245,7 @@ mod tests {
 
         let start = "GET /v1/storage/keys?prefix=&".len();
         let query = |head: &String| head[start..head.find("timeout").expect("it is sent")].to_owned();
-        (result.map(|()| recorder.flushed), node.requests().iter().map(query).collect())
+        (result.map(|_| recorder.flushed), node.requests().iter().map(query).collect())
     }
 
     fn stream(body: &str) -> String {
@@ -195,7 +253,7 @@ mod tests {
     }
 
     fn page(keys: &str, next: &str) -> String {
-        format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{{\"revision\":9,\"keys\":[{keys}],\"next\":{next}}}")
+        format!("HTTP/1.1 200 OK\r\nKeva-Node: a\r\n\r\n{{\"revision\":7,\"keys\":[{keys}],\"next\":{next}}}")
     }
 
     fn refusal(status: u16, code: &str) -> String {
@@ -231,8 +289,29 @@ mod tests {
     fn pages_replace_a_stream_that_the_node_cannot_send() {
         let refusal = refusal(503, "too-many-listings");
         let (output, queries) = list(&[&refusal, &page(A, "\"a\\n\""), &page(B, "null")]);
-        assert_eq!(output, Ok(format!("9\n{A}\n{B}\n")));
+        assert_eq!(output, Ok(format!("7\n{A}\n{B}\n")));
         assert_eq!(queries, ["limit=all&", "", "after=a%0A&"]);
+    }
+
+    #[test]
+    fn pages_of_a_newer_revision_need_a_proof() {
+        let rewritten = A.replace("\"revision\":2", "\"revision\":8");
+        for (revision, count, keys, is_proven) in [
+            (9, 2, format!("{A},{B}"), true),
+            // A key was created, and has moved before the last pages reached it.
+            (9, 3, format!("{A},{B}"), false),
+            (9, 2, format!("{rewritten},{B}"), false),
+            (9, 2, B.to_owned(), false),
+            // A node that is behind proves nothing.
+            (8, 2, format!("{A},{B}"), false),
+        ] {
+            let newer_page = page(B, "null").replace("\"revision\":7", "\"revision\":9");
+            let counted = stream(&format!("{{\"revision\":{revision},\"count\":{count}}}"));
+            let (output, _) =
+                list(&[&stream(&format!("{A}\n")), &newer_page, &counted, &page(&keys, "null")]);
+            let expected = if is_proven { Ok(format!("7\n{A}\n{B}\n")) } else { Err(ErrorKind::NotApplied) };
+            assert_eq!(output.map_err(|error| error.kind), expected, "{count} {keys}");
+        }
     }
 
     #[test]

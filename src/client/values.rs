@@ -94,7 +94,7 @@ impl Call<'_> {
         for range in &ranges.ranges {
             let listing = key_range(prefix, &range.first, &range.last);
             if range.bytes > PAGED_BYTES_MAX {
-                self.stream_keys(Listing { with_values: true, ..listing }, &mut sink)?;
+                self.stream_or_page_keys(Listing { with_values: true, ..listing }, &mut sink)?;
             } else {
                 self.each_valued_key(listing, |valued| sink.add(valued))?;
             }

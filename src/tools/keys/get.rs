@@ -93,66 +93,59 @@ impl Get {
         let prefix = self.prefix.as_deref().unwrap_or_default();
         self.force.refuse(pattern_hint(prefix))?;
         let mut lines = JsonLines::default();
-        if let Some(target) = self.at {
-            let folder = folder_at(client, prefix, target)?;
-            self.check_left_out(&folder)?;
-            lines.print_past(folder)?;
+        let revision = if let Some(target) = self.at {
+            self.print_past(folder_at(client, prefix, target)?, &mut lines)?
         } else {
             let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
-            print_listing(client, listing, &mut lines)?;
-        }
+            print_listing(client, listing, &mut lines)?
+        };
         if self.with_count {
-            lines.print_closing_count(prefix)?;
+            // This line proves that no key with the prefix was cut off or filtered out.
+            let closing = json!({"count": lines.count, "prefix": prefix, "revision": revision});
+            print_json(format!("{closing}\n").as_bytes())?;
         }
         Ok(())
     }
 
-    /// Names the keys that a past folder lacks. Refuses a closing count for such a folder, because it proves to
-    /// `keva import --delete` that no key is missing.
-    fn check_left_out(&self, folder: &PastFolder) -> Result<(), Failure> {
-        let Some(keys) = folder.left_out.describe("key") else { return Ok(()) };
-        if self.with_count {
+    /// Prints a past folder, and returns its revision. A folder that lacks keys is a failure, unless forced. It is not
+    /// printed with a closing count, which proves to `keva import --delete` that no key is missing.
+    fn print_past(&self, folder: PastFolder, lines: &mut JsonLines) -> Result<u64, Failure> {
+        let left_out = folder.left_out.describe("key");
+        if self.with_count
+            && let Some(keys) = &left_out
+        {
             self.force.refuse([format!(
                 "the export would lack {keys} with a time to live, because such keys have no history, and keva import \
                  --delete would delete them; to take changes back, use keva undo --to"
             )])?;
         }
-        warn(&format!("left out {keys} with a time to live: such keys have no history"));
-        Ok(())
+
+        let mut out = Vec::new();
+        for key in folder.keys {
+            serde_json::to_writer(&mut out, &key).expect("writing to memory cannot fail");
+            out.push(b'\n');
+            lines.count += 1;
+        }
+        print_json(&out)?;
+
+        if let Some(keys) = left_out {
+            let problem = format!("left out {keys} with a time to live: such keys have no history");
+            if !self.force.is_given() {
+                return Err(Failure::failed(format!("{problem}; add --force to accept that")));
+            }
+            warn(&problem);
+        }
+        Ok(folder.revision)
     }
 }
 
 /// The output format that prints each key as a line of JSON.
 #[derive(Default)]
 struct JsonLines {
-    revision: u64,
     count: u64,
 }
 
-impl JsonLines {
-    fn print_past(&mut self, folder: PastFolder) -> Result<(), Failure> {
-        self.revision = folder.revision;
-        let mut out = Vec::new();
-        for key in folder.keys {
-            serde_json::to_writer(&mut out, &key).expect("writing to memory cannot fail");
-            out.push(b'\n');
-            self.count += 1;
-        }
-        print_json(&out)
-    }
-
-    /// Prints the last line of an export. It proves that no key with this prefix was cut off or filtered out.
-    fn print_closing_count(&self, prefix: &str) -> Result<(), Failure> {
-        let closing = json!({"count": self.count, "prefix": prefix, "revision": self.revision});
-        print_json(format!("{closing}\n").as_bytes())
-    }
-}
-
 impl Format for JsonLines {
-    fn begin(&mut self, revision: u64, _: &mut Vec<u8>) {
-        self.revision = revision;
-    }
-
     fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
         self.count += 1;
         out.extend_from_slice(json.as_bytes());

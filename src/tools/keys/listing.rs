@@ -25,11 +25,12 @@ struct Printer<'a, F> {
     out: Vec<u8>,
 }
 
+/// Prints the keys of one revision, and returns that revision.
 pub(super) fn print_listing(
     client: &mut Client,
     listing: Listing<'_>,
     format: &mut impl Format,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     client.call().stream_keys(listing, &mut Printer { format, out: Vec::new() })
 }
 

@@ -69,6 +69,16 @@ fn a_folder_that_lacks_an_expiring_key_gets_no_closing_count() {
 }
 
 #[test]
+fn a_folder_that_lacks_an_expiring_key_is_a_failure_unless_forced() {
+    let (cluster, shell) = start();
+    shell.run(&["put", "app/certificate", "v", "--ttl", "30d"]);
+    let then = set(&cluster, "app/a", "old").to_string();
+    let export = ["get", "--prefix", "app/", "--at", &then];
+    assert!(shell.fail(&export, 1, "left out 1 key (app/certificate)").contains("app/a"));
+    assert!(shell.fail(&[&export[..], &["--force"]].concat(), 0, "left out 1 key").contains("app/a"));
+}
+
+#[test]
 fn a_key_that_has_got_a_time_to_live_since_is_counted() {
     let (cluster, shell) = start();
     let then = set(&cluster, "app/a", "old").to_string();

@@ -1,10 +1,11 @@
 //! `keva keys` and `keva get --prefix` print the same from a stream and from pages.
 
-use std::io::{BufReader, Write as _};
+use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpListener;
 
 use crate::keys::commands::Shell;
 use crate::program::read_request;
+use support::caller::Caller;
 use support::cluster::Cluster;
 use support::disks::put;
 use support::http_client::Connection;
@@ -47,6 +48,41 @@ fn pages_complete_a_stream_that_was_cut() {
         assert_eq!(whole.matches("k/").count(), 7, "{line}");
         assert_eq!(String::from_utf8_lossy(&run_with_cut_stream(&cluster, &words)), whole, "{line}");
     }
+}
+
+/// Exports `k/`, which is larger than all buffers. In the middle, `change` runs, and the node restarts. Returns the exit
+/// code and the last line.
+fn export_across_restart(change: &[&str]) -> (Option<i32>, String) {
+    let mut cluster = Cluster::start(1);
+    let caller = Caller::new(&cluster, "caller");
+    let value = "v".repeat(256 << 10);
+    for number in 0..100 {
+        assert_eq!(put(&mut cluster.client(0), &format!("k/m{number}"), &value).status, 200);
+    }
+    assert_eq!(put(&mut cluster.client(0), "k/z", "last").status, 200);
+
+    let mut export = caller.start(&["get", "--prefix", "k/", "--with-count", "--timeout=4m"]);
+    export.0.stdout.as_mut().expect("it is piped").read_exact(&mut [0]).expect("the export begins");
+    assert_eq!(caller.start(change).end().0, Some(0));
+    cluster.node(0).kill();
+    cluster.start_node(0);
+    let mut output = String::new();
+    export.0.stdout.as_mut().expect("it is piped").read_to_string(&mut output).expect("it is text");
+    (export.end().0, output.lines().last().expect("a line").chars().take(40).collect())
+}
+
+#[test]
+fn an_export_fails_if_its_keys_change_while_its_stream_is_broken() {
+    for change in [&["rename", "k/z", "k/a"][..], &["put", "k/m0", "new"], &["rm", "k/m0"]] {
+        let (code, last_line) = export_across_restart(change);
+        assert!(code == Some(1) && last_line.starts_with(r#"{"key":"#), "{change:?}: {code:?} {last_line}");
+    }
+}
+
+#[test]
+fn an_export_outlasts_a_broken_stream_and_changes_of_other_keys() {
+    let (code, last_line) = export_across_restart(&["put", "other", "1"]);
+    assert!(code == Some(0) && last_line.starts_with(r#"{"count":101,"#), "{code:?} {last_line}");
 }
 
 #[test]
