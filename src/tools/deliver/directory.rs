@@ -18,7 +18,6 @@ use rustix::process::geteuid;
 use crate::common::os::files::{copy_access_list, create_unnamed, give_name, is_mount_root};
 use crate::common::util::cache_folder::cache_folder;
 use crate::common::util::files::sync;
-use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
@@ -36,6 +35,9 @@ const TEMP_NAME: &str = ".keva-pull";
 const SCAN_ENTRIES_MAX: usize = 1_000_000;
 /// The mode of a new folder, before the umask is applied.
 const FOLDER_MODE: Mode = Mode::from_raw_mode(0o777);
+/// The mode of a new file, before the umask is applied.
+const FILE_MODE: Mode = Mode::from_raw_mode(0o666);
+const PRIVATE_FILE_MODE: Mode = Mode::from_raw_mode(0o600);
 /// The mode bits that a file keeps when its content is replaced. Set-user-ID is not among them.
 const KEPT_MODE_BITS: u32 = 0o777;
 
@@ -116,10 +118,42 @@ pub(super) struct NewFile<'a> {
     pub(super) content: &'a [u8],
     /// The file replaces an existing one, and inherits its permissions.
     pub(super) replaces: bool,
-    /// The mode that the user has asked for.
+    pub(super) access: FileAccess,
+}
+
+/// The mode and the owner that the user has asked for. Each part that is given also overrides that of a replaced file.
+#[derive(Clone, Copy, Default)]
+pub(super) struct FileAccess {
     pub(super) mode: Option<u32>,
-    /// Who may read a file that has no `mode` and replaces none, as far as the umask allows.
-    pub(super) readers: Readers,
+    pub(super) user: Option<u32>,
+    pub(super) group: Option<u32>,
+    /// Only the owner may read a file that has no `mode`, and replaces none.
+    pub(super) is_private: bool,
+}
+
+impl FileAccess {
+    /// Whether an existing file has all that the user has asked for.
+    pub(super) fn is_met_by(self, file: &Metadata) -> bool {
+        self.mode.is_none_or(|mode| mode == mode_of(file))
+            && self.user.is_none_or(|user| user == file.uid())
+            && self.group.is_none_or(|group| group == file.gid())
+    }
+
+    /// Gives a new file or folder to the user and the group, if any.
+    fn set_owner(self, file: &File) -> io::Result<()> {
+        if self.user.is_none() && self.group.is_none() {
+            return Ok(());
+        }
+        fchown(file, self.user, self.group).map_err(|error| {
+            io::Error::other(format!(
+                "--owner cannot be applied ({error}); pull as root, or name only a group of yours"
+            ))
+        })
+    }
+
+    fn creation_mode(self) -> Mode {
+        if self.is_private { PRIVATE_FILE_MODE } else { FILE_MODE }
+    }
 }
 
 /// A file that has been read.
@@ -285,12 +319,18 @@ impl Directory {
         if content.len() > bytes_max {
             return Err(self.saving_failure(path, &ErrorKind::FileTooLarge.into()));
         }
-        let copy = NewFile { path, content: &content, replaces: true, mode: None, readers: Readers::Owner };
+        let copy = NewFile { path, content: &content, replaces: true, access: FileAccess::default() };
         self.write_aside(&copy, saved)
     }
 
     pub(super) fn create_folder(&self, path: &Path) -> Result<(), Failure> {
         self.create_folder_with(path, FOLDER_MODE)
+    }
+
+    /// Gives a new folder to the owner of its files, who must be able to enter it whatever the umask is.
+    pub(super) fn set_folder_owner(&self, path: &Path, access: FileAccess) -> Result<(), Failure> {
+        let given = self.open_folder(path).and_then(|folder| access.set_owner(&folder));
+        given.map_err(|error| self.failure("create", path, &error))
     }
 
     /// Creates a folder that only its owner can enter, or restricts an existing one of a trusted owner.
@@ -399,7 +439,7 @@ fn open_existing(folder: &File, name: &OsStr) -> io::Result<File> {
 
 /// Creates the temporary file. It gets its name only when it is whole, so even `kill -9` leaves no part.
 fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
-    let file = create_unnamed(folder, new.readers.creation_mode())?;
+    let file = create_unnamed(folder, new.access.creation_mode())?;
     fill(&file, new, old)?;
     give_name(&file, folder, name)
 }
@@ -407,14 +447,16 @@ fn write_unnamed(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&Fi
 fn write_named(folder: &File, name: &OsStr, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
     // It may be a secret, so no other user may open it first.
-    let readers = if old.is_some() || new.mode.is_some() { Readers::Owner } else { new.readers };
-    fill(&File::from(openat(folder, name, flags, readers.creation_mode())?), new, old)
+    let is_changed_later = old.is_some() || new.access.mode.is_some();
+    let mode = if is_changed_later { PRIVATE_FILE_MODE } else { new.access.creation_mode() };
+    fill(&File::from(openat(folder, name, flags, mode)?), new, old)
 }
 
 fn fill(mut file: &File, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()> {
+    new.access.set_owner(file)?;
     if let Some(old) = old {
-        keep_permissions(file, old, new.mode)?;
-    } else if let Some(mode) = new.mode {
+        keep_permissions(file, old, new.access)?;
+    } else if let Some(mode) = new.access.mode {
         file.set_permissions(Permissions::from_mode(mode))?;
     }
 
@@ -424,10 +466,10 @@ fn fill(mut file: &File, new: &NewFile<'_>, old: Option<&File>) -> io::Result<()
 }
 
 /// Copies the group, the access control list, the mode and, if allowed, the owner from `old` to `file`. It fails rather
-/// than let more users read the file. If `mode` is given, it replaces the mode of `old`.
-fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()> {
+/// than let more users read the file. It copies no part that `access` has.
+fn keep_permissions(file: &File, old: &File, access: FileAccess) -> io::Result<()> {
     let wanted = old.metadata()?;
-    if file.metadata()?.gid() != wanted.gid() {
+    if access.group.is_none() && file.metadata()?.gid() != wanted.gid() {
         fchown(file, None, Some(wanted.gid())).map_err(|error| {
             io::Error::other(format!("its group cannot be kept ({error}); pull as a member of that group"))
         })?;
@@ -435,12 +477,14 @@ fn keep_permissions(file: &File, old: &File, mode: Option<u32>) -> io::Result<()
 
     copy_access_list(old, file)?;
 
-    let mode = mode.unwrap_or(wanted.mode() & KEPT_MODE_BITS);
+    let mode = access.mode.unwrap_or(wanted.mode() & KEPT_MODE_BITS);
     if file.metadata()?.mode() & KEPT_MODE_BITS != mode {
         file.set_permissions(Permissions::from_mode(mode))?;
     }
-    // Only root may give a file away. Any other user has just read the old file.
-    let _ = fchown(file, Some(wanted.uid()), None);
+    if access.user.is_none() {
+        // Only root may give a file away. Any other user has just read the old file.
+        let _ = fchown(file, Some(wanted.uid()), None);
+    }
     Ok(())
 }
 
@@ -453,7 +497,7 @@ mod tests {
     use super::*;
 
     fn replacement(path: &Path) -> NewFile<'_> {
-        NewFile { path, content: b"new", replaces: true, mode: None, readers: Readers::All }
+        NewFile { path, content: b"new", replaces: true, access: FileAccess::default() }
     }
 
     /// No operation may follow a symbolic link, even one that appears after the directory was scanned.

@@ -28,7 +28,6 @@ pub(super) mod pull;
 pub(super) mod push;
 mod push_files;
 mod push_link;
-mod readers;
 mod report;
 pub(super) mod rollout;
 pub mod rules;

@@ -1,7 +1,9 @@
 //! Who may read the files that `keva pull` creates.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+
+use rustix::process::{getegid, geteuid};
 
 use crate::admin::access::succeed;
 use crate::node::secrets::create;
@@ -38,6 +40,11 @@ impl Host {
         let metadata = fs::metadata(self.0.directory().join(path)).expect("it was pulled");
         format!("{:o}", metadata.permissions().mode() & 0o777)
     }
+
+    fn owner(&self, path: &str) -> (u32, u32) {
+        let metadata = fs::metadata(self.0.directory().join(path)).expect("it was pulled");
+        (metadata.uid(), metadata.gid())
+    }
 }
 
 #[test]
@@ -47,7 +54,7 @@ fn keys_that_need_a_token_become_private_files() {
     assert_eq!(host.mode("out/deep/key"), "600");
     assert!(errors.contains(NOTICE), "{errors}");
 
-    assert_eq!(host.run("keva put tls/second secret; keva pull tls/ out"), "");
+    assert_eq!(host.run("keva put tls/second secret; keva pull tls/ out --mode 600"), "");
     assert_eq!(host.mode("out/second"), "600");
 }
 
@@ -67,37 +74,37 @@ fn keys_that_need_no_token_follow_the_umask() {
 }
 
 #[test]
-fn a_new_file_has_the_readers_of_the_earlier_ones() {
+fn a_new_file_is_private_beside_public_ones_and_a_replaced_file_keeps_its_mode() {
     let host = Host::start();
-    for mode in ["644", "640"] {
-        host.run(&format!("keva put {mode}/a 1; keva pull {mode}/ {mode} --mode {mode}"));
-        assert_eq!(host.run(&format!("keva put {mode}/b 1; keva pull {mode}/ {mode}")), "");
-        assert_eq!(host.mode(&format!("{mode}/b")), mode);
-    }
-}
-
-#[test]
-fn one_private_file_makes_the_new_ones_private() {
-    let host = Host::start();
-    host.run("keva put tls/a 1; keva put tls/key 1; keva pull tls/ out --mode 644; chmod 600 out/key");
-    let errors = host.run("keva put tls/b 1; keva pull tls/ out");
-    assert_eq!(host.mode("out/b"), "600");
+    host.run("keva put tls/page 1; keva pull tls/ out --mode 644");
+    let errors = host.run("keva put tls/page 2; keva put tls/key secret; keva pull tls/ out");
+    assert_eq!([host.mode("out/page"), host.mode("out/key")], ["644", "600"]);
     assert!(errors.contains(NOTICE), "{errors}");
 }
 
 #[test]
-fn files_that_no_pull_has_written_make_no_key_public() {
+fn an_owner_gets_old_files_new_files_and_new_folders() {
     let host = Host::start();
-    host.run("mkdir out; echo example > out/a; touch out/other; keva put tls/a 1; keva put tls/key 1");
-    host.run("keva pull tls/ out --delete");
-    assert_eq!(host.mode("out/key"), "600");
+    // Only root can give a file away.
+    let own = (geteuid().as_raw(), getegid().as_raw());
+    let (user, group) = if geteuid().is_root() { (65_534, 65_533) } else { own };
+    host.run("keva put app/old 1; keva pull app/ out; keva put app/deep/new 1");
+    assert_eq!(host.run(&format!("keva pull app/ out --owner {user}:{group}")), "");
+    assert_eq!(["out/old", "out/deep", "out/deep/new"].map(|path| host.owner(path)), [(user, group); 3]);
+    assert_eq!((host.mode("out/deep/new"), host.owner("out")), (String::from("600"), own));
+
+    host.run("keva put app/old 2; keva put app/later 1; keva pull app/ out");
+    assert_eq!([host.owner("out/old"), host.owner("out/later")], [(user, group), own]);
 }
 
 #[test]
-fn a_public_directory_stays_public_when_it_was_empty_in_between() {
+#[cfg_attr(not(target_os = "linux"), ignore = "it needs getent")]
+fn an_owner_may_have_names_and_a_typo_changes_nothing() {
     let host = Host::start();
-    let pull = "keva pull dns/ out --delete --allow-empty";
-    host.run(&format!("keva put dns/a 1; {pull} --mode 644; keva rm dns/a; {pull}"));
-    host.run(&format!("keva put dns/b 1; {pull}"));
-    assert_eq!(host.mode("out/b"), "644");
+    host.run("keva put app/a 1; keva pull app/ out --owner $(id -un):$(id -gn); keva pull app/ out --owner :$(id -gn)");
+    assert_eq!(host.owner("out/a"), (geteuid().as_raw(), getegid().as_raw()));
+    for owner in ["no-such-user", "0:no-such-group", "0:", "''", "4294967295"] {
+        let errors = host.run(&format!("keva pull app/ other --owner {owner} || [ $? = 2 ]; [ ! -e other ]"));
+        assert!(errors.contains("--owner"), "{errors}");
+    }
 }

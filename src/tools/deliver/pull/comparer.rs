@@ -64,8 +64,6 @@ impl KnownFiles {
 /// Compares the files of one pull.
 pub(super) struct Comparer<'a> {
     reader: FileReader<'a>,
-    /// The metadata of the directory.
-    pub(super) top: Metadata,
     /// The hash of each file's content, from the last pull.
     earlier: HashMap<Version, u64>,
     known: &'a mut KnownFiles,
@@ -80,7 +78,7 @@ impl<'a> Comparer<'a> {
         let earlier = mem::take(&mut known.hashes);
         known.hashes.reserve(earlier.len());
         let latest_change = BTreeMap::from([(device, changed)]);
-        Ok(Comparer { reader: FileReader::new(directory), top, earlier, known, latest_change })
+        Ok(Comparer { reader: FileReader::new(directory), earlier, known, latest_change })
     }
 
     pub(super) fn directory(&self) -> &'a Directory {

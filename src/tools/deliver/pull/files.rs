@@ -6,7 +6,7 @@ use std::{fs, mem};
 use crate::client::Client;
 use crate::client::watch::KeySet;
 use crate::common::services::{Reason, ReportedState};
-use crate::tools::deliver::directory::Directory;
+use crate::tools::deliver::directory::{Directory, FileAccess};
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::pull::command::Reloader;
 use crate::tools::deliver::pull::comparer::KnownFiles;
@@ -14,8 +14,8 @@ use crate::tools::deliver::pull::contents::Contents;
 use crate::tools::deliver::pull::guard::{check_directory, check_plan, check_writable};
 use crate::tools::deliver::pull::options::FileOptions;
 use crate::tools::deliver::pull::plan::{PullError, PullPlan};
-use crate::tools::deliver::pull::privacy::{announce_restriction, restrict_new_files};
-use crate::tools::deliver::pull::revision::{Notes, note_readers, pulled_revision};
+use crate::tools::deliver::pull::privacy::{announce_private_files, are_new_files_private};
+use crate::tools::deliver::pull::revision::{Notes, pulled_revision};
 use crate::tools::deliver::pull::{undo, writer};
 use crate::tools::deliver::report::Warnings;
 use crate::tools::deliver::rules::Fault;
@@ -32,6 +32,7 @@ use crate::tools::terminal::table::{NameList, quoted};
 /// The target of `keva pull`: the files in a directory, and the command that reloads them.
 pub(super) struct Files<'a> {
     options: &'a FileOptions,
+    access: FileAccess,
     contents: &'a Contents<'a>,
     reloader: Reloader<'a>,
     signals: &'a Signals,
@@ -97,6 +98,7 @@ impl FileTrial<'_> {
 impl<'a> Files<'a> {
     pub(super) fn new(
         options: &'a FileOptions,
+        access: FileAccess,
         contents: &'a Contents<'a>,
         reloader: Reloader<'a>,
         client: &Client,
@@ -104,6 +106,7 @@ impl<'a> Files<'a> {
     ) -> Files<'a> {
         Files {
             options,
+            access,
             contents,
             reloader,
             signals,
@@ -215,8 +218,8 @@ impl<'a> Files<'a> {
             return Ok(false);
         }
         self.execute(&plan, revision).map_err(PullError::Io)?;
-        if plan.has_new_restriction {
-            announce_restriction(self.options);
+        if plan.writes.iter().any(|file| file.access.is_private) {
+            announce_private_files(self.options);
         }
         self.report = Some(plan.report);
         Ok(true)
@@ -240,13 +243,18 @@ impl<'a> Files<'a> {
                 .map_err(PullError::Keys)?;
         }
         let deletes = self.deletes();
-        let mut plan = PullPlan::new(entries, self.locked.as_ref(), deletes, options.mode, &mut self.known)?;
+        let mut plan = PullPlan::new(entries, self.locked.as_ref(), deletes, self.access, &mut self.known)?;
         if let Some(directory) = &self.locked
             && !options.force
         {
             check_plan(&plan, directory, &options.prefix, &self.finder).map_err(PullError::Keys)?;
         }
-        restrict_new_files(&mut plan, options, self.locked.as_ref(), &self.client).map_err(PullError::Io)?;
+        let creates_files = plan.writes.iter().any(|file| !file.replaces);
+        if creates_files && are_new_files_private(options, &self.client) {
+            for file in &mut plan.writes {
+                file.access.is_private = true;
+            }
+        }
 
         let mut mounts = NameList::default();
         for path in &plan.mounts {
@@ -264,9 +272,6 @@ impl<'a> Files<'a> {
         }
 
         let directory = self.locked.as_ref().expect("the plan has created it");
-        if let Some(readers) = plan.earlier_readers {
-            note_readers(&self.options.directory, &self.options.prefix, readers);
-        }
         let has_changes = !plan.report.actions.is_empty();
         self.is_incomplete |= has_changes;
         if self.reloader.has_trials && has_changes {

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `options`, `contents` | which files the keys give |
 //! | `plan`, `guard` | what must change in the directory, and what must not |
-//! | `privacy` | who may read new files |
+//! | `owner`, `privacy` | who owns the files, and who may read new ones |
 //! | `writer`, `undo` | how the files are written, and rolled back |
 //! | `revision` | what is noted about the directory |
 //! | `files`, `command` | the order of these steps, and the reload |
@@ -15,6 +15,7 @@ mod contents;
 mod files;
 mod guard;
 mod options;
+mod owner;
 mod plan;
 mod privacy;
 mod revision;
@@ -40,7 +41,7 @@ use crate::tools::deliver::pull::command::{PullCommand, Reloader};
 use crate::tools::deliver::pull::contents::Contents;
 use crate::tools::deliver::pull::files::Files;
 use crate::tools::deliver::pull::options::FileOptions;
-use crate::tools::deliver::pull::privacy::announce_for_service;
+use crate::tools::deliver::pull::privacy::{announce_private_files, are_new_files_private};
 use crate::tools::deliver::pull::revision::pulled_revision;
 use crate::tools::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::tools::deliver::rules::Rollout;
@@ -65,8 +66,8 @@ alone.
 
   keva pull nginx/ /etc/nginx/conf.d --delete
 
-If the keys need a token, new files are private, unless other users can read all earlier ones. For a folder \
-without secrets, add --mode 644.
+If the keys need a token, new files are private. For a folder without secrets, add --mode 644. For the secrets \
+of another user's program, pull as root with --owner USER.
 
 With --watch, keva keeps running. It runs the command after the first pull, and after each later one that has \
 changed a file. If the command or a later pull fails, keva warns, and tries again. KEVA_REVISION has the revision.
@@ -112,15 +113,18 @@ impl Pull {
     }
 
     /// Checks the options and the templates, and writes nothing.
-    pub(in crate::tools) fn check_setup(&self, client: &Client) -> Result<(), Failure> {
+    pub(in crate::tools) fn check_setup(&self, client: &Client, signals: &Signals) -> Result<(), Failure> {
         self.check_options(client)?;
+        self.files.access(signals)?;
         Contents::new(&self.files, &client.host().name())?;
         Ok(())
     }
 
     /// Tells the user who installs this command as a service if its files will be private.
     pub(in crate::tools) fn announce_privacy(&self, client: &Client) {
-        announce_for_service(&self.files, client);
+        if are_new_files_private(&self.files, client) {
+            announce_private_files(&self.files);
+        }
     }
 
     pub(in crate::tools) fn source(&self) -> Source<'_> {
@@ -149,7 +153,8 @@ impl Pull {
         let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;
         let reloader = Reloader::new(&self.command, self.trial.are_given(), signals);
-        let files = Files::new(&self.files, &contents, reloader, &client, signals);
+        let files =
+            Files::new(&self.files, self.files.access(signals)?, &contents, reloader, &client, signals);
         let delivery = Delivery::new(files, &self.trial, signals);
 
         if self.files.watch {

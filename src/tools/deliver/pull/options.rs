@@ -4,7 +4,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::tools::deliver::directory::FileAccess;
 use crate::tools::deliver::prefix::Prefix;
+use crate::tools::deliver::pull::owner::{Owner, find_id};
+use crate::tools::failure::Failure;
+use crate::tools::process::signals::Signals;
 
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct FileOptions {
@@ -36,6 +40,11 @@ pub(super) struct FileOptions {
     #[arg(long, value_name = "MODE", value_parser = file_mode)]
     pub(super) mode: Option<u32>,
 
+    /// Give all files of the keys, and their new folders, to this user, this group (:GROUP), or both [default: a file keeps
+    /// its own; a new one belongs to the user who pulls]
+    #[arg(long, value_name = "USER[:GROUP]", value_parser = Owner::parse)]
+    pub(super) owner: Option<Owner>,
+
     /// Print what would change, and change nothing
     #[arg(long, conflicts_with_all = ["watch", "validate", "check", "check_for"])]
     pub(super) dry_run: bool,
@@ -47,6 +56,16 @@ pub(super) struct FileOptions {
     /// Keep running, and pull again after each change
     #[arg(long)]
     pub(super) watch: bool,
+}
+
+impl FileOptions {
+    /// The mode and the owner that the files must have. Fails for an unknown user or group.
+    pub(super) fn access(&self, signals: &Signals) -> Result<FileAccess, Failure> {
+        let owner = self.owner.clone().unwrap_or_default();
+        let user = find_id("passwd", owner.user.as_deref(), signals)?;
+        let group = find_id("group", owner.group.as_deref(), signals)?;
+        Ok(FileAccess { mode: self.mode, user, group, is_private: false })
+    }
 }
 
 /// Parses the octal value of `--mode`. The owner must be able to read the file, because the next pull compares it.

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use crate::tools::deliver::directory::{
-    Directory, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary, mode_of,
+    Directory, FileAccess, Kind, LOST_AND_FOUND, NewFile, Tree, is_foreign, is_temporary,
 };
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::pull::comparer::{Compared, Comparer, KnownFiles};
-use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::changes::{Action, ChangeSummary};
 
@@ -27,13 +26,7 @@ pub(super) struct PullPlan<'a> {
     /// The mount points in the directory. Nothing is deleted there.
     pub(super) mounts: BTreeSet<PathBuf>,
     pub(super) report: ChangeSummary,
-    /// The different readers of the keys' files that exist already.
-    pub(super) existing_readers: BTreeSet<Readers>,
-    /// Who may read all files of earlier pulls, if that is known and decides about new files.
-    pub(super) earlier_readers: Option<Readers>,
-    /// The new files are private, and the user cannot know that from the earlier ones.
-    pub(super) has_new_restriction: bool,
-    mode: Option<u32>,
+    pub(super) access: FileAccess,
 }
 
 /// Why a pull has failed. In a rollout, an I/O error stops no other host.
@@ -54,11 +47,11 @@ impl<'a> PullPlan<'a> {
         entries: &[Entry<'a>],
         directory: Option<&Directory>,
         deletes: bool,
-        mode: Option<u32>,
+        access: FileAccess,
         known: &mut KnownFiles,
     ) -> Result<PullPlan<'a>, PullError> {
         let wanted = wanted(entries);
-        let mut plan = PullPlan { mode, ..PullPlan::default() };
+        let mut plan = PullPlan { access, ..PullPlan::default() };
         let mut tree = Tree::new();
         let mut comparer = None;
         if let Some(directory) = directory {
@@ -152,8 +145,7 @@ impl<'a> PullPlan<'a> {
 
     fn compare(&mut self, comparer: &mut Comparer<'_>, entry: Entry<'a>) -> Result<(), PullError> {
         let Compared { is_equal, metadata } = comparer.compare(entry).map_err(PullError::Io)?;
-        self.existing_readers.insert(Readers::of(&metadata, &comparer.top));
-        if is_equal && self.mode.is_none_or(|mode| mode == mode_of(&metadata)) {
+        if is_equal && self.access.is_met_by(&metadata) {
             self.report.unchanged += 1;
             return Ok(());
         }
@@ -176,8 +168,7 @@ impl<'a> PullPlan<'a> {
             path: Path::new(entry.name),
             content: entry.value,
             replaces,
-            mode: self.mode,
-            readers: Readers::All,
+            access: self.access,
         });
     }
 }

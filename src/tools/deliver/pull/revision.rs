@@ -1,5 +1,5 @@
 //! What a pull notes about its directory: the revision of the files, so that `pull --stale` never brings back older
-//! ones, that all files belong to the prefix, and who may read them.
+//! ones, and that all files belong to the prefix.
 //!
 //! Each note is an extended attribute of the directory. A file would be seen by the programs that read the directory.
 
@@ -12,15 +12,12 @@ use rustix::io::Errno;
 use crate::tools::deliver::directory::Directory;
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::deliver::pull::options::FileOptions;
-use crate::tools::deliver::readers::Readers;
 use crate::tools::mistakes::files::describe_special_directory;
 
 const DIGITS_MAX: usize = 20;
 const REVISION: &str = "user.keva.revision";
 /// The attribute that marks a directory as holding only the files of one prefix. Its value is empty.
 const MIRROR: &str = "user.keva.mirror";
-/// The attribute that says who could read the files, for a time when none of them is left.
-const READERS: &str = "user.keva.readers";
 
 /// Records the result of one pull, such as its revision, in extended attributes of the directory.
 pub(super) struct Notes<'a> {
@@ -117,29 +114,4 @@ fn record_mirror(directory: &Directory, prefix: &Prefix) {
         let _ = setxattr(&path, attribute(MIRROR, prefix), &[], XattrFlags::empty());
         let _ = directory.sync_folder(top);
     }
-}
-
-/// Who could read the files of this prefix when a pull last saw any, if more users than their owner could.
-pub(super) fn noted_readers(directory: &Path, prefix: &Prefix) -> Option<Readers> {
-    let mut value = [0; DIGITS_MAX];
-    let length = getxattr(directory, attribute(READERS, prefix), &mut value).ok()?;
-    match &value[..length] {
-        b"all" => Some(Readers::All),
-        b"group" => Some(Readers::Group),
-        _ => None,
-    }
-}
-
-/// Notes who can read the files. A failure is ignored: a pull into the emptied directory then creates private files,
-/// and says so.
-pub(super) fn note_readers(directory: &Path, prefix: &Prefix, readers: Readers) {
-    if noted_readers(directory, prefix).unwrap_or(Readers::Owner) == readers {
-        return;
-    }
-    let name = attribute(READERS, prefix);
-    let _ = match readers {
-        Readers::All => setxattr(directory, name, b"all", XattrFlags::empty()),
-        Readers::Group => setxattr(directory, name, b"group", XattrFlags::empty()),
-        Readers::Owner => removexattr(directory, name),
-    };
 }

@@ -13,10 +13,9 @@ use std::path::{Component, Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::client::watch::SET_BYTES_MAX;
-use crate::tools::deliver::directory::{Directory, Kind, NewFile, Tree, UNDO_FOLDER};
+use crate::tools::deliver::directory::{Directory, FileAccess, Kind, NewFile, Tree, UNDO_FOLDER};
 use crate::tools::deliver::pull::plan::PullPlan;
 use crate::tools::deliver::pull::writer::{Renames, rename_all, sync_folders};
-use crate::tools::deliver::readers::Readers;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
 
@@ -124,7 +123,7 @@ fn write_list(directory: &Directory, list: &UndoList) -> Result<(), Failure> {
     let content = rmp_serde::to_vec_named(list).expect("it has only bytes");
     let path = in_folder(LIST);
     let temp = in_folder(UNFINISHED_LIST);
-    let file = NewFile { path: &path, content: &content, replaces: false, mode: None, readers: Readers::All };
+    let file = NewFile { path: &path, content: &content, replaces: false, access: FileAccess::default() };
     directory.write_aside(&file, &temp)?;
     directory.rename(&temp, &path)?;
     directory.sync_folder(Path::new(UNDO_FOLDER))?;

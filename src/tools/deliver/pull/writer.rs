@@ -58,7 +58,9 @@ impl<'a> Staging<'a> {
         signals: &Signals,
     ) -> Result<(), Failure> {
         for path in &plan.new_folders {
-            directory.create_folder(&self.add(path, Kind::Folder))?;
+            let temp = self.add(path, Kind::Folder);
+            directory.create_folder(&temp)?;
+            directory.set_folder_owner(&temp, plan.access)?;
         }
 
         let temps: Vec<PathBuf> = plan.writes.iter().map(|file| self.add(file.path, Kind::File)).collect();

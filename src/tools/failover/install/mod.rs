@@ -136,7 +136,7 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
 
     let source = AccessSource::read(request, account.user_id)?;
     let mut plan = InstallPlan::new(request, source.is_some(), systemctl)?;
-    let mut client = checked_client(request, source.as_ref())?;
+    let mut client = checked_client(request, source.as_ref(), signals)?;
     request.force.refuse([doubts_of_line(request), doubts_of_cluster(request, &mut client)?].concat())?;
     if let Some(source) = source {
         let copy = PlannedFile::private(request.name.access_path(), source.content, account.user_id);
@@ -183,11 +183,15 @@ fn record(request: &InstallRequest, client: &mut Client, update: Update) -> Resu
 }
 
 /// A client that connects as the service will. Fails if the service could not work with it.
-fn checked_client(request: &InstallRequest, access_source: Option<&AccessSource>) -> Result<Client, Failure> {
+fn checked_client(
+    request: &InstallRequest,
+    access_source: Option<&AccessSource>,
+    signals: &Signals,
+) -> Result<Client, Failure> {
     let access = access_source.map(AccessSource::parse).transpose()?;
     let options = ClientOptions::of_service(request.options.endpoint.clone(), request.wrapper.timeout);
     let mut client = options.client_with(access)?;
-    request.wrapper.check(&client)?;
+    request.wrapper.check(&client, signals)?;
 
     let name = &request.name;
     let Err(failure) = check_cluster(request, &mut client) else { return Ok(client) };

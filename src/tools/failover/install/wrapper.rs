@@ -23,6 +23,7 @@ use crate::tools::failover::lock::{Lock, UNIT_ARGUMENT};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
 use crate::tools::options::TIMEOUT_DEFAULT;
+use crate::tools::process::signals::Signals;
 use crate::tools::terminal::parser_error::{describe_unexpected_value, one_line};
 
 /// The commands that can report a service.
@@ -105,10 +106,10 @@ impl Wrapper {
     }
 
     /// Runs the checks that the wrapper runs at its start. They change nothing.
-    pub(super) fn check(&self, client: &Client) -> Result<(), Failure> {
+    pub(super) fn check(&self, client: &Client, signals: &Signals) -> Result<(), Failure> {
         match &self.parsed {
             WrapperCommand::Lock(lock) => lock.check_setup(client),
-            WrapperCommand::Pull(pull) => pull.check_setup(client),
+            WrapperCommand::Pull(pull) => pull.check_setup(client, signals),
             WrapperCommand::Env(env) => env.check_trial_options().map(drop),
             WrapperCommand::Hold(_) | WrapperCommand::Once(_) => Ok(()),
         }
