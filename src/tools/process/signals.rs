@@ -28,7 +28,7 @@ use crate::tools::terminal::log_file::flush_warnings;
 use crate::tools::terminal::output::NonBlockingWarnings;
 
 /// The signals that ask a process to stop.
-pub(super) const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+pub(crate) const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 /// The signals of `Ctrl-C` and `Ctrl-\`.
 pub(super) const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 /// Signals that end a process by default. They usually report a defect, but any process can send them.
@@ -36,7 +36,7 @@ const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
 /// Signals that suspend a process by default, and can be caught.
 const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
 
-static BEFORE_DEATH: OnceLock<fn()> = OnceLock::new();
+static BEFORE_DEATH: OnceLock<fn(Signal)> = OnceLock::new();
 
 /// The handle to the signal thread.
 #[derive(Debug)]
@@ -286,8 +286,8 @@ pub(crate) fn as_exit_signal(signal: Signal) -> Option<ExitSignal> {
 }
 
 /// Registers a function to call before a signal ends this process, because no `Drop` runs then. Any thread may call the
-/// function, so it must not use [`Signals`].
-pub(crate) fn call_before_death(function: fn()) {
+/// function, so it must not use [`Signals`]. Only the first function counts.
+pub(crate) fn call_before_death(function: fn(Signal)) {
     BEFORE_DEATH.get_or_init(|| function);
 }
 
@@ -296,7 +296,7 @@ pub(crate) fn call_before_death(function: fn()) {
 pub(crate) fn end_by(signal: Signal) -> ! {
     kill_scripts_before_death();
     if let Some(function) = BEFORE_DEATH.get() {
-        function();
+        function(signal);
     }
     let number = signal.as_raw();
     flush_warnings();

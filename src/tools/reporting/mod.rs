@@ -111,7 +111,7 @@ impl ServiceOption {
         let worker =
             worker.run(reporting, move |shared| keep_reporting(&service, &command, own_client, shared));
         *REPORTING.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&worker.shared));
-        call_before_death(|| finish(Some(Reason::Signal)));
+        call_before_death(|_| finish(Some(Reason::Signal)));
 
         let result = work(client);
         signals.defer().keep_until_exit();

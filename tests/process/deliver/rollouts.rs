@@ -117,10 +117,7 @@ fn a_bad_change_stops_at_one_host(start: fn(&Fleet, usize) -> Running) {
     let mut followers = fleet.start_all(start);
     set(&fleet.caller, "app/site", "secret");
     let shown = fleet.expect(1, &["failed", "stopped", "stopped"]);
-    assert!(
-        shown.contains("--check failed with exit code 1; the old ") && shown.contains("\n    secret\n"),
-        "{shown}"
-    );
+    assert!(shown.contains("--check failed with exit code 1; the old "), "{shown}");
     assert!(
         shown.contains("stopped the rollout; correct the keys, or try again with: keva rm rollout/app/stop")
     );
@@ -154,6 +151,21 @@ fn bad_files_stop_at_one_host() {
 #[test]
 fn bad_variables_stop_at_one_host() {
     a_bad_change_stops_at_one_host(Fleet::env);
+}
+
+#[test]
+fn the_output_of_a_failed_command_needs_a_terminal_or_an_option() {
+    let fleet = Fleet::new();
+    let _follower = fleet.pull(0);
+    fleet.expect(0, &["current"]);
+    set(&fleet.caller, "app/site", "secret-password");
+    let logged = fleet.expect(1, &["failed"]);
+    assert!(!logged.contains("secret-password") && logged.contains("--show-output"), "{logged}");
+
+    let asked = fleet.caller.start(&["rollout", "app/", "--show-output"]).end().1;
+    assert!(asked.contains("\n    secret-password\n"), "{asked}");
+    let shown = at_a_terminal(&fleet.caller, "$KEVA rollout app/").end().1;
+    assert!(shown.contains("secret-password"), "{shown}");
 }
 
 #[test]
@@ -373,7 +385,7 @@ fn a_forged_report_cannot_pose_as_keva() {
     forged.as_object_mut().expect("an object").extend(fields.as_object().expect("an object").clone());
     set(&fleet.caller, &format!("rollout/app/hosts/x:1:{}", "0".repeat(32)), &forged.to_string());
 
-    let (code, output, _) = fleet.caller.start(&["rollout", "app/"]).end();
+    let (code, output, _) = fleet.caller.start(&["rollout", "app/", "--show-output"]).end();
     assert_eq!(code, Some(1));
     assert!(output.len() < 8_000 && !output.contains(['\x1b', '\r']), "{output}");
     assert_eq!(output.lines().filter(|line| !line.starts_with("    ")).count(), 4, "{output}");

@@ -57,7 +57,8 @@ fn the_reports_of_a_release_are_read() {
         ),
     ] {
         let (_cluster, caller) = start_at(moment);
-        let (ended, output, errors) = caller.start(&["rollout", "app/", "--wait=0s", "--timeout=4m"]).end();
+        let (ended, output, errors) =
+            caller.start(&["rollout", "app/", "--wait=0s", "--timeout=4m", "--show-output"]).end();
         assert_eq!((ended, output.as_str()), (Some(code), expected), "{moment}: {errors}");
     }
 }

@@ -16,6 +16,7 @@ use crate::tools::deliver::env::cache::Cache;
 use crate::tools::deliver::env::variables::{Environment, VariableRules};
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::deliver::report::Warnings;
+use crate::tools::deliver::rollout::link::leave_rollout;
 use crate::tools::deliver::rules::Fault;
 use crate::tools::deliver::target::{Activity, Setback, Target, Variables};
 use crate::tools::failure::Failure;
@@ -201,7 +202,11 @@ impl<'a> Program<'a> {
             Err(failure) => return Setback::Exit(failure),
         };
         report(|status, now| status.end(now, exit.reason()));
-        Setback::Exit(exit.result().err().unwrap_or_else(Failure::output_closed))
+        let result = exit.result();
+        if result.is_ok() || exit.reason() == Reason::Signal {
+            leave_rollout();
+        }
+        Setback::Exit(result.err().unwrap_or_else(Failure::output_closed))
     }
 
     /// Prints which variables cause the restart. It shows only names, because a value may be a secret.

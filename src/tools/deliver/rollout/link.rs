@@ -4,7 +4,7 @@
 
 use std::mem;
 use std::path::{self, Path};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use crate::client::watch::{KeySet, Values};
@@ -18,7 +18,7 @@ use crate::tools::deliver::rules::{
 };
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::{BootTime, IDLE_WAIT};
-use crate::tools::process::signals::Signals;
+use crate::tools::process::signals::{STOP_SIGNALS, Signals, call_before_death};
 use crate::tools::process::waker::Waker;
 use crate::tools::process::worker::start_thread;
 use crate::tools::terminal::output::warn;
@@ -26,7 +26,12 @@ use crate::tools::terminal::output::warn;
 /// The pause after a report that could not be written.
 const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long the write of the host's record may delay the renewal of its report.
-const RECORD_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 3);
+const RECORD_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 5);
+/// How long a clean exit waits for the deletion of the host's record.
+const EXIT_WAIT: Duration = Duration::from_secs(2);
+
+/// The link of a process without `--service`. It is global, because a signal can end the process from any thread.
+static LEAVES_AT_EXIT: OnceLock<RolloutLink> = OnceLock::new();
 
 /// The main thread's handle to the threads of a rollout. It receives tasks from them, and returns the results.
 #[derive(Clone, Default)]
@@ -48,7 +53,7 @@ pub(in crate::tools::deliver) enum Task {
 pub(in crate::tools::deliver) struct Joiner<'a> {
     /// The directory or the cache file, which distinguishes this process from others on the same host.
     pub(in crate::tools::deliver) path: &'a Path,
-    /// The value of `--service`. Only a host with a service leaves a record.
+    /// The value of `--service`. The record of a service outlasts even a clean exit.
     pub(in crate::tools::deliver) service: Option<&'a str>,
     /// The hash of the host's templates, if it has any.
     pub(in crate::tools::deliver) templates: Option<String>,
@@ -87,6 +92,10 @@ struct LinkState {
     /// Why the host lacks the newest keys. The reason stays during further trials, until the host is up to date.
     trouble: Option<Reason>,
     is_denied: bool,
+    /// The process is about to exit, and waits until the thread for reports has set `deletion`.
+    is_leaving: bool,
+    /// The result of deleting the host's record.
+    deletion: Option<Result<(), Error>>,
 }
 
 /// The rollout thread's side of the link: a `Service` that passes each step to the main thread.
@@ -118,10 +127,20 @@ impl RolloutLink {
         let reporter = link.clone();
         let own_rollout = rollout.clone();
         let own_member = member.clone();
-        let record = service.map(|service| HostRecord::new(&rollout, client.host(), service, &member));
+        let record = HostRecord::new(&rollout, client.host(), service, &member);
         spawn_with(client, move |client| {
-            reporter.keep_report(client, &own_rollout, &own_member, record.as_ref());
+            reporter.keep_report(client, &own_rollout, &own_member, &record);
+            let deletion = record.delete(&mut client.call());
+            reporter.update(|state| state.deletion = Some(deletion));
         })?;
+        if service.is_none() {
+            LEAVES_AT_EXIT.get_or_init(|| link.clone());
+            call_before_death(|signal| {
+                if STOP_SIGNALS.contains(&signal) {
+                    leave_rollout();
+                }
+            });
+        }
 
         let service = LinkedService {
             link: link.clone(),
@@ -207,39 +226,38 @@ impl RolloutLink {
         drop(self.changed.wait_while(self.lock(), |state| state.watched_keys.is_none()));
     }
 
-    /// Writes and renews the host's report until the process ends. The report's key then expires, and the
-    /// host's `record` stays.
-    fn keep_report(
-        &self,
-        client: &mut Client,
-        rollout: &Rollout,
-        member: &Member,
-        record: Option<&HostRecord>,
-    ) {
+    /// Writes the host's `record`, and writes and renews its report, until the process leaves the rollout. The report's
+    /// key then expires.
+    fn keep_report(&self, client: &mut Client, rollout: &Rollout, member: &Member, record: &HostRecord) {
         let key = &rollout.new_report_key(client.host());
         let mut has_earlier_reports = true;
         let mut report_key = ReportKey::new(key);
         let mut is_record_due = true;
         let mut pause = IDLE_WAIT;
         loop {
-            let newer = self.wait(pause, |state| state.unwritten_report.is_some()).unwritten_report.take();
+            let newer = self.wait(pause, LinkState::interrupts_report).unwritten_report.take();
+            let is_leaving = || self.lock().is_leaving;
+            if is_leaving() {
+                return;
+            }
             if let Some(newer) = newer {
                 report_key.set(newer);
                 // A restore, or the operator, may have deleted the record.
                 is_record_due = true;
             }
 
-            let is_outdated = || self.lock().unwritten_report.is_some();
+            // The record comes first, so that a host which has reported cannot vanish unnoticed.
+            if is_record_due {
+                let give_up_at = BootTime::now() + RECORD_TIME_MAX;
+                let is_late = || is_leaving() || give_up_at.has_passed();
+                is_record_due = record.keep(&mut client.call().unless(&is_late)).is_err();
+            }
+            let is_outdated = || self.lock().interrupts_report();
             pause = REPORT_RETRY_PAUSE;
             let Ok(due_at) = report_key.keep(client, &is_outdated) else { continue };
             if has_earlier_reports {
                 let call = &mut client.call().unless(&is_outdated);
                 has_earlier_reports = rollout.delete_earlier_reports(call, member, key).is_err();
-            }
-            if is_record_due && let Some(record) = record {
-                let give_up_at = BootTime::now() + RECORD_TIME_MAX;
-                let is_late = || is_outdated() || give_up_at.has_passed();
-                is_record_due = record.keep(&mut client.call().unless(&is_late)).is_err();
             }
             if let Some(due_at) = due_at {
                 pause = due_at.time_left();
@@ -262,12 +280,29 @@ impl RolloutLink {
     }
 }
 
+/// Deletes the record of a host without `--service`, before a clean exit. Does nothing for any other process.
+pub(in crate::tools::deliver) fn leave_rollout() {
+    let Some(link) = LEAVES_AT_EXIT.get() else { return };
+    link.update(|state| state.is_leaving = true);
+    let deletion = link.wait(EXIT_WAIT, |state| state.deletion.is_some()).deletion.clone();
+    if deletion != Some(Ok(())) {
+        warn(
+            "cannot delete the record of this host; if keva rollout waits for it, run the command that it prints",
+        );
+    }
+}
+
 fn spawn_with(client: &Client, work: impl FnOnce(&mut Client) + Send + 'static) -> Result<(), Failure> {
     let mut client = client.another();
     start_thread(move || work(&mut client)).map(drop)
 }
 
 impl LinkState {
+    /// Whether the thread for reports has more urgent work than the report that it has taken.
+    fn interrupts_report(&self) -> bool {
+        self.unwritten_report.is_some() || self.is_leaving
+    }
+
     /// Passes a result to the rollout thread, unless that thread has already requested another step. It would mistake
     /// the result for that of the new step.
     fn offer(&mut self, answer: Result<(), Fault>) {

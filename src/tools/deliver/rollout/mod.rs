@@ -33,10 +33,10 @@ const MISSING_HOSTS_NOTICE: Duration = Duration::from_secs(3);
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
 It waits until each keva pull --rollout and keva env --rollout of the prefix has the current keys, or until one \
-has failed. Then it shows each host's result, with the output of the command that has failed. It changes nothing.
+has failed. Then it shows each host's result. It changes nothing.
 
-It also waits for each host that has taken part with --service, even if that host is off. Of the other hosts, it \
-sees only those that run: give their number with --hosts.
+It also waits for each host that has crashed or is cut off, and for each host with --service, even if that was \
+stopped. A host that has never started is unknown: give the number of all hosts with --hosts.
 
   keva push conf.d nginx/ --delete && keva rollout nginx/
 
@@ -53,6 +53,10 @@ pub struct AwaitRollout {
     /// Give up after this time
     #[arg(long, value_name = "TIME", value_parser = duration_or_zero, default_value = "10m")]
     wait: Duration,
+
+    /// Print the output of a command that has failed, even without a terminal; it may quote secrets
+    #[arg(long)]
+    show_output: bool,
 }
 
 impl AwaitRollout {
@@ -82,7 +86,8 @@ impl AwaitRollout {
             survey = self.await_verdict(&mut observer, survey, deadline, signals)?;
         }
 
-        let printed = print(table(&survey).as_bytes());
+        let shows_output = self.show_output || io::stdout().is_terminal();
+        let printed = print(table(&survey, shows_output).as_bytes());
         if let Some(holder) = &survey.lock_holder
             && survey.hosts.iter().any(HostProgress::is_pending)
         {
@@ -139,7 +144,7 @@ impl AwaitRollout {
     fn describe_missing_hosts(&self, survey: &Survey) -> Option<String> {
         if let Some(host) = survey.absent.first() {
             return Some(format!(
-                "{} does not report; start its service, or if it has left permanently, run: keva rm {}",
+                "{} does not report; start it again, or if it has left permanently, run: keva rm {}",
                 one_line(&host.member.host),
                 one_line(&shell_word(&host.record_key))
             ));
@@ -164,11 +169,6 @@ impl AwaitRollout {
 
     fn conclude(&self, survey: &Survey, rollout: &Rollout) -> Result<(), Failure> {
         if survey.verdict(self.hosts_min()) == RolloutVerdict::Complete {
-            if self.hosts.is_none() && !survey.has_records {
-                warn(
-                    "only running hosts were counted; to wait for all, add --hosts, or give the hosts --service",
-                );
-            }
             return Ok(());
         }
         if !survey.has_failure() {
@@ -261,7 +261,9 @@ impl Observer<'_> {
     }
 }
 
-fn table(survey: &Survey) -> String {
+/// A row for each host. The output of a failed command needs `shows_output`: a parser quotes the line that it refuses,
+/// and the log of a CI job has more readers than the keys.
+fn table(survey: &Survey, shows_output: bool) -> String {
     let reporting = survey.hosts.iter().map(|host| (&host.member, describe_state(host)));
     let absent = survey.absent.iter().map(|host| (&host.member, ("gone", "does not report")));
     let shown = Vec::from_iter(reporting.chain(absent).take(HOSTS_SHOWN_MAX));
@@ -278,7 +280,11 @@ fn table(survey: &Survey) -> String {
     let mut text = String::new();
     for (index, line) in aligned(&rows).lines().enumerate() {
         match survey.hosts.get(index).and_then(|host| host.state.as_ref()) {
-            Some(HostState::Failed(fault)) => text += &with_output(line, &fault.output),
+            Some(HostState::Failed(fault)) if shows_output => text += &with_output(line, &fault.output),
+            Some(HostState::Failed(fault)) if !fault.output.is_empty() => {
+                text +=
+                    &with_output(line, "--show-output prints the command's output, which may quote secrets");
+            }
             _ => text += line,
         }
         text.push('\n');

@@ -10,7 +10,7 @@
 //! | `turn` | the *rollout lock*: only its holder may try the change |
 //! | `stop` | the *stop key*, without a TTL: written before a trial, and deleted when the trial has passed |
 //! | `hosts/...` | a report with a TTL from each process. Hosts only check whether the writer of `stop` has one |
-//! | `expected/...` | a lasting record from each host with `--service`. Only `keva rollout` reads them |
+//! | `expected/...` | a lasting record from each host. Only `keva rollout` reads them |
 //!
 //! | file | what it holds |
 //! |---|---|

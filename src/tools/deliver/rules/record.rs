@@ -1,12 +1,18 @@
 //! The *record* of a host: a lasting key which says that a rollout must reach that host, even while it does not report.
+//!
+//! The record of a service stays until the service is uninstalled, because a host that reboots stops it too. Any other
+//! process deletes its record at a clean exit.
 
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::client::call::Call;
-use crate::client::error::Error;
+use crate::client::error::{Error, if_condition_met};
 use crate::client::host::Host;
 use crate::client::keys::{Put, Versions};
 use crate::client::listing::Listing;
+use crate::client::lock::own_name;
 use crate::common::limits::TTL_MS_MAX;
 use crate::common::rollout::{FOLDER, Member, RECORD_FOLDER};
 use crate::common::util::holder_name::plain_name;
@@ -16,7 +22,8 @@ use crate::tools::deliver::rules::keys::Rollout;
 /// out of `keva undo`.
 const RECORD_TTL: Duration = Duration::from_millis(TTL_MS_MAX);
 
-/// The record of this host in one rollout: the key `rollout/PREFIX/expected/HOST:SERVICE`.
+/// The record of this host in one rollout: the key `rollout/PREFIX/expected/HOST:SERVICE`. Without a service, a checksum
+/// of the member's path takes the place of its name.
 #[derive(Debug)]
 pub(crate) struct HostRecord {
     key: String,
@@ -24,11 +31,21 @@ pub(crate) struct HostRecord {
 }
 
 impl HostRecord {
-    pub(crate) fn new(rollout: &Rollout, host: &dyn Host, service: &str, member: &Member) -> HostRecord {
-        HostRecord {
-            key: rollout.record_folder() + &record_name(host, service),
-            value: serde_json::to_vec(member).expect("it has only text"),
-        }
+    pub(crate) fn new(
+        rollout: &Rollout,
+        host: &dyn Host,
+        service: Option<&str>,
+        member: &Member,
+    ) -> HostRecord {
+        let mut value = json!(member);
+        let name = if let Some(service) = service {
+            record_name(host, service)
+        } else {
+            // A process that ends must not delete the record of one that has replaced it.
+            value["process"] = json!(own_name(host));
+            record_name(host, &format!("{:08x}", crc32c::crc32c(member.path.as_bytes())))
+        };
+        HostRecord { key: rollout.record_folder() + &name, value: value.to_string().into_bytes() }
     }
 
     /// Writes the record, unless the cluster has it.
@@ -40,6 +57,16 @@ impl HostRecord {
         // Until a key with a time to live is renewed, the leader logs the time each minute. That does little harm, so a
         // failure is ignored.
         let _ = call.renew(&self.key, RECORD_TTL, None);
+        Ok(())
+    }
+
+    /// Deletes the record, unless another process has written it since.
+    pub(crate) fn delete(&self, call: &mut Call<'_>) -> Result<(), Error> {
+        if let Some(item) = call.get(&self.key)?
+            && item.value == self.value
+        {
+            if_condition_met(call.delete(&self.key, Some(item.revision), Versions::Keep))?;
+        }
         Ok(())
     }
 

@@ -21,11 +21,9 @@ pub struct Survey {
     pub(crate) lock_holder: Option<String>,
     /// The hosts that have a record, and do not report. Only [`Survey::expect_recorded_hosts`] fills this list.
     pub absent: Vec<AbsentHost>,
-    /// Whether [`Survey::expect_recorded_hosts`] has found a record.
-    pub has_records: bool,
 }
 
-/// A host that has a record, and no report: it is off, cut off or retired, or its service is stopped.
+/// A host that has a record, and no report: it has crashed or is cut off, or its service is stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AbsentHost {
     pub member: Member,
@@ -57,8 +55,7 @@ impl Survey {
         let stop = values.get(&rollout.stop_key()).map(|value| Stop::parse(value));
         let turn = values.get(&rollout.lock_key()).map(|value| String::from_utf8_lossy(value));
         let lock_holder = turn.map(|name| process_of(&name).to_owned());
-        let mut survey =
-            Survey { hosts: Vec::new(), stop, lock_holder, absent: Vec::new(), has_records: false };
+        let mut survey = Survey { hosts: Vec::new(), stop, lock_holder, absent: Vec::new() };
 
         let folder = rollout.report_folder();
         for (key, value) in values {
@@ -90,7 +87,6 @@ impl Survey {
         let reporting: BTreeSet<&Member> = self.hosts.iter().map(|host| &host.member).collect();
         for (key, value) in values {
             let Some(name) = key.strip_prefix(&folder).filter(|name| is_record_name(name)) else { continue };
-            self.has_records = true;
             let member = serde_json::from_slice(value)
                 .unwrap_or_else(|_| Member { host: name.to_owned(), path: String::new() });
             if !reporting.contains(&member) {

@@ -305,7 +305,7 @@ fn both_outputs_of_a_failed_command_are_reported() {
         "-c",
         "echo one; echo two >&2; false",
     ]);
-    let shown = caller.start(&["rollout", "app/"]).end().1;
+    let shown = caller.start(&["rollout", "app/", "--show-output"]).end().1;
     assert!(shown.ends_with("\n    one\n    two\n"), "{shown}");
     follower.send(Signal::TERM);
     assert_eq!(follower.end().1, "one\none\n");
