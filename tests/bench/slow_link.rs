@@ -135,7 +135,7 @@ fn keva_turn(options: &Options, backup: &Path) -> Turn {
 }
 
 fn restore(node: SocketAddr, backup: &Path, key_count: usize) -> Duration {
-    let (output, took) = run_keva(node, launch::keva().arg("restore").arg(backup));
+    let (output, took) = run_keva(node, launch::keva().args(["restore", "--merge"]).arg(backup));
     assert_eq!(output, format!("{key_count}\n"));
     took
 }

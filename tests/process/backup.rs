@@ -213,7 +213,7 @@ fn a_backup_is_restored(age: Age) {
     let newest = format!("tail -n +{}", 1107 + 2 + 1);
     assert!(code == 2 && stderr.contains("several snapshots") && stderr.contains(&newest), "{code} {stderr}");
     // A slow restore prints its progress on standard error.
-    let (code, stdout, stderr) = keva(&directory, endpoint, &["restore", "saved"]);
+    let (code, stdout, stderr) = keva(&directory, endpoint, &["restore", "--merge", "saved"]);
     assert_eq!((code, stdout.as_str()), (0, "1107\n"), "{stderr}");
     for key in
         ["text", "bytes", "empty", "odd%0Akey%22", "expiring", "large-text", "large-bytes", "many/1099"]
@@ -234,7 +234,7 @@ fn a_backup_is_restored(age: Age) {
     });
     assert!(now.1 > before.0, "a restored key is newer than all that was saved: {before:?} {now:?}");
 
-    let (code, _, stderr) = keva(&directory, endpoint, &["restore", "saved"]);
+    let (code, _, stderr) = keva(&directory, endpoint, &["restore", "--prefix", "many/", "saved"]);
     assert!(code == 1 && stderr.contains("has keys already"), "{code} {stderr}");
     assert_eq!(keva(&directory, endpoint, &["restore", "--merge", "saved"]).0, 0);
     let (code, _, stderr) = keva(&directory, endpoint, &["restore", "/proc/self/fd/0"]);
@@ -264,7 +264,7 @@ fn a_backup_of_the_previous_version_is_restored() {
     let cluster = Cluster::start(1);
     let directory = cluster.directory();
     write(directory.join("saved"), PREVIOUS_VERSION_BACKUP);
-    let (code, stdout, stderr) = keva(directory, cluster.client_address(0), &["restore", "saved"]);
+    let (code, stdout, stderr) = keva(directory, cluster.client_address(0), &["restore", "--merge", "saved"]);
     assert_eq!((code, stdout.as_str(), stderr.lines().count()), (0, "4\n", 1), "{stderr}");
     assert!(stderr.contains("may repeat revisions"), "{stderr}");
     let get = |key: &str| cluster.client(0).ask("GET", &format!("/v1/storage/key/{key}"), &[], b"");

@@ -54,7 +54,7 @@ numbers of its locks, are higher than all that the lost cluster has used:
   keva restore --working-directory DIRECTORY FILE
 Start this node as usual. Then start the other nodes with empty directories, and they join it.
 
-Another cluster that is running already can only catch up with the backup, by at most {GAP_MAX} revisions. \
+Another cluster that is running already needs --merge for a whole backup. It can only catch up with the backup, by at most {GAP_MAX} revisions. \
 It may repeat the revisions that were used after the backup, and keva restore warns of that."
     )
 }
@@ -75,7 +75,7 @@ pub struct Restore {
     #[arg(skip)]
     alternatives: Option<Vec<String>>,
 
-    /// Restore even if the cluster has keys; keys that are also in the backup are overwritten
+    /// Restore even if the cluster has keys, or the backup is from another cluster; keys that are also in the backup are overwritten
     #[arg(long)]
     merge: bool,
 
@@ -146,11 +146,18 @@ impl Restore {
         let mut contents = self.verify()?;
         let saved = self.saved_tokens()?;
 
-        let reached = self.check_cluster(&mut client)?;
-        // A token may lack the right to see the status, and can still restore its keys.
-        let view = client.call().cluster().ok();
+        let Probe { has_keys, revision: reached } = self.probe_cluster(&mut client)?;
+        let view = match client.call().cluster() {
+            Err(error) if self.selection.is_everything() && !self.merge => return Err(error.into()),
+            // A token may lack the right to see the status, and can still restore its keys.
+            result => result.ok(),
+        };
         let history_keep = self.history_to_set(&mut client, view.as_ref(), &contents)?;
         let running = view.and_then(|view| view.cluster);
+        let is_own_past = contents.is_from(running.as_deref()) && reached >= contents.revision;
+        if !self.merge {
+            self.check_without_merge(&mut client, is_own_past, has_keys)?;
+        }
 
         let mut suspicions = Vec::from_iter(contents.guarded.suspicion(&mut client)?);
         let may_set_history = history_keep.is_some() && client.call().may_administer()?;
@@ -163,7 +170,6 @@ impl Restore {
         if contents.is_continued_by(running.as_deref(), reached) {
             contents.services.keep_existing(&mut client)?;
         }
-        contents.services.find_installed_jobs(&mut client)?;
         if self.dry_run {
             self.check_writes(&mut client, &contents.services)?;
         } else if may_set_history && let Some(bytes) = history_keep {
@@ -171,7 +177,6 @@ impl Restore {
         }
         self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
-        let is_own_past = contents.is_from(running.as_deref()) && reached >= contents.revision;
         let task = Task::Restore { own_revision: if is_own_past { contents.revision } else { 0 } };
         let prefix = self.selection.beginning();
         // Raising the revision may have taken seconds, in which programs may have begun to use a new cluster.
@@ -182,28 +187,26 @@ impl Restore {
             may_lack_tokens = warn_of_other_cluster(running.as_deref(), contents.cluster.as_deref());
         }
 
+        let records = contents.services.restore_records(&mut client, self.dry_run);
+        records.map_err(|reason| task.interrupted_by(&reason))?;
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
         let report = plan_and_write_lines(&mut client, planner, self.key_lines(&contents.services))?;
 
-        if self.dry_run {
-            if self.tokens {
-                saved.report_dry_run();
-            }
-            return report.conclude();
-        }
-        contents
-            .services
-            .complete_installed_jobs(&mut client)
-            .map_err(|error| task.interrupted_by(&error.into()))?;
-        if self.tokens {
+        if self.tokens && self.dry_run {
+            saved.report_dry_run();
+        } else if self.tokens {
             saved.store(&mut client)?;
             saved.report_restored();
-        } else if may_lack_tokens && self.selection.is_everything() {
+        } else if !self.dry_run && may_lack_tokens && self.selection.is_everything() {
             // The backup's own cluster has newer tokens, and a prefix asks only for some keys.
             saved.report_not_restored();
         }
-        report.conclude()
+        let result = report.conclude();
+        if !self.selection.is_everything() {
+            contents.services.check_complete(&mut client)?;
+        }
+        result
     }
 
     /// Creates the first node of a new cluster in `directory`.
@@ -388,21 +391,33 @@ impl Restore {
         Failure::usage(format!("cannot restore {name}: {reason}"))
     }
 
-    /// Checks that the cluster may take the keys. Returns its revision.
-    fn check_cluster(&self, client: &mut Client) -> Result<u64, Failure> {
-        let Probe { has_keys, revision } = match probe(client, self.selection.beginning()) {
-            Ok(found) => found,
-            Err(reason) if self.merge => {
-                return Err(Task::Restore { own_revision: 0 }.interrupted_by(&reason));
-            }
-            Err(reason) => return Err(reason),
-        };
+    fn probe_cluster(&self, client: &mut Client) -> Result<Probe, Failure> {
+        match probe(client, self.selection.beginning()) {
+            Err(reason) if self.merge => Err(Task::Restore { own_revision: 0 }.interrupted_by(&reason)),
+            result => result,
+        }
+    }
 
-        if has_keys && !self.merge && self.selection.has_data_in(client)? {
+    /// Refuses a restore that needs `--merge`: one that may overwrite keys, and a whole one of another cluster's backup.
+    /// A running cluster cannot take the place of another, because its revisions cannot leap.
+    fn check_without_merge(
+        &self,
+        client: &mut Client,
+        is_own_past: bool,
+        has_keys: bool,
+    ) -> Result<(), Failure> {
+        if self.selection.is_everything() && !is_own_past {
+            return Err(Failure::no(
+                "the backup is not from this cluster. To replace a lost cluster, create its first \
+                 node with keva restore --working-directory: see keva help backup. To copy only the keys, add \
+                 --merge: fencing numbers can then fall, and a replaced root token can be valid again",
+            ));
+        }
+        if has_keys && self.selection.has_data_in(client)? {
             let advice = "add --merge to keep them and overwrite those that are also in the backup";
             return Err(Failure::no(format!("the cluster has keys already; {advice}")));
         }
-        Ok(revision)
+        Ok(())
     }
 
     /// Warns if this cluster may repeat revisions that the backup's cluster has used. In that case, also raises the

@@ -5,46 +5,49 @@
 //! bring retired hosts back. Reports are never restored: they say that a process lives. A ping, the key with which a
 //! script reports that it has run, looks like a user's setting. So a ping is restored, but never over a newer one.
 //!
+//! The records of a service are written in one transaction, before all other keys. So an interrupted restore leaves a
+//! service with all its hosts or without any key, and a repeat completes it.
+//!
 //! A job gets its last result back whether it is installed before the restore or after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::client::batch::Write;
 use crate::client::error::if_condition_met;
 use crate::client::listing::{ListedKey, Listing};
-use crate::client::transaction::{Condition, Operation, transaction};
+use crate::client::transaction::{Condition, Operation};
 use crate::client::{Client, Error};
 use crate::common::services::{Fact, KEYS_MAX, RECORD_TTL, Record, folder_of, split_key};
 use crate::tools::bulk::origin::Origin;
+use crate::tools::failure::Failure;
+use crate::tools::terminal::output::warn;
 
 /// The page size of the search for a user's key. It is small, because the first key usually decides.
 const PAGE_KEYS: usize = 100;
+/// The most attempts to write the records of a service while its hosts write their own.
+const ATTEMPTS_MAX: u32 = 10;
 
 /// The services of a backup. Each collection has at most [`KEYS_MAX`] names, as many as a node judges.
 #[derive(Default)]
 pub(super) struct SavedServices {
-    /// The services that have a record among the selected keys.
-    selected: BTreeSet<String>,
+    /// The selected records, by their services and their keys.
+    records: BTreeMap<String, BTreeMap<String, Record>>,
+    record_count: usize,
     /// The selected services that the cluster has already, and that the restore leaves alone.
     kept: BTreeSet<String>,
+    /// The keys of the selected records that the cluster has.
+    existing: BTreeSet<String>,
     /// The keys of the reports, which show the processes that were alive.
     reports: BTreeSet<String>,
-    /// The selected records of jobs, by their keys.
-    jobs: BTreeMap<String, Record>,
-    /// The keys among `jobs` under which the cluster has only an installation, with the write that adds the past.
-    installed: BTreeMap<String, (Condition, Operation)>,
 }
 
 impl SavedServices {
     pub(super) fn add(&mut self, line: &Operation, is_selected: bool) {
         let Some((service, _)) = split_key(&line.key) else { return };
         match fact_of(line) {
-            Some(Fact::Record(record)) if is_selected => {
-                if self.selected.len() < KEYS_MAX {
-                    self.selected.insert(service.to_owned());
-                }
-                if record.job.is_some() && self.jobs.len() < KEYS_MAX {
-                    self.jobs.insert(line.key.clone(), *record);
-                }
+            Some(Fact::Record(record)) if is_selected && self.record_count < KEYS_MAX => {
+                self.records.entry(service.to_owned()).or_default().insert(line.key.clone(), *record);
+                self.record_count += 1;
             }
             Some(Fact::Report(_)) if self.reports.len() < KEYS_MAX => {
                 self.reports.insert(line.key.clone());
@@ -55,7 +58,7 @@ impl SavedServices {
 
     /// Leaves out of the restore each service that the cluster has.
     pub(super) fn keep_existing(&mut self, client: &mut Client) -> Result<(), Error> {
-        for service in &self.selected {
+        for service in self.records.keys() {
             if client.call().probe(&folder_of(service))?.has_keys {
                 self.kept.insert(service.clone());
             }
@@ -63,29 +66,69 @@ impl SavedServices {
         Ok(())
     }
 
-    /// Finds the hosts that have installed their job in the cluster, but have not called it yet.
-    pub(super) fn find_installed_jobs(&mut self, client: &mut Client) -> Result<(), Error> {
-        for (key, saved) in &self.jobs {
-            let Some(saved) = self.restored_record(key, saved.clone()) else { continue };
-            let Some(item) = client.call().get(key)? else { continue };
-            let Some(Fact::Record(current)) = Fact::parse(key, &item.value) else { continue };
-            if let (Some(job), Some(past)) = (current.job, saved.job)
-                && job.has_no_past()
-            {
-                let record = Record { job: Some(job.with_past(past)), ..saved };
-                self.installed
-                    .insert(key.clone(), (Condition::Revision(item.revision), put_record(key, &record)));
+    /// Writes the missing records, except in a dry run. Then leaves all records that exist out of the other keys.
+    pub(super) fn restore_records(&mut self, client: &mut Client, is_dry_run: bool) -> Result<(), Failure> {
+        let mut has_written = false;
+        for (service, records) in &self.records {
+            if !is_dry_run {
+                has_written |= self.write_service(client, service)?;
+            }
+            for key in records.keys() {
+                if !is_dry_run || client.call().get(key)?.is_some() {
+                    self.existing.insert(key.clone());
+                }
+            }
+        }
+        if has_written {
+            warn("restored hosts of services; keva services shows those that do not report");
+        }
+        Ok(())
+    }
+
+    /// Fails if the cluster lacks a selected record, because the restore leaves its service alone.
+    pub(super) fn check_complete(&self, client: &mut Client) -> Result<(), Failure> {
+        for key in self.kept.iter().flat_map(|service| self.records[service].keys()) {
+            if client.call().get(key)?.is_none() {
+                return Err(Failure::failed(format!(
+                    "left out {key}: its service exists, so that host may be retired; if it is not, start the service \
+                     there"
+                )));
             }
         }
         Ok(())
     }
 
-    /// Gives the installed jobs their past. A record that has changed meanwhile is newer, and stays.
-    pub(super) fn complete_installed_jobs(&self, client: &mut Client) -> Result<(), Error> {
-        for (key, (condition, write)) in &self.installed {
-            if_condition_met(client.call().apply(transaction(vec![condition.to_json(key)], &[write])))?;
+    /// Writes the records of one service in one transaction. Returns whether any needed that.
+    fn write_service(&self, client: &mut Client, service: &str) -> Result<bool, Failure> {
+        for _ in 0..ATTEMPTS_MAX {
+            let mut writes = Vec::new();
+            for (key, saved) in &self.records[service] {
+                writes.extend(self.plan_record(client, key, saved)?);
+            }
+            if writes.is_empty() {
+                return Ok(false);
+            }
+            if if_condition_met(client.call().write_all_or_none(&writes))?.is_some() {
+                return Ok(true);
+            }
         }
-        Ok(())
+        Err(Failure::failed(format!("the hosts of the service {service} keep changing their records")))
+    }
+
+    /// The write that creates a missing record, or gives its past to a job that was installed but not called yet. Any
+    /// other record of the cluster is newer, and stays.
+    fn plan_record(&self, client: &mut Client, key: &str, saved: &Record) -> Result<Option<Write>, Error> {
+        let Some(mut record) = self.restored_record(key, saved.clone()) else { return Ok(None) };
+        let mut condition = Condition::Absent;
+        if let Some(item) = client.call().get(key)? {
+            let Some(Fact::Record(current)) = Fact::parse(key, &item.value) else { return Ok(None) };
+            match (current.job, record.job) {
+                (Some(job), Some(past)) if job.has_no_past() => record.job = Some(job.with_past(past)),
+                _ => return Ok(None),
+            }
+            condition = Condition::Revision(item.revision);
+        }
+        Ok(Some(Write { operation: put_record(key, &record), condition: Some(condition), lock: None }))
     }
 
     /// What a restore writes for a line of the backup, together with the other keys.
@@ -96,7 +139,7 @@ impl SavedServices {
         match fact_of(&line) {
             None | Some(Fact::Ping(_)) => Some(line),
             Some(Fact::Report(_)) => None,
-            Some(Fact::Record(_)) if self.installed.contains_key(&line.key) => None,
+            Some(Fact::Record(_)) if self.existing.contains(&line.key) => None,
             Some(Fact::Record(saved)) => {
                 Some(put_record(&line.key, &self.restored_record(&line.key, *saved)?))
             }
@@ -110,13 +153,13 @@ impl SavedServices {
             return None;
         }
         let folder = folder_of(service);
-        let has_latest_run = self.key_of_latest_run(&folder).is_some_and(|latest| latest == key);
+        let has_latest_run = self.key_of_latest_run(service, &folder).is_some_and(|latest| latest == key);
         Some(self.as_judged(saved, &folder).restored(has_latest_run))
     }
 
     /// The key of the record whose end was the result of the job in `folder` at the backup.
-    fn key_of_latest_run(&self, folder: &str) -> Option<&String> {
-        let hosts = self.jobs.iter().filter(|(key, _)| key.starts_with(folder));
+    fn key_of_latest_run(&self, service: &str, folder: &str) -> Option<&String> {
+        let hosts = self.records.get(service)?.iter().filter(|(_, record)| record.job.is_some());
         let ends =
             hosts.filter_map(|(key, record)| Some((key, self.as_judged(record.clone(), folder).last_end?)));
         ends.max_by_key(|(_, end)| end.revision).map(|(key, _)| key)

@@ -54,7 +54,7 @@ fn a_large_gap_of_revisions_only_warns() {
     for saved in [150_000, 1_000_000_000_000] {
         let cluster = Cluster::start(1);
         write_backup(&cluster, saved, &[r#"{"put":"a","value":"1"}"#]);
-        let (count, errors) = run(&cluster, "restore saved");
+        let (count, errors) = run(&cluster, "restore --merge saved");
         assert_eq!((count.as_str(), value(&cluster, "a").as_str()), ("1\n", "1"));
         assert!(errors.contains("must read the keys again"), "{errors}");
     }
@@ -92,6 +92,25 @@ fn a_lock_that_was_taken_after_the_backup_is_outranked_or_the_restore_warns() {
     assert!(!warns(&founded));
 }
 
+/// It would repeat fencing numbers, and accept a root token that the lost cluster had replaced.
+#[test]
+fn a_whole_backup_of_another_cluster_needs_merge() {
+    let lost = Cluster::start(1);
+    run(&lost, "put app/a 1");
+    run(&lost, "backup saved");
+    let saved = lost.directory().join("saved").display().to_string();
+
+    let new = Cluster::start(1);
+    for options in [&[][..], &["--dry-run"], &["--force"], &["--tokens"], &["--prefix=", "--force"]] {
+        let words = [&["restore", &saved], options].concat();
+        let (code, _, errors) = super::keva(new.directory(), new.client_address(0), &words);
+        let advice = errors.split_once("--working-directory").map(|(_, rest)| rest);
+        assert!(code == 1 && advice.is_some_and(|rest| rest.contains("--merge")), "{options:?}: {errors}");
+    }
+    assert_eq!(value(&new, "app/a"), "");
+    assert_eq!(run(&new, &format!("restore --prefix app/ {saved}")).0, "1\n");
+}
+
 #[test]
 fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
     const GAP: u64 = 8_000;
@@ -99,7 +118,7 @@ fn a_small_gap_of_revisions_is_closed_with_few_syncs() {
     write_backup(&cluster, GAP, &[r#"{"put":"a","value":"1"}"#]);
     let before = syncs(&cluster);
 
-    run(&cluster, "restore saved");
+    run(&cluster, "restore --merge saved");
     assert!(revision(&cluster) > GAP);
     let used = syncs(&cluster) - before;
     assert!(used < GAP / 20, "{used} syncs");
@@ -239,7 +258,7 @@ fn a_dry_run_tells_what_a_restore_with_a_prefix_does(age: Age) {
 fn a_key_after_many_pings_is_not_overwritten_without_merge() {
     let cluster = Age::Used.start(1);
     assert_eq!(put(&mut cluster.client(0), "colour", "new").status, 200);
-    write_backup(&cluster, 1, &[r#"{"put":"colour","value":"old"}"#]);
+    run(&cluster, "backup saved");
 
     let (code, _, errors) =
         super::keva(cluster.directory(), cluster.client_address(0), &["restore", "saved"]);
@@ -334,7 +353,7 @@ fn many_pings_are_counted_and_not_all_named() {
     let ping = |number| format!(r#"{{"put":"_services/job{number:03}/host","value":"26h"}}"#);
     let lines: Vec<String> = (0..150).map(ping).collect();
     write_backup(&cluster, 150, &lines.iter().map(String::as_str).collect::<Vec<_>>());
-    for line in ["restore saved", "restore --working-directory new saved"] {
+    for line in ["restore --merge saved", "restore --working-directory new saved"] {
         let (_, errors) = run(&cluster, line);
         assert_eq!(errors.matches("_services/job").count(), 100, "{errors}");
         assert!(errors.contains("50 more keys"), "{errors}");

@@ -4,7 +4,7 @@ mod conflicts;
 mod costs;
 mod deletion;
 mod differences;
-mod proxy;
+pub(crate) mod proxy;
 
 use std::fs;
 use std::net::SocketAddr;

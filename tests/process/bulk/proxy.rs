@@ -12,7 +12,7 @@ use support::caller::Caller;
 /// Gets the number of a transaction, from 0, and its request. It may return a reply, which replaces that of the node.
 type Hook = dyn Fn(usize, &str) -> Option<String> + Send + Sync;
 
-pub(super) struct Proxy {
+pub(crate) struct Proxy {
     node: SocketAddr,
     before_transaction: Box<Hook>,
     transactions: AtomicUsize,
@@ -22,7 +22,7 @@ pub(super) struct Proxy {
 
 impl Proxy {
     /// Starts a proxy to the caller's node, and returns a caller that uses it.
-    pub(super) fn start(
+    pub(crate) fn start(
         caller: &Caller,
         before_transaction: impl Fn(usize, &str) -> Option<String> + Send + Sync + 'static,
     ) -> (Caller, Arc<Proxy>) {

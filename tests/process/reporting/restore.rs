@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{has_verdict, one_node, put, retire, wait_verdict, wrap};
+use crate::bulk::proxy::Proxy;
 use crate::program::outcome;
 use crate::releases::upgrade::older_program;
 use support::caller::Caller;
@@ -157,7 +158,7 @@ fn a_restore_brings_back_a_missing_service_but_no_retired_host() {
 
     succeed(&caller, "rm _services/s/retired");
     succeed(&caller, "restore saved --merge");
-    succeed(&caller, "restore saved --key _services/s/retired");
+    caller.check(&["restore", "saved", "--key", "_services/s/retired"], 1, "0\n", "may be retired");
     assert_eq!(succeed(&caller, "keys _services/").0, format!("{key}\n"));
 
     retire(&caller);
@@ -167,6 +168,31 @@ fn a_restore_brings_back_a_missing_service_but_no_retired_host() {
     assert_eq!(count, "0\n");
     assert_eq!(errors, "keva: restored hosts of services; keva services shows those that do not report\n");
     assert_eq!(succeed(&caller, "keys _services/").0, all_hosts);
+}
+
+/// The ping of the service and its first host fill the first batch of keys.
+#[test]
+fn a_repeat_of_an_interrupted_restore_brings_back_all_hosts() {
+    let (_cluster, caller) = one_node();
+    let (_, record) = run_job(&caller, "true");
+    retire(&caller);
+    let filler = Vec::from_iter((0..998).map(|number| json!({"put": format!("A/{number}"), "value": "1"})));
+    assert_eq!(caller.ask("POST", "/v1/storage/txn", &json!({"then": filler}).to_string()).0, 200);
+    put(&caller, "_services/s/a-ping", "26h");
+    put(&caller, "_services/s/host1", &record.to_string());
+    put(&caller, "_services/s/host2", &record.to_string());
+    succeed(&caller, "backup saved");
+    let all_keys = succeed(&caller, "keys _services/").0;
+    retire(&caller);
+
+    let (proxied, _proxy) = Proxy::start(&caller, |_, request| {
+        let refusal = "HTTP/1.1 403 Forbidden\r\nKeva-Revision: 1\r\nContent-Length: 0\r\n\r\n";
+        if request.contains("_services/s/host2") { Some(refusal.to_owned()) } else { None }
+    });
+    let (code, _, errors) = proxied.start(&["restore", "--merge", "saved"]).end();
+    assert!(code == Some(1) && errors.contains("not everything was restored"), "{errors}");
+    succeed(&caller, "restore --merge saved");
+    assert_eq!(succeed(&caller, "keys _services/").0, all_keys);
 }
 
 #[test]
@@ -194,8 +220,7 @@ fn another_cluster_gets_the_hosts_that_have_not_reported_there() {
 
     let (_new_cluster, new) = one_node();
     let (key, newer_record) = run_job(&new, "true");
-    let (_, errors) = succeed(&new, &format!("restore --merge {}", old.directory.join("saved").display()));
-    assert!(errors.contains(&format!("skipping {key}: it exists, and may be a newer report")), "{errors}");
+    succeed(&new, &format!("restore --merge {}", old.directory.join("saved").display()));
     assert_eq!(
         serde_json::from_str::<Value>(&succeed(&new, &format!("get {key}")).0).expect("JSON"),
         newer_record
