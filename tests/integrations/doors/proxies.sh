@@ -44,6 +44,7 @@ ask() { curl -sS --max-time "$PATIENCE" --cacert keva.example.com.pem -H "Author
 header() { ask -o /dev/null -w "%header{$1}\n" "${@:2}"; }
 # has_attempts STATUSES PATH [OPTION...]: the nodes that nginx has tried gave these statuses.
 has_attempts() { [[ $(header attempts "$NGINX/$2" "${@:3}") == "$1" ]]; }
+status_over_http10() { ask --http1.0 --no-alpn -o /dev/null -w '%{http_code}' "$1"; }
 # thrice COMMAND...: the different lines that it prints.
 thrice() { for _ in 1 2 3; do "$@"; done | sort -u; }
 is_refusing() { [[ $(curl -s -o /dev/null -w '%{http_code}' "http://$NETWORK.$1:8380/readyz") == 503 ]]; }
@@ -71,6 +72,13 @@ start_haproxy
 has_attempts 200 "$KEY/a%2F%2Fb?if_absent&wait=1m" -X PUT -d value -H 'Keva-Waiter: a 1m'
 [[ $(keva get a//b --access-file root.access) == value ]]
 has_attempts 503 'v1/services?strict'
+# Over HTTP/1.0, a stream that is cut would look complete. Health checks may still use that version.
+for path in v1/storage/keys v1/snapshot; do
+    has_attempts 200 "$path"
+    [[ $(status_over_http10 "$NGINX/$path") == 505 ]]
+done
+[[ $(status_over_http10 "$NGINX/readyz") == 200 ]]
+[[ $(status_over_http10 "$HAPROXY/v1/storage/keys?limit=all") == 400 ]]
 node=$(thrice header keva-node "$NGINX/readyz" -H 'Keva-Waiter: a')
 [[ $node == host? ]]
 
