@@ -207,9 +207,6 @@ impl Report {
             warn(&format!("{unnamed} more keys with a time to live are affected in the same way"));
         }
         self.pings.finish();
-        if self.records > 0 && !self.is_dry_run {
-            warn("restored hosts of services; keva services shows those that do not report");
-        }
     }
 
     /// Whether any key was written or deleted.
