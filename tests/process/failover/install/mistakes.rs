@@ -73,6 +73,7 @@ fn a_service_that_cannot_work_is_refused() {
         ("web pull web/ /srv --watch", "no key begins with web/"),
         ("web lock web/ -- true", "is a variable empty?"),
         ("web pull web/ /srv --watch --template /missing.j2", "/missing.j2"),
+        ("web pull web/ /srv --watch --owner nobdy", "getent passwd does not find it"),
         ("web env web/ --restart --rollout -- true", "--rollout needs --cache"),
         ("web --at 03:00 once web/runs --every 1d -- true", "uninstall web first"),
         ("job --at 25:00 once job/runs --every 1d -- true", "does not accept --at"),
