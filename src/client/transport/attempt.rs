@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::client::host::{BootTime, Host, Socket};
 use crate::client::transport::connection::Connection;
-use crate::client::transport::endpoint::Endpoint;
 use crate::client::transport::reply::Reply;
 
 /// Largest reply kept in memory, in bytes. The largest transaction result fits, even in base64.
@@ -63,16 +62,11 @@ impl<'a> Wakeups<'a> {
 
 /// Reads a reply. Fails with `WouldBlock` if none of it has arrived yet. With `is_stream`, the body of a successful
 /// reply is left unread.
-pub(crate) fn receive(
-    connection: &mut Connection,
-    endpoints: &[Endpoint],
-    node: NodePosition,
-    is_stream: bool,
-) -> io::Result<Reply> {
+pub(crate) fn receive(connection: &mut Connection, is_stream: bool) -> io::Result<Reply> {
     if !connection.has_input() {
         return Err(ErrorKind::WouldBlock.into());
     }
-    let head = connection.receive_head(&endpoints[node.endpoint], node.address)?;
+    let head = connection.receive_head()?;
     let mut body = Vec::new();
     if is_stream && head.status == 200 {
         return Ok(Reply { head, body });

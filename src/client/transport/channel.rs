@@ -106,7 +106,7 @@ impl Channel {
             if !connection.has_input() && now < *ends_at {
                 return Ok(None);
             }
-            return self.take_reply(client).map(Some);
+            return self.take_reply().map(Some);
         }
 
         let Some(mut connection) = self.connect(client, times.connect)? else { return Ok(None) };
@@ -116,11 +116,11 @@ impl Channel {
         Ok(None)
     }
 
-    fn take_reply(&mut self, client: &Client) -> io::Result<Reply> {
+    fn take_reply(&mut self) -> io::Result<Reply> {
         let ChannelStage::Asked { mut connection, .. } = mem::take(&mut self.stage) else {
             return Err(ErrorKind::NotConnected.into());
         };
-        let reply = receive(&mut connection, client.nodes.endpoints(), self.node, false)?;
+        let reply = receive(&mut connection, false)?;
         // Keep the connection only if the node confirms `Keva-Heartbeat`. Such a node closes the connection when it
         // needs the capacity for other clients.
         if connection.is_reusable() && reply.head.header("keva-heartbeat").is_some() {

@@ -23,9 +23,6 @@ pub(crate) struct ReplyHead {
     pub(crate) status: u16,
     /// The headers as names and values. Names are in lower case.
     headers: Vec<(String, String)>,
-    /// Whether the response counts as Keva's even without `Keva-*` headers. The client has verified that Keva is behind
-    /// this address, where a proxy removes those headers.
-    pub(super) is_trusted: bool,
 }
 
 impl ReplyHead {
@@ -34,7 +31,7 @@ impl ReplyHead {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether the response has any `Keva-*` header. Every release sends one with each response except `401`.
+    /// Whether the response has any `Keva-*` header. A node sends one with each response except `401`.
     pub(super) fn has_keva_header(&self) -> bool {
         self.headers.iter().any(|(name, _)| name.starts_with("keva-"))
     }
@@ -66,7 +63,7 @@ impl ReplyHead {
             (header.name.to_ascii_lowercase(), String::from_utf8_lossy(header.value).into_owned())
         };
         let status = response.code.expect("a complete head has a status");
-        Ok(ReplyHead { status, headers: response.headers.iter().map(to_owned).collect(), is_trusted: false })
+        Ok(ReplyHead { status, headers: response.headers.iter().map(to_owned).collect() })
     }
 }
 
@@ -146,7 +143,7 @@ impl Connection {
         silence: Duration,
     ) -> io::Result<ReplyHead> {
         self.send(endpoint, request, &request.target(timeout), silence)?;
-        self.receive_head(endpoint, endpoint.address_index)
+        self.receive_head()
     }
 
     /// Sends a request without reading the response: the first half of [`Connection::exchange`].
@@ -169,16 +166,11 @@ impl Connection {
         }
     }
 
-    /// Reads the response head: the second half of [`Connection::exchange`]. `address_index` tells which of the
-    /// endpoint's addresses the connection leads to.
-    pub(super) fn receive_head(
-        &mut self,
-        endpoint: &Endpoint,
-        address_index: usize,
-    ) -> io::Result<ReplyHead> {
+    /// Reads the response head: the second half of [`Connection::exchange`].
+    pub(super) fn receive_head(&mut self) -> io::Result<ReplyHead> {
         let head = self.read_head()?;
         (self.rest, self.is_last) = framing(&head)?;
-        Ok(ReplyHead { is_trusted: endpoint.is_trusted(address_index), ..head })
+        Ok(head)
     }
 
     /// Sends a request without its body, so that it has no effect. The status is 100 if the node would read
@@ -218,7 +210,7 @@ impl Connection {
 
         let mut bodies = vec![Vec::new(); count];
         for body in &mut bodies {
-            self.receive_head(endpoint, endpoint.address_index)?;
+            self.receive_head()?;
             self.take(REQUEST_HEAD_BYTES_MAX as u64).read_to_end(body)?;
         }
         Ok(bodies)

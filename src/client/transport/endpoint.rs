@@ -64,8 +64,6 @@ pub(crate) struct Endpoint {
     pub(super) lists_known_host: bool,
     /// The ID of the other cluster that last refused a request here, if the client may switch to it.
     pub(super) other_cluster: Option<u64>,
-    /// The addresses whose replies count as Keva's even without `Keva-*` headers, because a proxy there removes them.
-    trusted: Vec<SocketAddr>,
 }
 
 impl Endpoint {
@@ -100,7 +98,6 @@ impl Endpoint {
             expected_cluster: None,
             lists_known_host: false,
             other_cluster: None,
-            trusted: Vec::new(),
         })
     }
 
@@ -108,16 +105,6 @@ impl Endpoint {
     pub(crate) fn address(&self, address_index: usize) -> Option<SocketAddr> {
         let position = address_index.checked_rem(self.addresses.len())?;
         Some(self.addresses[position])
-    }
-
-    pub(super) fn is_trusted(&self, address_index: usize) -> bool {
-        self.address(address_index).is_some_and(|address| self.trusted.contains(&address))
-    }
-
-    pub(super) fn trust(&mut self, address_index: usize) {
-        let address = self.address(address_index);
-        self.trusted.retain(|other| self.addresses.contains(other) && Some(*other) != address);
-        self.trusted.extend(address);
     }
 
     /// Whether another cluster at this endpoint may have replaced the client's cluster, as after a restore. Test

@@ -202,7 +202,7 @@ impl Call<'_> {
             return;
         }
         for open in &exchange.open {
-            open.add_wakeups(&mut wakeups);
+            wakeups.on_input(open.connection.socket());
         }
         if let Some(watchdog) = &exchange.watchdog {
             watchdog.add_wakeups(&mut wakeups);
@@ -282,9 +282,8 @@ impl Call<'_> {
         exchange: &mut Exchange<'_>,
         is_stream: bool,
     ) -> Option<(OpenAttempt, Result<Reply, AttemptError>)> {
-        let request = &exchange.prepared.request;
         for position in 0..exchange.open.len() {
-            if let Some(result) = exchange.open[position].advance(self.client, request, is_stream) {
+            if let Some(result) = exchange.open[position].advance(self.host(), is_stream) {
                 return Some((exchange.open.remove(position), result.map_err(AttemptError::Unknown)));
             }
         }
@@ -457,7 +456,7 @@ impl Call<'_> {
         let sent_at = self.now();
         exchange.next_at = sent_at + times.patience;
         exchange.watchdog = Some(Watchdog::of_request(self.client, attempt.node, request));
-        exchange.open.push(OpenAttempt::new(attempt, connection, sent_at + times.reply));
+        exchange.open.push(OpenAttempt { attempt, connection, ends_at: sent_at + times.reply });
         Ok(())
     }
 

@@ -27,7 +27,6 @@ mod known_cluster;
 mod members;
 pub(super) mod nodes;
 mod open_attempt;
-mod proof;
 pub(super) mod queue;
 pub mod reply;
 pub(crate) mod request;

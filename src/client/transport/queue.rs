@@ -286,11 +286,6 @@ impl Call<'_> {
             return None;
         };
 
-        if reply.needs_proof() {
-            // Only Keva can list the write, so this reply proves that Keva is behind the address.
-            let node = probe.attempt.node;
-            self.client.nodes.endpoint_mut(node).trust(node.address);
-        }
         self.client.was_accepted = true;
         exchange.on_listed(asked_at);
         probe.node_names = Vec::from_iter(reply.head.header("keva-node").map(String::from));

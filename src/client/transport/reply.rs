@@ -50,56 +50,16 @@ struct ProblemJson {
     applied: Option<IgnoredAny>,
 }
 
-/// The fields of `/v1/cluster` that every release has.
-#[derive(Deserialize)]
-struct ClusterJson {
-    #[serde(rename = "summary")]
-    _summary: String,
-    #[serde(rename = "members")]
-    _members: Vec<IgnoredAny>,
-}
-
 impl Reply {
     /// Whether the request succeeded.
     pub(crate) fn is_success(&self) -> bool {
         self.head.status < 300 && !self.is_foreign()
     }
 
-    /// Whether nothing shows that this reply comes from Keva. A proxy may remove the `Keva-*` headers. Keva's errors
-    /// are then recognized by their body, and its other replies by an address that the client has verified.
+    /// Whether nothing shows that this reply comes from Keva. Any web server says `200`, so a success needs a `Keva-*`
+    /// header. An error is also recognized by its body, because a `401` has no such header.
     pub(super) fn is_foreign(&self) -> bool {
-        if self.head.has_keva_header() {
-            return false;
-        }
-        if self.is_positive() { !self.head.is_trusted } else { !self.is_problem() }
-    }
-
-    /// Whether the reply looks successful, but counts only once the module `proof` has verified that it comes from
-    /// Keva.
-    pub(super) fn needs_proof(&self) -> bool {
-        self.is_positive() && self.is_foreign()
-    }
-
-    /// Whether this reply to `/v1/cluster` shows that a proxy removes the `Keva-*` headers: the body is Keva's, but the
-    /// headers are missing. A proxy that kept them here would keep them on every reply. An error from Keva counts too,
-    /// because the client may lack the right to read that path.
-    pub(super) fn proves_removed_headers(&self) -> bool {
-        let has_kevas_body = serde_json::from_slice::<ClusterJson>(&self.body).is_ok() || self.is_problem();
-        has_kevas_body && !self.head.has_keva_header()
-    }
-
-    /// Whether this is an error from Keva whose `Keva-*` headers a proxy has removed.
-    pub(super) fn is_problem_without_headers(&self) -> bool {
-        self.is_problem() && !self.head.has_keva_header()
-    }
-
-    /// Whether a server that is not Keva has refused the request, as a proxy does with a path that it does not pass.
-    pub(super) fn is_foreign_refusal(&self) -> bool {
-        self.is_foreign() && !self.is_positive()
-    }
-
-    fn is_positive(&self) -> bool {
-        matches!(self.head.status, 200..300 | 304)
+        !self.head.has_keva_header() && !self.is_problem()
     }
 
     fn is_problem(&self) -> bool {
@@ -231,8 +191,8 @@ impl Reply {
         match self.plain_text() {
             Some(text) => format!("the node answers with status {status}: {text}"),
             None if self.is_from_web_server() => format!(
-                "the server answers with status {status}, but is not Keva; check the address, and the routes of a \
-                 proxy there"
+                "the server answers with status {status}, but is not Keva; check the address, and that a proxy \
+                 there passes on this path and the Keva- headers"
             ),
             None => format!("the node answers with status {status}"),
         }

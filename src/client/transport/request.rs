@@ -169,10 +169,6 @@ impl Request {
         Request { method, path: path.to_owned(), body, ..Request::default() }
     }
 
-    pub(super) fn path(&self) -> &str {
-        &self.path
-    }
-
     pub(crate) fn header(mut self, name: &'static str, value: impl Into<String>) -> Request {
         self.headers.push((name, value.into()));
         self

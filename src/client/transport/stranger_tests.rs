@@ -317,18 +317,6 @@ fn a_foreign_reply_is_no_success_and_keeps_the_meaning_of_a_refusal() {
 }
 
 #[test]
-fn an_address_without_the_headers_is_asked_once_whether_it_is_keva() {
-    let host = FakeHost::default();
-    host.reply(&[A], "HTTP/1.1 200 OK\r\n\r\n{\"summary\":\"healthy\",\"members\":[]}");
-    let mut client = host.client(&[A]);
-    for _ in 0..3 {
-        client.call().put(Put::new("k", "v")).expect("Keva is behind it");
-    }
-    let methods: Vec<String> = host.world().requests.iter().map(|request| request[..3].to_owned()).collect();
-    assert_eq!(methods, ["PUT", "GET", "PUT", "PUT"]);
-}
-
-#[test]
 fn a_foreign_400_is_not_final_while_a_node_may_return() {
     let host = FakeHost::default();
     host.reply(&[A], "HTTP/1.1 400 x\r\n\r\n");

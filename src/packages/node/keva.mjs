@@ -896,7 +896,6 @@ class Trouble {
 /** What the requests of one client share. */
 class Shared {
   /** @type {AccessFile | undefined} */ accessFile;
-  /** @type {Set<string>} Proxies that remove Keva's headers. */ trusted = new Set();
   cluster = "";
   firstCluster = ""; // The client may return to it from a restored copy.
   wasServed = false;
@@ -1039,7 +1038,6 @@ class Call {
   hedges = false;
   isHarmlessTwice = false; // A repeat does no harm. Hedged calls need not set this.
   streams = false;
-  isCheck = false; // It asks about the address itself, so its answer needs no proof.
   isBackground = false; // It does not keep the process alive.
   idempotencyKey = randomUUID();
 
@@ -1064,13 +1062,9 @@ class Reply {
     this.reason = reason;
     this.httpStatus = response?.statusCode ?? 0;
     this.headers = response?.headers ?? {};
-    this.isFromKeva = this.hasKevaHeader();
+    this.isFromKeva = Object.keys(this.headers).some((name) => name.startsWith("keva-"));
     // The cluster's ID, and after a recovery also the one before.
     this.clusters = splitList(String(this.headers["keva-cluster"] ?? ""));
-  }
-
-  hasKevaHeader() {
-    return Object.keys(this.headers).some((name) => name.startsWith("keva-"));
   }
 
   /** @param {Buffer} value @param {string | undefined} authorization */
@@ -1082,7 +1076,7 @@ class Reply {
       this.code = String(problem.code);
       this.reason = `${problem.detail} (${status} ${this.code})`;
     } else if (!this.isFromKeva) {
-      this.reason += " from a server that is not Keva; check the address, and any proxy there";
+      this.reason += " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers";
     } else if (value.length > 0 && !isSuccess(status)) {
       this.reason += `: ${value}`; // Such as the holder of a Terraform lock.
     }
@@ -1281,7 +1275,7 @@ class Exchange {
     }
     // A node is silent while a request waits, so only another request shows that it is alive.
     if (state instanceof Asking && state.probe === undefined && now() >= state.probeAt) {
-      const call = { ...new Call("GET", "/readyz", {}), isCheck: true };
+      const call = new Call("GET", "/readyz", {});
       state.probeAt = now() + PROBE_MS;
       state.probe = new Attempt(this.session, state.attempt.node, call, {}, 1.5 * PROBE_MS);
       this.start(state.probe);
@@ -1617,7 +1611,6 @@ class Attempt {
    */
   stage = "connecting";
   /** @type {Transfer | undefined} */ transfer;
-  /** @type {Attempt | undefined} */ proof;
   beganAt = now();
   onConnected = () => {};
 
@@ -1701,9 +1694,6 @@ class Attempt {
     const response = await transfer.response;
     const reply = new Reply(this.node, `status ${response.statusCode}`, response);
     const status = reply.httpStatus;
-    if (!reply.isFromKeva && !this.call.isCheck && (isSuccess(status) || status === 304)) {
-      reply.isFromKeva = await this.isKevaBehindProxy();
-    }
     if (reply.isFromKeva && this.stage === "sent") {
       this.stage = "receiving";
     }
@@ -1711,44 +1701,6 @@ class Attempt {
     const body = staysOpen ? Buffer.alloc(0) : await transfer.readBody({ isProgress: reply.isFromKeva });
     reply.judge(body, this.headers.Authorization);
     return reply;
-  }
-
-  /** Probes whether a success without Keva's headers came from a node. Any web server says 200. */
-  async isKevaBehindProxy() {
-    const { trusted } = this.session.shared;
-    if (trusted.has(this.node)) {
-      return true;
-    }
-    const cluster = await this.probe("/v1/cluster", {});
-    const fields = parseFields(cluster.answer.value);
-    if (!cluster.hasKevaHeader() && (cluster.code || ("summary" in fields && "members" in fields))) {
-      trusted.add(this.node);
-      return true;
-    }
-    if (this.stage === "aborted") {
-      return false;
-    }
-
-    // A proxy may pass only the paths of keys. There, a node refuses an unknown parameter.
-    const ownPath = await this.probe(this.call.path, { "keva-probe": "" });
-    if (ownPath.hasKevaHeader() || !ownPath.code) {
-      return false;
-    }
-    // If a web server answers other paths with a success, the proof holds only for this reply.
-    if (cluster.answer.status >= 400) {
-      trusted.add(this.node);
-    }
-    return true;
-  }
-
-  /** Asks this attempt's address for a path. @param {string} path @param {RequestParameters} query */
-  async probe(path, query) {
-    const call = new Call("GET", path, query);
-    call.isCheck = true;
-    call.isBackground = this.call.isBackground;
-    this.proof = new Attempt(this.session, this.node, call, { ...this.session.keva.headers }, SILENCE_MS);
-    await this.proof.start();
-    return this.proof.reply;
   }
 
   /** The complete events of a stream, until it ends or is silent. @param {number} silenceMs */
@@ -1775,7 +1727,6 @@ class Attempt {
 
   abort() {
     this.stage = this.wasSent() ? "aborted" : "withdrawn";
-    this.proof?.abort();
     this.transfer?.abort();
   }
 }

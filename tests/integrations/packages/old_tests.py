@@ -18,7 +18,7 @@ JAVASCRIPT_TOOLS = Path(sys.argv[2]).resolve()
 
 def main(scratch: str) -> None:
     # The release's folder replaces this one, so that none of today's tests is imported.
-    sys.path[0] = str(RELEASE / "tests/packages")
+    sys.path[0] = str(RELEASE / "tests/integrations/packages")
     sys.argv[1:] = [scratch, str(JAVASCRIPT_TOOLS)]
     installer: Any = importlib.import_module("install_packages")
     installer.VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]

@@ -250,7 +250,7 @@ fn without_keva_headers(response: &str) -> String {
     response.split_inclusive("\r\n").filter(|line| !line.starts_with("Keva-")).collect()
 }
 
-/// Like [`stripping_proxy`], but only for the paths with this prefix. It answers all others itself, with `status`.
+/// Passes on the paths with this prefix. It answers all others itself, with `status`.
 fn narrow_proxy(node: SocketAddr, prefix: &'static str, status: u16) -> String {
     listen(move |mut client| {
         let mut requests = BufReader::new(client.try_clone()?);
@@ -259,7 +259,7 @@ fn narrow_proxy(node: SocketAddr, prefix: &'static str, status: u16) -> String {
                 let mut to_node = TcpStream::connect(node)?;
                 to_node.write_all(request.as_bytes())?;
                 let response = read_request(&mut BufReader::new(to_node)).unwrap_or_default();
-                client.write_all(without_keva_headers(&response).as_bytes())?;
+                client.write_all(response.as_bytes())?;
             } else {
                 write!(client, "HTTP/1.1 {status} x\r\nContent-Length: 0\r\n\r\n")?;
             }
@@ -354,23 +354,20 @@ fn a_proxy_without_a_route_for_keys_grants_nothing() {
 }
 
 #[test]
-fn a_proxy_may_remove_the_headers() {
+fn a_proxy_that_removes_the_headers_is_named_and_hides_no_node() {
     let site = Site::start();
     let proxy = stripping_proxy(site.cluster.client_address(0));
-    let needs_no_stream = |run: &str| {
-        ["get", "put", "delete", "txn", "lock", "once", "status", "bench"]
-            .iter()
-            .any(|command| run.starts_with(&format!("keva {command} ")))
-    };
-    for row in ROWS.into_iter().filter(|(run, _)| needs_no_stream(run)) {
-        site.assert_done(row, &proxy);
-    }
-    let refused = "keva --detailed-exit-codes put app/a 2 --if-absent";
-    assert_eq!(outcome(site.shell(refused).env("KEVA_ENDPOINT", &proxy)).0, 115);
+    wait_until("the advice", || {
+        let (code, output, errors) =
+            outcome(site.shell("keva get app/a --timeout 1s").env("KEVA_ENDPOINT", &proxy));
+        assert!(code == 1 && output.is_empty(), "{output}");
+        errors.contains("the Keva- headers")
+    });
+    site.assert_done(("keva put app/a 2", IS_CHANGED), &format!("{proxy},{}", site.node()));
 }
 
 #[test]
-fn a_narrow_proxy_may_remove_the_headers() {
+fn a_proxy_may_pass_only_the_paths_of_keys() {
     let site = Site::start();
     for status in [404, 403, 302, 200] {
         let proxy = narrow_proxy(site.cluster.client_address(0), "/v1/storage/", status);
@@ -381,7 +378,7 @@ fn a_narrow_proxy_may_remove_the_headers() {
     }
 }
 
-/// The proof for one path must not make the web server's page the value of another key.
+/// A node's answer for one path must not make the web server's page the value of another key.
 #[test]
 fn a_narrow_proxy_grants_nothing_to_its_web_server() {
     let site = Site::start();

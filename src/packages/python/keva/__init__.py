@@ -238,7 +238,6 @@ class Keva:
         self._cluster = ""
         self._first_cluster = ""  # The client may return to it from a restored copy.
         self._was_served = False
-        self._trusted: set[str] = set()  # Proxies that remove Keva's headers.
         self._pool = _Pool()
 
     def __enter__(self) -> Self:
@@ -1164,9 +1163,6 @@ class _Reply:
         """The cluster's ID, and after a recovery also the one before."""
         return self.headers.get("keva-cluster", "").split()
 
-    def has_keva_header(self) -> bool:
-        return any(name.startswith("keva-") for name in self.headers)
-
     def judge(self, answer: Answer, authorization: str | None) -> None:
         problem = _fields(answer.value) if answer.status >= 400 else {}
         self.answer = answer
@@ -1176,7 +1172,7 @@ class _Reply:
             self.code = str(problem["code"])
             self.reason = f"{problem['detail']} ({answer.status} {self.code})"
         elif not self.is_from_keva:
-            self.reason += " from a server that is not Keva; check the address, and any proxy there"
+            self.reason += " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers"
             if answer.status < 400:
                 self.answer = answer._replace(status=0)
         elif answer.value and not 200 <= answer.status < 300:
@@ -1719,10 +1715,7 @@ class _Attempt:
         response = connection.ask(request, self.silence)
         status = response.status
         reply = _Reply(self.node, self.reply.answer, "", status, response.headers)
-        reply.is_from_keva = reply.has_keva_header()
-        if (200 <= status < 300 or status == 304) and not reply.is_from_keva:
-            is_probe = request.target in ("/readyz", "/v1/cluster") or request.target.endswith("?keva-probe")
-            reply.is_from_keva = not is_probe and self.is_keva_behind_proxy(connection.node, request)
+        reply.is_from_keva = any(name.startswith("keva-") for name in reply.headers)
 
         body = b""
         if reply.is_from_keva:
@@ -1741,36 +1734,6 @@ class _Attempt:
             Answer(status, body, int(digits[0]) if digits else 0), request.headers.get("Authorization")
         )
         self.reply = reply
-
-    def is_keva_behind_proxy(self, node: str, request: _Request) -> bool:
-        """Probes whether a success without Keva's headers came from a node. Any web server says 200."""
-        if node in self.keva._trusted:
-            return True
-        cluster = self.probe(node, "/v1/cluster", request)
-        is_view = {"summary", "members"} <= _fields(cluster.answer.value).keys()
-        if not cluster.has_keva_header() and (cluster.code or is_view):
-            self.keva._trusted.add(node)
-            return True
-
-        # A proxy may pass only the paths of keys. There, a node refuses an unknown parameter.
-        own_path = self.probe(node, request.target.partition("?")[0] + "?keva-probe", request)
-        if own_path.has_keva_header() or not own_path.code:
-            return False
-        # If a web server answers other paths with a success, the proof holds only for this reply.
-        if cluster.answer.status >= 400:
-            self.keva._trusted.add(node)
-        return True
-
-    def probe(self, node: str, target: str, request: _Request) -> _Reply:
-        """Asks for the target on a new connection, with the credentials of the request."""
-        headers = {
-            name: value
-            for name, value in request.headers.items()
-            if name not in ("Accept", "Idempotency-Key")
-        }
-        attempt = _Attempt(self.keva, node, SILENCE_SECONDS, reuses=False)
-        attempt.run(node, _Request("GET", target, b"", headers))
-        return attempt.reply
 
     def lines(self, silence: float) -> Iterator[dict[str, Any]]:
         """The complete events of a stream, until it ends or is silent."""
