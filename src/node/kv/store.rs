@@ -274,7 +274,7 @@ impl Store {
     ///
     /// # Panics
     /// When `index` is not above the applied index, or an entry is partly applied.
-    pub(crate) fn skip_to(&mut self, index: Index) {
+    pub fn skip_to(&mut self, index: Index) {
         assert!(
             index > self.applied_index && self.is_settled(),
             "can only skip forward from a settled state"

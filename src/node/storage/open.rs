@@ -25,11 +25,13 @@ use crate::node::storage::recovery::{
 use crate::node::storage::set_aside::{parse_set_aside_name, set_aside};
 use crate::node::storage::snapshot::format::{SnapshotFile, parse_snapshot_name};
 use crate::node::storage::snapshot::snapshots::{SNAPSHOT_TEMPORARIES, Snapshots};
-use crate::node::storage::tokens_mark::TOKENS_MARK;
 
 /// Names of incomplete files, which are useless after a crash. Earlier versions used the last one for an
 /// oversized segment.
 const TEMPORARIES: [&str; 3] = [IDENTITY_TEMPORARY, HARD_STATE_TEMPORARY, "segment.tmp"];
+
+/// The name of the empty file of `tokens_mark.rs`. Older releases tolerate every name that begins with `keva`.
+pub(super) const TOKENS_MARK: &str = "keva.needs-tokens";
 
 /// Whether a node may have created a file with this name.
 pub(crate) fn is_known_name(name: &str) -> bool {

@@ -8,9 +8,7 @@ use std::path::Path;
 use crate::node::raft::storage::StorageError;
 use crate::node::storage::data_dir::DataDir;
 use crate::node::storage::disk::directory::{Directory as _, io_error};
-
-/// The name of the mark, which is an empty file. Older releases tolerate every name that begins with `keva`.
-pub(super) const TOKENS_MARK: &str = "keva.needs-tokens";
+use crate::node::storage::open::TOKENS_MARK;
 
 /// Whether the working directory has the mark.
 pub(crate) fn needs_tokens(directory: &Path) -> bool {

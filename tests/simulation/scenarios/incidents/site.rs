@@ -16,6 +16,7 @@ use crate::cluster::turn::describe;
 use crate::cluster::world::World;
 use crate::runner::plan::{Class, Overrides, Plan, stream};
 use support::commands::put;
+use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
 
 /// Enough for five nodes and their clones.
