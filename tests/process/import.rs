@@ -215,7 +215,10 @@ fn overwriting_spares_a_held_lock(age: Age) {
     caller.check(&["put", "A", "old", "--timeout", "4m"], 0, "", "");
 
     let (code, output, errors) = import(&caller, "A=new\nLOCK=thief", "--overwrite");
-    assert!(code == 1 && output == "1\n" && errors.contains("To import it, delete it first"), "{errors}");
+    assert!(
+        code == 1 && output == "1\n" && errors.contains("To import it, first stop its client, and delete it"),
+        "{errors}"
+    );
     assert_eq!(keys(&caller, ""), [("A".into(), json!("new"), false), ("LOCK".into(), json!(HOLDER), true)]);
 }
 

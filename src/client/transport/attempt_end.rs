@@ -52,7 +52,7 @@ impl Call<'_> {
             matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
 
         match result {
-            Ok(reply) if reply.is_other_cluster() && self.client.nodes.cluster.is_unrelated(&reply.head) => {
+            Ok(reply) if reply.is_other_cluster() && self.client.nodes.cluster.rejects(&reply.head) => {
                 self.client.writes.on_reply(&exchange.prepared.request, &reply);
                 exchange.retry.on_unrelated_cluster(attempt, endpoint, &reply);
             }

@@ -40,6 +40,8 @@ struct Choice {
     first: Option<u64>,
     /// Whether the command may switch to any cluster, because its job is to examine or to fill one.
     accepts_any: bool,
+    /// The last [unrelated](KnownCluster::is_unrelated) cluster that has refused a request.
+    unrelated: Option<u64>,
     /// How many times the command has switched to another cluster. A recovered cluster has a new ID but does not count,
     /// because its revisions continue.
     switches: u32,
@@ -105,20 +107,27 @@ impl KnownCluster {
         self.lock().accepts_any = true;
     }
 
-    /// The ID of the cluster that has sent this refusal, if the client may switch to it.
-    pub(super) fn acceptable_cluster(&self, refusal: &ReplyHead) -> Option<u64> {
-        if self.is_unrelated(refusal) {
-            return None;
+    /// Records the refusal of another cluster. Returns the ID of that cluster if the client may switch to it.
+    pub(super) fn on_refusal(&mut self, refusal: &ReplyHead) -> Option<u64> {
+        let id = NamedCluster::of(refusal)?.id;
+        if !self.is_unrelated(refusal) {
+            return Some(id);
         }
-        NamedCluster::of(refusal).map(|named| named.id)
+        let mut shared = self.lock();
+        shared.unrelated = Some(id);
+        if shared.accepts_any { Some(id) } else { None }
+    }
+
+    /// Whether the client will never switch to the cluster of this refusal.
+    pub(super) fn rejects(&self, refusal: &ReplyHead) -> bool {
+        self.is_unrelated(refusal) && !self.lock().accepts_any
     }
 
     /// Whether this refusal shows a cluster that cannot have the keys of the client's cluster.
-    pub(super) fn is_unrelated(&self, refusal: &ReplyHead) -> bool {
-        let Choice { first, accepts_any, .. } = *self.lock();
-        let is_first = NamedCluster::of(refusal).is_some_and(|named| Some(named.id) == first);
+    fn is_unrelated(&self, refusal: &ReplyHead) -> bool {
+        let is_first = NamedCluster::of(refusal).is_some_and(|named| Some(named.id) == self.lock().first);
         let began_empty = refusal.number("keva-revision").is_some_and(|revision| revision < RECOVERY_LEAP);
-        began_empty && !is_first && !accepts_any
+        began_empty && !is_first
     }
 
     /// Whether the client's cluster is failing, and another cluster has answered that could replace it.
@@ -208,9 +217,13 @@ impl KnownCluster {
         }
         let id = named.id;
         if let Some(left) = self.adopt(named) {
+            let advice = if self.own.unrelated == Some(id) {
+                "it began empty, so other commands refuse it; if you have started from scratch, delete ~/.cache/keva"
+            } else {
+                "that is right after a restore; if it is only a copy, stop it"
+            };
             return Some(format!(
-                "the cluster {left:016x} does not answer, so keva now uses the cluster {id:016x} at {endpoint}; \
-                 that is right after a restore; if it is only a copy, stop it"
+                "the cluster {left:016x} does not answer, so keva now uses the cluster {id:016x} at {endpoint}; {advice}"
             ));
         }
 

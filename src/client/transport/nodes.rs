@@ -239,7 +239,7 @@ impl Nodes {
         let lists_known_host = self.has_host_in(members);
         let endpoint = &mut self.endpoints[node.endpoint];
         endpoint.lists_known_host = lists_known_host;
-        endpoint.other_cluster = self.cluster.acceptable_cluster(&refusal.head);
+        endpoint.other_cluster = self.cluster.on_refusal(&refusal.head);
         self.cluster.on_other_cluster(endpoint, node.address, now, patience)
     }
 

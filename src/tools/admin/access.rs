@@ -172,13 +172,19 @@ impl Add {
             suspicions.extend(exposure(&path));
         }
         suspicions.extend(add_nodes(&mut session.client, &mut credentials, &options.endpoint, old));
-        self.force.refuse(suspicions)?;
-        // With a file, --replace also serves to overwrite a token that was removed.
+        // With a file, --replace also serves to overwrite a token that was removed. With rights, it may serve a script
+        // that sets up a new cluster. Otherwise the user would believe that a stolen token is revoked.
         if self.replace && known.is_none() && old.is_none() && !self.is_root() {
             let name = &self.name;
             let hint = suggestion(name, session.tokens.iter().map(|token| token.name.as_str()));
-            warn(&format!("there is no token {name} to replace, so all tokens stay valid{hint}"));
+            let problem = format!("there is no token {name} to replace, so all tokens stay valid{hint}");
+            if self.rights.is_empty() {
+                suspicions.push(problem);
+            } else {
+                warn(&problem);
+            }
         }
+        self.force.refuse(suspicions)?;
 
         let node_warning =
             old.and_then(|old| dropped_node_warning(&path, &old.notes, &credentials.notes.nodes));

@@ -50,8 +50,7 @@ pub struct Status {
     json: bool,
 }
 
-/// The colour of the summary line, which is the same as in the web console. It depends only on fields that nodes of
-/// every version send.
+/// The colour of the summary line, which is the same as in the web console.
 fn colour(cluster: &ClusterView) -> Style {
     let is_degraded = cluster.failures_tolerated == 0 && cluster.quorum > 1;
     if !cluster.works {

@@ -47,8 +47,8 @@ impl Skip {
     pub(super) fn of_newer(origin: Origin) -> Option<Skip> {
         match origin {
             Origin::Ping => Some(Skip::NewerPing),
-            Origin::Record | Origin::Report => Some(Skip::NewerRecord),
-            Origin::User | Origin::Rollout => None,
+            Origin::Record | Origin::Report | Origin::Rollout => Some(Skip::NewerRecord),
+            Origin::User => None,
         }
     }
 

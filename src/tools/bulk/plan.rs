@@ -177,9 +177,11 @@ impl Planner<'_> {
         }
 
         let Some(Existing { usage, .. }) = existing else { return Decision::Create };
+        // With the older key of a backup, a job could run again.
+        let is_newer_run = *usage == Usage::JobRun && matches!(self.task, Task::Restore { .. });
         if let Some(reason) = Skip::of_newer(self.restored_origin(wanted)) {
             Decision::Skip(reason)
-        } else if usage.is_held_or_renewed() {
+        } else if usage.is_held_or_renewed() || is_newer_run {
             Decision::Skip(Skip::Held(*usage))
         } else if *usage == Usage::Permanent {
             Decision::Overwrite

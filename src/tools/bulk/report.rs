@@ -305,7 +305,11 @@ impl Report {
         } else if matches!(reason, Skip::Lock { .. } | Skip::Guarded { .. }) {
             format!("skipping {}: {reason}", key.shown_key())
         } else {
-            format!("skipping {}: {reason}. To {} it, delete it first", key.shown_key(), self.task.name())
+            let task = self.task.name();
+            format!(
+                "skipping {}: {reason}. To {task} it, first stop its client, and delete it",
+                key.shown_key()
+            )
         };
 
         self.warnings += 1;

@@ -67,7 +67,8 @@ fn a_client_takes_no_empty_cluster_until_its_cache_is_deleted() {
 
     // A monitor's check must not move the other commands of its host.
     for words in ["status", "access list", "restore --merge saved"] {
-        output_of(&cluster, words);
+        let (code, _, errors) = outcome(client(&cluster, words).args(["--timeout", "4m"]));
+        assert!(code == 0 && errors.contains("other commands refuse it"), "{words}: {errors}");
     }
     assert_refused(&cluster, "get app/db --timeout 1s");
 

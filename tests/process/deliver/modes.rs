@@ -95,6 +95,9 @@ fn an_owner_gets_old_files_new_files_and_new_folders() {
 
     host.run("keva put app/old 2; keva put app/later 1; keva pull app/ out");
     assert_eq!([host.owner("out/old"), host.owner("out/later")], [(user, group), own]);
+
+    host.run(&format!("keva pull app/ new --owner {user}:{group}"));
+    assert_eq!(host.owner("new"), (user, group));
 }
 
 #[test]

@@ -82,6 +82,16 @@ fn a_failed_change_of_a_prefix_is_repeated_before_the_next_one() {
 }
 
 #[test]
+fn a_command_that_fails_for_the_reset_still_gets_the_keys() {
+    let (_cluster, caller) = start();
+    set(&caller, "app/a", "1\n");
+    let mut watch =
+        caller.start(&["watch", "--prefix", "app/", "--", "sh", "-c", "cat > ./${KEVA_KEY#app/}"]);
+    expect_warning(&mut watch, "failed for the event reset");
+    wait_text(&caller, "a", "1\n");
+}
+
+#[test]
 fn a_newer_change_of_its_key_ends_the_retries_of_a_prefix() {
     for (value, handled) in [(Some("good\n"), "1\n3\ngood\n"), (None, "1\n3\n")] {
         let (_cluster, caller) = start();

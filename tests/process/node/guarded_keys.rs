@@ -8,13 +8,14 @@ use crate::releases::stored_clusters::unpack_cluster;
 use support::cluster::{Cluster, ClusterOptions, wait_until};
 use support::disks::{get, stop};
 
-const PASSWORD: &str = "/v1/storage/key/bank/password";
+/// A key that the stored clusters have too.
+const KEY: &str = "/v1/storage/key/app/name";
 
 /// A stopped node with a secret, whose only token is root's. It has saved the backup `saved`.
 fn stopped_node() -> Cluster {
     let mut cluster = start(ClusterOptions::new(1));
     succeed(&cluster, "access add root");
-    succeed(&cluster, "put bank/password hunter2 --access-file root.access");
+    succeed(&cluster, "put app/name hunter2 --access-file root.access");
     succeed(&cluster, "backup saved --access-file root.access");
     stop(&mut cluster, 0);
     cluster
@@ -45,7 +46,7 @@ fn assert_refuses_to_run(cluster: &mut Cluster) {
     let offset = cluster.node(0).log_length();
     cluster.node(0).start();
     wait_until("the end of the node", || {
-        let answer = cluster.client(0).request("GET", &format!("{PASSWORD}?consistency=stale"), &[], b"");
+        let answer = cluster.client(0).request("GET", &format!("{KEY}?consistency=stale"), &[], b"");
         assert!(!answer.is_ok_and(|answer| answer.status == 200), "the node serves the key");
         !cluster.node(0).is_running()
     });
@@ -80,10 +81,10 @@ fn a_new_secret_opens_a_restored_copy_to_its_own_root() {
     run(cluster.directory(), "secret trial.secret");
     change_config(&mut cluster, 0, "keva.secret", "trial.secret");
     cluster.start_node(0);
-    assert_eq!(get(&mut cluster.client(0), PASSWORD).status, 401);
+    assert_eq!(get(&mut cluster.client(0), KEY).status, 401);
 
     succeed(&cluster, "access add root trial.access --replace --secret-file trial.secret");
-    assert_eq!(succeed(&cluster, "get bank/password --access-file trial.access"), "hunter2");
+    assert_eq!(succeed(&cluster, "get app/name --access-file trial.access"), "hunter2");
 }
 
 #[test]
@@ -91,7 +92,7 @@ fn an_anonymous_table_opens_the_keys_on_purpose() {
     let mut cluster = stopped_node();
     change_config(&mut cluster, 0, "[anonymous]\n", "[anonymous]\nread = ['']\n");
     cluster.start_node(0);
-    assert_eq!(get(&mut cluster.client(0), PASSWORD).text(), "hunter2");
+    assert_eq!(get(&mut cluster.client(0), KEY).text(), "hunter2");
 }
 
 /// The last release has left no mark in its directory.

@@ -40,14 +40,8 @@ pub(crate) fn check_cluster(
         && !is_loopback(&member.address)
     {
         log::warn!(
-            "this node now serves only its own host, and by default without tokens; if it should serve other \
-             hosts, stop it, and start it with --join or --config-file"
-        );
-    }
-    if is_alone && !is_loopback(&wanted.own.address) && kept.members().len() > 1 {
-        log::warn!(
-            "keva.toml names only this node, so it could create a second cluster after the loss of its disk; \
-             add the other members to that file, or start this node with --join"
+            "this node now serves only its own host; if it should serve other hosts, stop it, and start it with \
+             --join or --config-file"
         );
     }
 

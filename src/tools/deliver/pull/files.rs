@@ -1,6 +1,7 @@
 //! The files of a directory, and the command that reloads them, as the target of a change.
 
 use std::io::ErrorKind;
+use std::path::Path;
 use std::{fs, mem};
 
 use crate::client::Client;
@@ -11,7 +12,7 @@ use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::pull::command::Reloader;
 use crate::tools::deliver::pull::comparer::KnownFiles;
 use crate::tools::deliver::pull::contents::Contents;
-use crate::tools::deliver::pull::guard::{check_directory, check_plan, check_writable};
+use crate::tools::deliver::pull::guard::{check_directory, check_first_pull, check_plan, check_writable};
 use crate::tools::deliver::pull::options::FileOptions;
 use crate::tools::deliver::pull::plan::{PullError, PullPlan};
 use crate::tools::deliver::pull::privacy::{announce_private_files, are_new_files_private};
@@ -231,7 +232,9 @@ impl<'a> Files<'a> {
             let created = fs::create_dir_all(&options.directory)
                 .and_then(|()| Directory::open_locked(&options.directory));
             let cannot_write = |error| PullError::Io(Failure::cannot_write(&options.directory, &error));
-            self.locked = Some(created.map_err(cannot_write)?);
+            let directory = created.map_err(cannot_write)?;
+            directory.set_folder_owner(Path::new(""), self.access).map_err(PullError::Io)?;
+            self.locked = Some(directory);
         }
 
         // Check after creating the directory, because a path such as new/.. cannot be resolved before.
@@ -248,6 +251,7 @@ impl<'a> Files<'a> {
             && !options.force
         {
             check_plan(&plan, directory, &options.prefix, &self.finder).map_err(PullError::Keys)?;
+            check_first_pull(&plan, &options.directory, &options.prefix).map_err(PullError::Keys)?;
         }
         let creates_files = plan.writes.iter().any(|file| !file.replaces);
         if creates_files && are_new_files_private(options, &self.client) {

@@ -10,12 +10,13 @@ use crate::node::storage::names::is_node_file;
 use crate::tools::deliver::directory::{Directory, Kind};
 use crate::tools::deliver::prefix::{Entry, Prefix};
 use crate::tools::deliver::pull::plan::PullPlan;
-use crate::tools::deliver::pull::revision::{is_first_pull, is_mirror};
+use crate::tools::deliver::pull::revision::{is_first_pull, is_mirror, pulled_revision};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::files::{
     CREDENTIAL_BYTES_MAX, Credential, CredentialFinder, READ_BY_OTHERS, describe_special_directory,
     is_secret_path,
 };
+use crate::tools::mistakes::force::refusal;
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::{NameList, quoted};
 
@@ -36,6 +37,46 @@ pub(super) fn check_directory(
 
     let shown = quoted(&path.to_string_lossy());
     Err(Failure::usage(format!("--delete would empty {shown}, which is {description}; {ADVICE}")))
+}
+
+/// Refuses a first pull whose prefix or directory is one level too high, as `apps/$NAME` and `www/$NAME` are without
+/// `NAME`. Later pulls follow the keys, whatever they become.
+pub(super) fn check_first_pull(
+    plan: &PullPlan<'_>,
+    directory: &Path,
+    prefix: &Prefix,
+) -> Result<(), Failure> {
+    if !is_first_pull(directory, prefix) {
+        return Ok(());
+    }
+    let shown = quoted(&directory.to_string_lossy());
+    let refuse =
+        |problem: String| Err(refusal(format!("{shown} {problem}; is a variable empty?"), "--force"));
+
+    for folder in &plan.new_folders {
+        let inner = Prefix(format!("{}{}/", prefix.0, folder.display()));
+        if pulled_revision(directory, &inner).is_some() {
+            return refuse(format!(
+                "has the files of {}, and would get all of {}",
+                quoted(&inner.0),
+                quoted(&prefix.0)
+            ));
+        }
+    }
+
+    if plan.report.unchanged > 0 || plan.writes.iter().any(|file| file.replaces) {
+        return Ok(());
+    }
+    let mut lost = NameList::default();
+    for (path, kind) in &plan.surplus {
+        if *kind == Kind::Folder {
+            lost.add(&path.to_string_lossy());
+        }
+    }
+    match lost.describe("folder") {
+        Some(lost) => refuse(format!("has none of the new files, and --delete would remove {lost}")),
+        None => Ok(()),
+    }
 }
 
 /// Refuses to delete a secret, and to delete or overwrite a node's data.

@@ -27,11 +27,14 @@ use crate::tools::terminal::output::warn;
 const REPORT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long the write of the host's record may delay the renewal of its report.
 const RECORD_TIME_MAX: Duration = Duration::from_secs(REPORT_TTL.as_secs() / 5);
-/// How long a clean exit waits for the deletion of the host's record.
-const EXIT_WAIT: Duration = Duration::from_secs(2);
+/// A clean exit waits this fraction of the client's timeout for the deletion of the host's record.
+const EXIT_WAIT_DIVISOR: u32 = 5;
+/// The longest such wait. systemd kills a process after 90 seconds.
+const EXIT_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The link of a process without `--service`. It is global, because a signal can end the process from any thread.
-static LEAVES_AT_EXIT: OnceLock<RolloutLink> = OnceLock::new();
+/// The duration is the wait at a clean exit.
+static LEAVES_AT_EXIT: OnceLock<(RolloutLink, Duration)> = OnceLock::new();
 
 /// The main thread's handle to the threads of a rollout. It receives tasks from them, and returns the results.
 #[derive(Clone, Default)]
@@ -134,7 +137,8 @@ impl RolloutLink {
             reporter.update(|state| state.deletion = Some(deletion));
         })?;
         if service.is_none() {
-            LEAVES_AT_EXIT.get_or_init(|| link.clone());
+            let exit_wait = EXIT_WAIT_MAX.min(client.timeout() / EXIT_WAIT_DIVISOR);
+            LEAVES_AT_EXIT.get_or_init(|| (link.clone(), exit_wait));
             call_before_death(|signal| {
                 if STOP_SIGNALS.contains(&signal) {
                     leave_rollout();
@@ -282,9 +286,9 @@ impl RolloutLink {
 
 /// Deletes the record of a host without `--service`, before a clean exit. Does nothing for any other process.
 pub(in crate::tools::deliver) fn leave_rollout() {
-    let Some(link) = LEAVES_AT_EXIT.get() else { return };
+    let Some((link, exit_wait)) = LEAVES_AT_EXIT.get() else { return };
     link.update(|state| state.is_leaving = true);
-    let deletion = link.wait(EXIT_WAIT, |state| state.deletion.is_some()).deletion.clone();
+    let deletion = link.wait(*exit_wait, |state| state.deletion.is_some()).deletion.clone();
     if deletion != Some(Ok(())) {
         warn(
             "cannot delete the record of this host; if keva rollout waits for it, run the command that it prints",

@@ -153,6 +153,13 @@ impl Watch {
         let mut reader = client.another();
         client.call().endless().watch(Watched::Prefix(prefix), Some(since), |event| {
             let change = event.decode()?;
+            if change.key.is_none() {
+                // No later change could end the retries of a reset, and most commands are written only for keys.
+                if let Some(failure) = self.run_for_change(&change, signals)? {
+                    warn(&format!("{failure}; continuing"));
+                }
+                return Ok(ControlFlow::Continue(()));
+            }
             let pause = |deadline: BootTime| {
                 while !deadline.has_passed() {
                     Job::new(signals).wait(deadline);

@@ -89,7 +89,8 @@ fn only_a_program_that_has_failed_leaves_its_record() {
     for (code, records) in [(0, 0), (7, 1)] {
         let fleet = Fleet::new();
         let program = format!("until [ -e end ]; do sleep 0.01; done; exit {code}");
-        let env = ["env", "app/", "--restart", "--rollout", "--cache=cache", "--check-for=0s"];
+        let env =
+            ["env", "app/", "--restart", "--rollout", "--cache=cache", "--check-for=0s", "--timeout=4m"];
         let follower = fleet.hosts[0].start(&[&env[..], &["--", "sh", "-c", &program]].concat());
         fleet.expect(0, &["current"]);
         write(fleet.hosts[0].directory.join("end"), "");
