@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use super::http_client::HttpClient;
 use super::http_message::Answer;
+use super::launch;
 use super::loopback::LoopbackAddress;
 use super::node_process::NodeProcess;
 use super::relay::Relays;
@@ -137,8 +138,21 @@ impl Cluster {
     /// A running cluster in which every node is ready.
     pub fn start_with(options: &ClusterOptions) -> Cluster {
         let mut cluster = Cluster::create(options);
+        if let [ip] = options.ips[..]
+            && !ip.is_loopback()
+        {
+            cluster.init();
+        }
         cluster.start_all();
         cluster
+    }
+
+    /// Runs `keva init` for the first node. A lone node needs that if other hosts can reach it.
+    pub fn init(&self) {
+        let node = &self.nodes[0];
+        let mut command = launch::keva();
+        command.args(["init", "--node-identity", node.identity(), "--working-directory"]);
+        launch::output_of(command.arg(node.working_directory()));
     }
 
     /// Starts all nodes and waits until they are ready, and have the cluster's first entries on their disks.

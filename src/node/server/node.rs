@@ -109,8 +109,8 @@ pub struct Node<S: NodeStorage> {
     maintenance_at: Millis,
     /// The timeout of the read barriers which confirm that watches and long polls have missed no change.
     pub(super) read_barrier_ms: u64,
-    /// Whether the node checks no tokens, although the operator has not said that every client is trusted.
-    pub(super) is_open_by_default: bool,
+    /// Whether the operator has said that every host which reaches the node is trusted.
+    pub(super) trusts_network: bool,
     step: Step,
     /// The time of the current step.
     pub(super) now: Millis,
@@ -131,7 +131,7 @@ impl<S: NodeStorage> Node<S> {
         connections_max: usize,
     ) -> Result<Node<S>, StorageError> {
         let context = Rc::new(setup.client_context());
-        let is_open_by_default = !setup.config.checks_tokens() && !setup.config.trusts_network;
+        let trusts_network = setup.config.trusts_network;
         let others = setup.others();
         let heartbeat_ms = setup.node.wait_time_ms / HEARTBEATS_PER_ELECTION_TIMEOUT;
         let seed = setup.seed.wrapping_add(1);
@@ -157,7 +157,7 @@ impl<S: NodeStorage> Node<S> {
             maintenance_at: now,
             clients: Clients::new(Rc::clone(&context), connections_max),
             read_barrier_ms: setup.node.wait_time_ms * WATCH_READ_BARRIER_ELECTIONS,
-            is_open_by_default,
+            trusts_network,
             replica,
             peers,
             messages: Vec::new(),

@@ -393,7 +393,8 @@ impl<S: NodeStorage> Node<S> {
     /// # Errors
     /// The cluster stores tokens, and this node would serve every client.
     pub(super) fn adopt_tokens(&mut self) -> Result<(), StorageError> {
-        if self.is_open_by_default && self.stores_tokens() {
+        let is_open_by_default = !self.context.access.asks_for_tokens() && !self.trusts_network;
+        if is_open_by_default && self.stores_tokens() {
             return Err(StorageError::Refused(format!(
                 "this cluster has tokens, and this node would serve its keys without one; {NEEDS_TOKENS_ADVICE}"
             )));

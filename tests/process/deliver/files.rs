@@ -149,7 +149,7 @@ fn a_push_that_is_refused_changes_nothing(age: Age) {
     caller.check(&["push", "clash", "p/"], 1, "", "the key p/folder is also the folder of p/folder/key");
 
     create(&caller, "large/b", vec![b'x'; (1 << 20) + 1]);
-    let (code, _, errors) = outcome(&mut caller.keva(&["push", "large", "p/", "--delete"]));
+    let (code, _, errors) = outcome(&mut caller.keva(&["push", "large", "p/", "--delete", "--force"]));
     assert!(code == 1 && errors.contains("the value of p/b is too large; raise max_value_size"), "{errors}");
     assert_eq!(revision(&cluster), before);
 }

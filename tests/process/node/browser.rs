@@ -193,6 +193,7 @@ fn a_browser_on_another_host_is_redirected_to_https() {
     let mut cluster = Cluster::create(&options);
     let (secret, directory) = (Secret::random(), cluster.directory().to_owned());
     write(directory.join("keva.secret"), secret.to_text());
+    cluster.init();
     cluster.node(0).start();
     wait_until("the node", || cluster.is_ready(0));
     let address = cluster.client_address(0);

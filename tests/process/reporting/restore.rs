@@ -120,7 +120,7 @@ fn during_an_upgrade_an_older_node_shows_the_result_of_a_restored_job() {
     restore_failed_job(&caller);
     assert!(has_verdict(&caller, "failed", "exit code 3"));
     assert_eq!(wrap(&caller, "once nightly --every 1d", "true").end().0, Some(0));
-    assert!(has_verdict(&caller, "ok", "idle"));
+    assert!(has_verdict(&caller, "degraded", "zzzz has not called the job"));
 }
 
 /// Restores the services of another cluster, in which the latest run of the job `s` has failed on the host `mmmm`.

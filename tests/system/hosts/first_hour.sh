@@ -219,8 +219,8 @@ case_a_node_that_was_started_before_keva_init() {
     hosts host1
     on host1 keva secret keva.secret
     start_on host1 keva --join host1 --secret-file keva.secret
-    wait_until grep 'run keva init once' host1/log
-    [[ $(on host1 keva access add root --secret-file keva.secret --timeout 2s 2>&1 || true) == *'run keva init once'* ]]
+    wait_until grep 'run keva init --node-identity host1 once' host1/log
+    [[ $(on host1 keva access add root --secret-file keva.secret --timeout 2s 2>&1 || true) == *'run keva init --node-identity host1 once'* ]]
     [[ $(on host1 keva init 2>&1 || true) == *'stop it first'* ]]
     stop_on host1
     on host1 keva init

@@ -76,6 +76,7 @@ grow_and_remove_the_first() {
     hosts "$1"
     printf '%s\n' "secret_file = 'keva.secret'" '[[node]]' "identity = '${1}1'" "address = '$NETWORK.1'" \
         'keva_port = 8370' 'user_port = 8380' >host1/keva.toml
+    on host1 keva init --node-identity "${1}1"
     start_on host1 keva --config-file keva.toml --node-identity "${1}1"
     wait_until ask 1 status
     make_access_file
