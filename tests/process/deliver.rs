@@ -27,6 +27,7 @@ use crate::wrappers::long_commands::next_error_line;
 use support::caller::{Caller, Running};
 use support::cluster::{Cluster, wait_for, wait_until};
 use support::disks::{empty_directory, file_names};
+use support::launch;
 
 fn start() -> (Cluster, Caller) {
     start_at(Age::New)
@@ -120,8 +121,9 @@ fn whole_sets_arrive_once_each_while_nodes_fail() {
 
 /// The new cluster has passed the revision of the watch before that returns.
 #[test]
-fn a_cluster_that_was_created_again_replaces_the_set() {
+fn a_restored_cluster_replaces_the_set() {
     let (mut cluster, caller) = start();
+    launch::output_of(&mut caller.keva(&["backup", "saved"]));
     set(&caller, "p/old", "1\n");
     let words = ["pull", "p/", "out", "--watch", "--delete", "--", "sh", "-c", "echo out/* > names"];
     let pull = caller.start(&words);
@@ -129,7 +131,13 @@ fn a_cluster_that_was_created_again_replaces_the_set() {
 
     pull.send(Signal::STOP);
     cluster.node(0).kill();
-    empty_directory(cluster.node(0).working_directory());
+    launch::output_of(&mut caller.keva(&[
+        "restore",
+        "saved",
+        "--working-directory=new",
+        "--node-identity=host1",
+    ]));
+    cluster.node(0).set_working_directory(&caller.directory.join("new"));
     cluster.start_all();
     for key in ["p/a", "p/b", "p/c"] {
         set(&caller, key, "1");

@@ -359,7 +359,7 @@ fn a_proxy_that_removes_the_headers_is_named_and_hides_no_node() {
     let proxy = stripping_proxy(site.cluster.client_address(0));
     wait_until("the advice", || {
         let (code, output, errors) =
-            outcome(site.shell("keva get app/a --timeout 1s").env("KEVA_ENDPOINT", &proxy));
+            outcome(site.shell("keva get app/a").env("TIMEOUT", "1s").env("KEVA_ENDPOINT", &proxy));
         assert!(code == 1 && output.is_empty(), "{output}");
         errors.contains("the Keva- headers")
     });
