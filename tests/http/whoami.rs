@@ -120,7 +120,11 @@ fn a_request_for_another_cluster_has_no_effect_even_without_tokens() {
     assert_eq!(put("Keva-Cluster: 0000000000000007\r\n"), (200, own.clone(), 4));
     assert_eq!(put("Keva-Cluster: 0000000000000008\r\n"), (421, own, 4));
     assert_eq!(put("Keva-Cluster: mine\r\n"), (400, None, 4));
+}
 
+#[test]
+fn the_refusal_of_another_cluster_tells_whether_this_one_began_empty() {
+    let mut client = support::http::Client::new();
     let refusal = client.tell("GET", "/v1/storage/key/a", "Keva-Cluster: 0000000000000008\r\n", "");
     assert_eq!(refusal.header("keva-revision"), Some("1"));
     assert!(refusal.member("detail").contains("neither restored nor recovered"), "{refusal:?}");

@@ -51,8 +51,14 @@ impl Call<'_> {
         let is_broken =
             matches!(&result, Err(AttemptError::Unknown(error)) if error.kind() != ErrorKind::WouldBlock);
 
+        // A request that keeps its cluster, as a lock holder's does, ends when all nodes are in another one.
+        let waits_out = |reply: &Reply| {
+            reply.is_other_cluster()
+                && !self.policy.keeps_cluster
+                && self.client.nodes.cluster.rejects(&reply.head)
+        };
         match result {
-            Ok(reply) if reply.is_other_cluster() && self.client.nodes.cluster.rejects(&reply.head) => {
+            Ok(reply) if waits_out(&reply) => {
                 self.client.writes.on_reply(&exchange.prepared.request, &reply);
                 exchange.retry.on_unrelated_cluster(attempt, endpoint, &reply);
             }

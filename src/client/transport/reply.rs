@@ -24,6 +24,8 @@ const PASSING: [&str; 5] =
 /// Error codes for a token, node or TTL that does not exist. The code is checked because the HTTP status alone may come
 /// from a server that is not Keva.
 const MISSING: [&str; 3] = ["no-such-token", "no-such-node", "no-ttl"];
+/// The lowest status of an error.
+const BAD_REQUEST: u16 = 400;
 /// The status for a missing or unknown token.
 pub(crate) const UNAUTHORIZED: u16 = 401;
 /// The status for a condition that is false.
@@ -230,11 +232,11 @@ impl Reply {
         Some(detail)
     }
 
-    /// The body, if it is one printable line. Other programs send such errors, and so does a node on its
+    /// The body of an error, if it is one printable line. Other programs send such errors, and so does a node on its
     /// `keva_port`.
     fn plain_text(&self) -> Option<&str> {
         let content_type = self.head.header("content-type")?;
-        if !content_type.starts_with("text/plain") {
+        if self.head.status < BAD_REQUEST || !content_type.starts_with("text/plain") {
             return None;
         }
 

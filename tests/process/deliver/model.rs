@@ -180,7 +180,18 @@ impl Model {
             }
             after.files.insert(key.clone(), Entry::File(value.clone()));
         }
+        if self.is_one_level_too_high(&after) {
+            return None;
+        }
         if after != *self && options.contains(&"--validate=false") { None } else { Some(after) }
+    }
+
+    /// Whether a first pull, as each one here is, finds none of its files, and would delete a whole folder.
+    fn is_one_level_too_high(&self, after: &Model) -> bool {
+        let is_all_new = self.keys.keys().all(|key| !matches!(self.files.get(key), Some(Entry::File(_))));
+        let is_lost = |folder: &str| !after.files.keys().any(|path| path == folder || collide(path, folder));
+        let mut folders = self.files.keys().filter_map(|path| Some(path.rsplit_once('/')?.0));
+        is_all_new && folders.any(is_lost)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The command of `keva pull --watch` or `keva watch` fails or hangs.
 
-use super::{change, expect_warning, set, start, wait_text};
+use super::{change, expect_warning, set, skip_to_warning, start, wait_text};
 use crate::program::write;
 use support::caller::runs;
 use support::caller::{Caller, Running};
@@ -87,7 +87,7 @@ fn a_command_that_fails_for_the_reset_still_gets_the_keys() {
     set(&caller, "app/a", "1\n");
     let mut watch =
         caller.start(&["watch", "--prefix", "app/", "--", "sh", "-c", "cat > ./${KEVA_KEY#app/}"]);
-    expect_warning(&mut watch, "failed for the event reset");
+    skip_to_warning(&mut watch, "failed for the event reset");
     wait_text(&caller, "a", "1\n");
 }
 

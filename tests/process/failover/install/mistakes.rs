@@ -184,7 +184,8 @@ fn the_address_of_a_node_is_refused() {
     let node = node_table("other", Ipv4Addr::new(192, 0, 2, 12), 8379, 8380) + "bind_address = '127.0.0.1'\n";
     host.add_unit("/root/other.toml", &node);
     host.run(
-        "keva --config-file other.toml --node-identity other --working-directory other >log 2>&1 &
+        "keva init --node-identity other --working-directory other
+         keva --config-file other.toml --node-identity other --working-directory other >log 2>&1 &
          KEVA_ACCESS_FILE= keva status --endpoint 127.0.0.1:8380 --wait 4m",
     );
 
