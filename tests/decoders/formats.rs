@@ -38,6 +38,8 @@ use support::storage_fixture::{
 };
 
 const GREETING_PREFIX_BYTES: usize = 16;
+/// Fields of a greeting that are no longer sent, because the last release neither reads nor requires them.
+const UNREAD_FIELDS: [&str; 1] = ["yields"];
 
 #[derive(Serialize, Deserialize)]
 struct Samples {
@@ -131,7 +133,10 @@ fn has_grown(old: &Value, new: &Value) -> bool {
 
 /// Compares MessagePack with field names.
 fn assert_grown(old: &[u8], new: &[u8]) {
-    let [old, new] = [old, new].map(|bytes| rmp_serde::from_slice(bytes).expect("it was just read"));
+    let [mut old, new] = [old, new].map(|bytes| rmp_serde::from_slice(bytes).expect("it was just read"));
+    if let Value::Object(fields) = &mut old {
+        fields.retain(|name, _| !UNREAD_FIELDS.contains(&name.as_str()));
+    }
     assert!(has_grown(&old, &new), "{old} became {new}");
 }
 

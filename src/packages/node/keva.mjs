@@ -1076,7 +1076,8 @@ class Reply {
       this.code = String(problem.code);
       this.reason = `${problem.detail} (${status} ${this.code})`;
     } else if (!this.isFromKeva) {
-      this.reason += " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers";
+      this.reason +=
+        " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers";
     } else if (value.length > 0 && !isSuccess(status)) {
       this.reason += `: ${value}`; // Such as the holder of a Terraform lock.
     }

@@ -158,6 +158,10 @@ fn a_wrong_secret_is_reported() {
     for (settings, word) in [("secret_file = 'other.secret'\n", "has secret"), ("", "has no secret")] {
         stop(&mut cluster, 2);
         change_config(&mut cluster, 2, &format!("{SETTINGS}{OPEN}"), settings);
+        if settings.is_empty() {
+            // With its old data, a node without a secret would not start.
+            cluster.node(2).delete_files();
+        }
         let [offset, own_offset] = [0, 2].map(|node| cluster.node(node).log_length());
         cluster.node(2).start();
         wait_said(&mut cluster, 0, offset, &["WARN", word, "copy secret_file from one node"]);

@@ -175,7 +175,13 @@ fn check_damage(directory: &Path, backup: &str) {
 fn what_earlier_versions_stored_goes_on() {
     for name in ["4e41987", "c0db91e", "ecee644", "0d3dfb8", "ebea0d0"] {
         let sample = Sample::read(name);
-        let mut cluster = Cluster::create(&ClusterOptions::new(3));
+        let has_tokens = first_line(&sample.saved).get("tokens").is_some();
+        let mut cluster = if has_tokens {
+            let settings = "secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n";
+            crate::node::secrets::create(&ClusterOptions::new(3).settings(settings))
+        } else {
+            Cluster::create(&ClusterOptions::new(3))
+        };
         let (old, saved) = (cluster.directory().join("old"), cluster.directory().join("saved"));
         sample.unpack(&old);
         let (backup, said) = save(&old, &[]).expect("it is sound");

@@ -30,8 +30,11 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
         first["history_keep"] = json!(keep_bytes);
     }
     let mut saved = lines.next().expect("a backup has a first line");
-    // The model does not know the ID of the cluster, or its tokens.
-    saved.as_object_mut().expect("it is an object").retain(|name, _| name != "cluster" && name != "tokens");
+    let unknown_to_model = ["cluster", "tokens", "needs_tokens"];
+    saved
+        .as_object_mut()
+        .expect("it is an object")
+        .retain(|name, _| !unknown_to_model.contains(&name.as_str()));
     assert_eq!(saved, first, "the first line of a backup");
     for (key, content) in state {
         let line = lines.next().unwrap_or_default();

@@ -233,7 +233,15 @@ class Services:
         self.push(self.rules, FIREWALL)
 
     def rollout(self, configuration: Configuration, hosts: int = 3) -> Rollout:
-        words = ("rollout", configuration.prefix, "--hosts", str(hosts), "--wait", ROLLOUT_WAIT, "--show-output")
+        words = (
+            "rollout",
+            configuration.prefix,
+            "--hosts",
+            str(hosts),
+            "--wait",
+            ROLLOUT_WAIT,
+            "--show-output",
+        )
         done = attempt(*self.keva_command(*words))
         return Rollout(done.returncode, (done.stdout + done.stderr).rstrip())
 

@@ -1172,7 +1172,9 @@ class _Reply:
             self.code = str(problem["code"])
             self.reason = f"{problem['detail']} ({answer.status} {self.code})"
         elif not self.is_from_keva:
-            self.reason += " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers"
+            self.reason += (
+                " from a server that is not Keva; check the address, and that a proxy keeps Keva- headers"
+            )
             if answer.status < 400:
                 self.answer = answer._replace(status=0)
         elif answer.value and not 200 <= answer.status < 300:
@@ -1523,7 +1525,11 @@ class _Exchange:
         other = next(iter(reply.clusters), "")
         # A cluster that began empty lacks the keys and the locks.
         revision = reply.headers.get("keva-revision", "")
-        if revision.isdecimal() and int(revision) < RESTORED_REVISION_MIN and other != self.keva._first_cluster:
+        if (
+            revision.isdecimal()
+            and int(revision) < RESTORED_REVISION_MIN
+            and other != self.keva._first_cluster
+        ):
             return
         # After a restore, the other cluster is the right one. But it may be a copy, so it comes last.
         is_late = _now() >= self.deadline - self.call.timeout / 2

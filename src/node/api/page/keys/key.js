@@ -11,14 +11,7 @@ import { confirmAction, tell } from "../base/notices.js";
 import { mayRead, mayWrite } from "../base/session.js";
 import { act, write } from "../base/write.js";
 import { readVersions, versionList } from "../history/versions.js";
-import {
-  Editor,
-  isEditable,
-  LOCK_WARNING,
-  missingItem,
-  strandedDraft,
-  TEXT_BYTES_MAX,
-} from "./editor.js";
+import { Editor, isEditable, LOCK_WARNING, missingItem, strandedDraft, TEXT_BYTES_MAX } from "./editor.js";
 import { putFile, uploadButton } from "./upload.js";
 import { hexDump, lineEndOf, textOf } from "./value.js";
 
