@@ -438,7 +438,6 @@ marks! {
     TransferAskedBeforeMembers: "transfer to an unknown node refused before the members were recorded",
     BarrierAtFoundingLeader: "request waited for a barrier at a leader that had not recorded the members",
     SnapshotUnlistedItsNode: "member installed a snapshot from before it had joined",
-    NewNodeMetHigherForeignLevel: "new node greeted from another cluster with a higher format level",
     SpaceCheckedWhileLoading: "files too large for the data in memory while a snapshot was being loaded",
     FounderKnownByTwoIds: "founder greeted with a new ID while its old one was known",
     QueuedWriteAppliedLate: "pipelined write applied late while its user waited for an earlier answer",
