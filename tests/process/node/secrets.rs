@@ -160,7 +160,7 @@ fn a_wrong_secret_is_reported() {
         change_config(&mut cluster, 2, &format!("{SETTINGS}{OPEN}"), settings);
         if settings.is_empty() {
             // With its old data, a node without a secret would not start.
-            cluster.node(2).delete_files();
+            std::fs::remove_dir_all(cluster.node(2).working_directory()).expect("it can be deleted");
         }
         let [offset, own_offset] = [0, 2].map(|node| cluster.node(node).log_length());
         cluster.node(2).start();
