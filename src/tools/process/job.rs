@@ -54,6 +54,7 @@ impl<'a> Job<'a> {
         prepare: impl FnOnce(&mut Launch) -> &mut Launch,
     ) {
         assert!(self.command.is_none() && self.start_failure.is_none(), "the previous command was finished");
+        self.signals.discard_for_command();
         match RunningCommand::start(words, protection, shutdown, prepare) {
             Ok(command) => self.command = Some(command),
             Err(failure) => self.start_failure = Some(failure),

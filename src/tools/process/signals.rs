@@ -35,6 +35,9 @@ pub(super) const KEYBOARD_SIGNALS: [Signal; 2] = [Signal::INT, Signal::QUIT];
 const DEFECTS: [Signal; 3] = [Signal::ABORT, Signal::TRAP, Signal::SYS];
 /// Signals that suspend a process by default, and can be caught.
 const SUSPENDING: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+/// Signals that a terminal sends to the command itself. Without a terminal they are passed on, because some servers are
+/// controlled with them. They never end this process.
+const FOR_COMMAND: [Signal; 4] = [Signal::WINCH, Signal::TTIN, Signal::TTOU, Signal::CONT];
 
 static BEFORE_DEATH: OnceLock<fn(Signal)> = OnceLock::new();
 
@@ -51,9 +54,8 @@ pub struct Signals {
 struct SignalState {
     /// The signals that have not been handled yet, oldest first, each once.
     pending: VecDeque<Signal>,
-    /// Whether a SIGWINCH waits to be passed on to the command. Some servers are stopped with it. It never ends this
-    /// process.
-    has_window_change: bool,
+    /// The signals of [`FOR_COMMAND`] that wait to be passed on, oldest first, each once.
+    for_command: VecDeque<Signal>,
     /// The number of live [`Deferral`]s, which postpone the effect of signals. At zero, a signal ends this process
     /// immediately.
     deferrals: u64,
@@ -86,9 +88,8 @@ impl Signals {
         // In a terminal, Ctrl-Z suspends the whole job. Elsewhere the user's command would run on while its
         // lock expires.
         if File::open("/dev/tty").is_err() {
-            caught.extend(SUSPENDING);
-            // A terminal sends this one to the command itself.
-            caught.push(Signal::WINCH);
+            caught.push(Signal::TSTP);
+            caught.extend(FOR_COMMAND);
         }
         caught.retain(is_wanted);
 
@@ -181,10 +182,12 @@ impl Signals {
     /// Takes the oldest pending signal.
     pub(crate) fn take(&self) -> Option<Signal> {
         let mut state = lock(&self.state);
-        if mem::take(&mut state.has_window_change) {
-            return Some(Signal::WINCH);
-        }
-        state.pending.pop_front()
+        state.for_command.pop_front().or_else(|| state.pending.pop_front())
+    }
+
+    /// Drops the signals that were meant for an earlier command. SIGTTIN would suspend a new one.
+    pub(super) fn discard_for_command(&self) {
+        lock(&self.state).for_command.clear();
     }
 
     /// Drops a signal if it is pending.
@@ -243,11 +246,13 @@ impl Drop for Deferral<'_> {
 impl SignalState {
     fn receive(&mut self, signal: Signal) {
         let is_deferred = self.deferrals > self.exit_deferrals;
-        if signal == Signal::WINCH {
-            self.has_window_change = is_deferred;
-        } else if SUSPENDING.contains(&signal) {
-            if !is_deferred {
+        if FOR_COMMAND.contains(&signal) || signal == Signal::TSTP {
+            if !is_deferred && SUSPENDING.contains(&signal) {
                 let _ = low_level::emulate_default_handler(signal.as_raw());
+            }
+            if is_deferred && signal != Signal::TSTP {
+                self.for_command.retain(|earlier| *earlier != signal);
+                self.for_command.push_back(signal);
             }
         } else if self.ends_at_second && !self.pending.is_empty() {
             self.end_if_pending();
