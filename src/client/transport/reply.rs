@@ -32,6 +32,9 @@ pub(crate) const UNAUTHORIZED: u16 = 401;
 const CONDITION_FAILED: u16 = 412;
 /// The status for a full disk, and for the limit of memory.
 pub(crate) const FULL: u16 = 507;
+/// A wrapper does not hand its token to its command, which may be any program.
+const NESTED_COMMAND: &str =
+    "a keva that another keva runs needs that option too, or the variable KEVA_ACCESS_FILE";
 const OTHER_VERSION: &str =
     "the node runs another version of Keva: update the nodes, or use the keva command of their version";
 
@@ -228,6 +231,9 @@ impl Reply {
         let detail = problem.detail?.replace(char::is_control, " ");
         if self.is_unknown_request() {
             return Some(format!("{detail}; {OTHER_VERSION}"));
+        }
+        if self.has_code("token-needed") || self.has_code("https-needed") {
+            return Some(format!("{detail}; {NESTED_COMMAND}"));
         }
         Some(detail)
     }
