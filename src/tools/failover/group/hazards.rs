@@ -3,7 +3,10 @@
 //! A hazard is a refusal only for a unit that is new to its service. An installed group must keep running, so it gets
 //! the same text as a warning.
 
+use std::iter::once;
+
 use crate::tools::failover::group::containers::has_loose_container;
+use crate::tools::failover::group::returned_containers::find_uncopied_specifier;
 use crate::tools::failover::group::rules::{GroupFacts, Member, guard_name, own_instances};
 use crate::tools::failover::systemd::unit_file::UnitFile;
 
@@ -16,6 +19,11 @@ pub(super) enum Hazard {
          ExecStopPost=: see keva help 'Docker Compose'. A oneshot may use exec, or run with --rm and without -d"
     )]
     Container(String),
+    #[error(
+        "a standby cannot expand {specifier} for the ExecStopPost= of {unit}, so it could miss a container; write that \
+         value out, or use %n, %N, %p or %i"
+    )]
+    Specifier { unit: String, specifier: &'static str },
     #[error("{unit} starts {instance}, which could then run on a standby; list {instance} instead, or too")]
     UnlistedInstance { unit: String, instance: String },
     #[error(
@@ -36,6 +44,11 @@ pub(super) fn find_hazards(group: &GroupFacts, member: &Member, has_check: bool)
     let mut hazards = Vec::new();
     if has_loose_container(&member.unit) {
         hazards.push(Hazard::Container(unit.clone()));
+    }
+    if let Some(specifier) =
+        find_uncopied_specifier(&member.unit, once(&member.own_file).chain(&member.drop_ins))
+    {
+        hazards.push(Hazard::Specifier { unit: unit.clone(), specifier });
     }
     if let Some(instance) = own_instances(&member.unit).into_iter().find(|name| !group.lists(name)) {
         hazards.push(Hazard::UnlistedInstance { unit: unit.clone(), instance });

@@ -35,6 +35,8 @@ const COPIED_SETTINGS: [&str; 9] = [
     "UnsetEnvironment",
     "ExecSearchPath",
 ];
+/// The specifiers that depend on a unit's name or file, and that the copy would get wrong: see systemd.unit(5).
+const UNCOPIED_SPECIFIERS: [&str; 7] = ["%P", "%j", "%J", "%f", "%y", "%Y", "%d"];
 /// How often the commands of a member are tried. An engine may count as started before it answers.
 const ATTEMPTS_MAX: u32 = 3;
 /// The pause between two attempts.
@@ -46,11 +48,30 @@ const CLEANUP_TIME_MAX: Duration = Duration::from_secs(60);
 pub(super) fn stop_containers(units: &[String], systemctl: Systemctl<'_>) -> Result<(), Failure> {
     for name in units.iter().rev() {
         let member = systemctl.show(name)?;
-        if calls_container_client(&member) && !member.text("ExecStopPost").is_empty() {
+        if has_cleanup(&member) {
             run_cleanup(&member, systemctl)?;
         }
     }
     Ok(())
+}
+
+fn has_cleanup(member: &Unit) -> bool {
+    calls_container_client(member) && !member.text("ExecStopPost").is_empty()
+}
+
+/// A specifier with which the cleanup of this member would name other things than the member does.
+pub(super) fn find_uncopied_specifier<'a>(
+    member: &Unit,
+    files: impl Iterator<Item = &'a UnitFile>,
+) -> Option<&'static str> {
+    if !has_cleanup(member) {
+        return None;
+    }
+    let settings = files.flat_map(UnitFile::service_settings);
+    let copied =
+        settings.filter(|(setting, _)| *setting == "ExecStopPost" || COPIED_SETTINGS.contains(setting));
+    let mut parts = copied.flat_map(|(_, value)| value.split("%%"));
+    parts.find_map(|part| UNCOPIED_SPECIFIERS.into_iter().find(|specifier| part.contains(specifier)))
 }
 
 /// Runs the `ExecStopPost=` of one member. Its failure is only logged: many such commands fail if there is no container.
@@ -127,6 +148,7 @@ fn expand_names(value: &str, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tools::failover::group::rules::tests::service;
 
     #[test]
     fn only_the_names_of_the_member_are_expanded() {
@@ -134,6 +156,20 @@ mod tests {
             expand_names("rm %t/%N.cid %n %p-%i 100%%n", "app@one.service"),
             "rm %t/app@one.cid app@one.service app-%i 100%%n"
         );
+    }
+
+    #[test]
+    fn only_a_copied_setting_can_have_a_wrong_specifier() {
+        let member = service(&["/usr/bin/docker run web"], "ExecStopPost=stop");
+        for (settings, specifier) in [
+            ("ExecStopPost=docker stop %P", Some("%P")),
+            ("WorkingDirectory=%Y", Some("%Y")),
+            ("ExecStopPost=docker stop %n %N %p %i %I %t 100%%d", None),
+            ("ExecStart=docker run %P", None),
+        ] {
+            let file = UnitFile::parse("", &format!("[Service]\n{settings}"));
+            assert_eq!(find_uncopied_specifier(&member, once(&file)), specifier, "{settings}");
+        }
     }
 
     #[test]

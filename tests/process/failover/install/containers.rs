@@ -83,3 +83,13 @@ fn a_oneshot_that_detaches_with_combined_options_is_refused() {
     let (code, _, errors) = host.outcome("keva service install web --unit own");
     assert!(code == 2 && errors.contains("the containers of own.service"), "{errors}");
 }
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn a_cleanup_with_a_specifier_that_a_standby_would_misread_is_refused() {
+    let Some(host) = BootedHost::start() else { return };
+    prepare_standby(&host);
+    host.add_unit("stack.service", &format!("{STACK}ExecStopPost=/opt/docker stop %P\n"));
+    let (code, _, errors) = host.outcome("keva service install web --unit stack");
+    assert!(code == 2 && errors.contains("cannot expand %P"), "{errors}");
+}
