@@ -27,7 +27,7 @@ first-node           src/help/cluster.md       sh       keva init
 without-package      src/help/install.md       sh       useradd
 failover-mail        src/help/monitoring.md    sh       keva watch --prefix address/lock
 failover-token       src/help/monitoring.md    inline   keva access add failover
-backup-token         src/help/backup.md        inline   keva access add backup
+backup-token         src/help/backup.md        inline   keva access add backup --read
 backup-crontab       src/help/backup.md        text     put _services/backup/nightly
 backup-check-line    src/help/backup.md        text     services --strict backup
 retire-host          src/help/services.md      inline   keva rm _services/

@@ -100,7 +100,7 @@ groups:
           summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync a write"
       # The alert has no label for the node or the state, because a change of a label would restart its four minutes.
       - alert: KevaServiceNotOk
-        expr: min by (service) (keva_service_state{job="keva-services", state="ok"}) == 0
+        expr: min by (service) (max without (state) (keva_service_state{job="keva-services", state=~"ok|paused"})) == 0
         for: 4m
         labels: {severity: critical}
         annotations:

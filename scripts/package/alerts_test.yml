@@ -132,6 +132,14 @@ tests:
       - {series: 'keva_service_survives{job="keva-services", instance="host1", service="report"}', values: "0x60"}
     promql_expr_test:
       - {expr: ALERTS, eval_time: 1h, exp_samples: []}
+  # A service is paused for an hour.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_has_leader{job="keva", instance="host1"}', values: "1x60"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="ok"}', values: "0x60"}
+      - {series: 'keva_service_state{job="keva-services", instance="host1", service="worker", state="paused"}', values: "1x60"}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 1h, exp_samples: []}
   # Ten minutes each: one of two nodes answers, none answers, one answers without services, and with services again.
   - interval: 1m
     input_series:

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::config::units::{parse_duration_ms, rough_duration};
+use crate::common::config::units::{parse_duration_ms, rough_duration, show_duration_ms};
 use crate::common::limits::TTL_MS_MAX;
 use crate::tools::terminal::table::counted;
 
@@ -28,6 +28,11 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 pub(super) fn rough_text(time: Duration) -> String {
     let (number, unit) = rough_duration(time.as_secs());
     counted(number, unit)
+}
+
+/// Formats whole seconds as an option takes them, as in `74h`.
+pub(super) fn exact_text(time: Duration) -> String {
+    show_duration_ms(time.as_secs().saturating_mul(1000))
 }
 
 /// Parses a key's time to live.

@@ -84,7 +84,13 @@ fn one_key(rng: &mut Rng) -> bool {
     let bytes = input(rng, &[sample.into()], &WORDS);
     let is_valid = bounded(bytes.len(), COST_PER_BYTE, 4096, || Fact::parse(&key, &bytes)).is_some();
 
-    let cluster = OneKey(ServiceKey { key: &key, value: bytes.into(), revision: 1, written_at: Some(900) });
+    let cluster = OneKey(ServiceKey {
+        key: &key,
+        value: bytes.into(),
+        revision: 1,
+        written_at: Some(900),
+        writer: None,
+    });
     let overview = judge(&cluster, &BTreeSet::new());
     let [service] = &overview.services[..] else { panic!("a key is hidden: {overview:?}") };
     assert!(is_valid || service.state == ServiceState::Unknown);

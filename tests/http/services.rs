@@ -37,6 +37,16 @@ fn lock_report(state: &str, lock: &str, value: &str) -> Value {
 fn job(called_at: u64, period: &str) -> Value {
     let mut record = record("once");
     record["job"] = json!({"limit_s": 26 * HOUR, "first_call_at": called_at, "call": {"at": called_at, "period": period}});
+    if !period.is_empty() {
+        record["job"]["run_period"] = json!(period);
+    }
+    record
+}
+
+/// The record of a host that has only skipped the job.
+fn skipped_job(called_at: u64, period: &str) -> Value {
+    let mut record = job(called_at, period);
+    record["job"]["run_period"] = Value::Null;
     record
 }
 
@@ -87,7 +97,7 @@ impl Node {
         assert!(text.contains(part), "{text}");
 
         let strict = self.0.tell("GET", "/v1/services?name=s&strict", "", "");
-        assert_eq!(strict.status, if state == "ok" { 200 } else { 503 });
+        assert_eq!(strict.status, if state == "ok" || state == "paused" { 200 } else { 503 });
         let series = format!("keva_service_state{{service=\"s\",state=\"{state}\"}} 1\n");
         assert!(self.text("name=s&format=prometheus").contains(&series));
     }
@@ -103,6 +113,24 @@ fn no_evidence_is_not_ok() {
     for query in ["name=", "name=a/b", "name=a,,b", "format=yaml", "strict=0"] {
         assert_eq!(node.0.tell("GET", &format!("/v1/services?{query}"), "", "").status, 400, "{query}");
     }
+}
+
+#[test]
+fn a_pause_hides_the_problems_until_its_end() {
+    let mut node = Node::new();
+    node.write("a", &finished_job(NOW, "1", 3, 5));
+    node.put("_services/s/.paused", "2h\n");
+    node.expect("paused", " until 2027-01-15T10:00:00Z");
+    assert!(!node.text("").contains("problem"));
+    node.set_clock(NOW + 2 * HOUR);
+    node.expect("failed", "exit code 3 on a");
+
+    node.put("_services/s/.paused", "for ever");
+    node.expect("unknown", "is not valid");
+    node.put("_services/s/.paused", "1s");
+    node.delete("_services/s/a");
+    node.set_clock(NOW + 3 * HOUR);
+    assert_eq!(node.text("format=json"), "{\"ok\":false,\"services\":[]}\n");
 }
 
 #[test]
@@ -397,7 +425,7 @@ impl Cluster for SeveralNodes {
         let mut keys = Vec::new();
         for (key, report) in &self.reports {
             let value = report.to_string().into_bytes().into();
-            keys.push(ServiceKey { key, value, revision: 1, written_at: None });
+            keys.push(ServiceKey { key, value, revision: 1, written_at: None, writer: None });
         }
         keys
     }

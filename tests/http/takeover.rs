@@ -73,6 +73,7 @@ impl Cluster for Pair {
                 value: fact.to_string().into_bytes().into(),
                 revision: 1,
                 written_at: None,
+                writer: None,
             });
         }
         keys
@@ -172,7 +173,7 @@ fn a_holder_that_waits_for_a_mount_names_a_command_that_is_safe_to_paste() {
 fn hosts_that_call_a_job_with_different_keys_are_a_problem() {
     let job = |age_s: u64, key: u16| {
         let call = json!({"at": NOW - age_s, "period": "1"});
-        let job = json!({"limit_s": 3_600, "first_call_at": NOW, "call": call, "key_checksum": key});
+        let job = json!({"limit_s": 3_600, "first_call_at": NOW, "call": call, "run_period": "1", "key_checksum": key});
         json!({"kind": "once", "has_failed_start": false, "failures": [], "job": job})
     };
     let hosts = |a, b| Pair { keys: vec![("_services/s/a".into(), a), ("_services/s/b".into(), b)] };

@@ -197,7 +197,7 @@ fn a_report_that_no_node_could_read_is_not_written() {
 #[test]
 fn a_caller_without_the_program_is_sick() {
     let (_cluster, caller) = one_node();
-    caller.check(&["once", "job", "--every", "366d", "--", "true"], 0, "", "");
+    caller.check(&["once", "job", "--every", "366d", "--service", "s", "--", "true"], 0, "", "");
     caller.check(&["once", "job", "--every", "366d", "--service", "s", "--", "/no/such"], 0, "", "");
     wait_verdict(&caller, "degraded", "sick");
 }

@@ -14,6 +14,7 @@ use crate::client::error::{Error, ErrorKind};
 use crate::client::value_json::with_value;
 use crate::client::watch::progress::{EventKind, WatchProgress};
 use crate::client::watch::stream::{Event, WatchChange, Watched};
+use crate::common::util::holder_name::is_bookkeeping;
 
 /// The maximum number of bytes of keys and values in a set. A larger set means that the prefix or the directory is
 /// wrong.
@@ -24,7 +25,8 @@ const LISTINGS_MAX: u32 = 10;
 /// A map from keys to values. Clones of the map share the bytes of the values.
 pub type Values = BTreeMap<String, Arc<[u8]>>;
 
-/// All keys with a prefix and their values, at one revision.
+/// All keys with a prefix and their values, at one revision. It lacks [Keva's own keys](is_bookkeeping): the start of a job
+/// would otherwise restart the program that runs it.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
     pub revision: u64,
@@ -55,6 +57,7 @@ impl KeySet {
 
         let mut has_changed = false;
         for (key, value) in update.changes {
+            let value = value.filter(|value| !is_bookkeeping(&key, value));
             let old = self.values.remove(&key);
             has_changed |= old != value;
             if let Some(old) = old {

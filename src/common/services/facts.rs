@@ -115,6 +115,9 @@ pub struct Setup {
     /// Whether a unit or a disk of the group is active on this standby.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_active_member: bool,
+    /// Whether systemd cannot load a unit of the group on this standby.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_unit: bool,
 }
 
 /// The mount key of another host.
@@ -181,12 +184,16 @@ pub struct Record {
     pub open_run: Option<OpenRun>,
     pub last_end: Option<End>,
     pub has_failed_start: bool,
-    /// When the host was last active. It proves that the host can run the service, so a failed start or another command
-    /// clears it.
+    /// When the host was last active. It proves that the host can run the service, so a [short failed
+    /// run](End::disproves_host) clears it, and so does another command, machine or user.
     pub active_at: Option<u64>,
     /// The checksum of the command that `keva lock` last had on this host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command_checksum: Option<u16>,
+    /// The checksum of the machine and the user that last had this host's name, and of a job's command. A record of 0.9.0
+    /// lacks it, and keeps its proof.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub runner_checksum: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only_node: Option<OnlyNode>,
     /// The times of the last [`CRASH_LOOP_FAILURES`] failures, oldest first.
@@ -277,11 +284,30 @@ pub struct Ping {
 impl Reason {
     pub const SUCCESS: Reason = Reason::Exited { code: 0 };
 
+    /// The reason for a command's exit with `code`. That code says nothing about its work if it `was_asked` to exit.
+    #[must_use]
+    pub fn of_exit(code: u8, was_asked: bool) -> Reason {
+        if was_asked { Reason::Signal } else { Reason::Exited { code } }
+    }
+
     /// Whether a run that ends for this reason can count as failed. That includes exit code 0, because a service is not
     /// expected to exit soon after its start.
     #[must_use]
     pub(crate) fn is_failure(self) -> bool {
         !matches!(self, Reason::Signal | Reason::Claimed | Reason::Lost | Reason::Vanished)
+    }
+}
+
+impl End {
+    /// Whether the command has failed too soon to show that its host can run it.
+    pub(crate) fn disproves_host(&self, kind: Kind) -> bool {
+        let has_failed = match self.reason {
+            // A service that is not a job should not exit at all.
+            Reason::SUCCESS => kind != Kind::Once,
+            Reason::Exited { .. } | Reason::NotStarted | Reason::CheckFailed => true,
+            _ => false,
+        };
+        has_failed && self.ran_s.is_some_and(|ran_s| ran_s < LONG_RUN_S)
     }
 }
 
@@ -306,6 +332,7 @@ impl Record {
             has_failed_start: false,
             active_at: None,
             command_checksum: None,
+            runner_checksum: None,
             only_node: None,
             failures: Vec::new(),
             has_operator_acted: false,
@@ -325,6 +352,11 @@ impl Record {
         let revision = if has_latest_run { Some(0) } else { None };
         let last_end = self.last_end.map(|end| End { revision, ..end });
         Record { last_end, job: Some(JobRecord { is_restored: true, ..job }), ..Record::new(self.kind) }
+    }
+
+    /// Records who runs the service under this host's name now. Returns whether that is another machine or user.
+    pub(crate) fn replace_runner(&mut self, checksum: u32) -> bool {
+        self.runner_checksum.replace(checksum).is_some_and(|former| former != checksum)
     }
 
     /// Ends the open run as `Vanished`, unless `is_reported` says that its process is alive.

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use crate::common::services::facts::{Kind, LockUse, Ping, Record, Report, ReportedState, is_ahead};
 use crate::common::services::keys::{Fact, host_of};
+use crate::common::services::overview::ServicePause;
+use crate::common::services::text::printable;
+use crate::common::util::time_text::time_text;
 
 /// The view of the cluster that is needed to judge services. All its data comes from one revision.
 pub trait Cluster {
@@ -37,6 +40,7 @@ pub struct ServiceKey<'a> {
     pub value: Arc<[u8]>,
     pub revision: u64,
     pub written_at: Option<u64>,
+    pub writer: Option<String>,
 }
 
 /// Whether a reporting process holds its lock, waits in the lock's queue, or does neither.
@@ -60,6 +64,7 @@ pub(super) struct Folder<'a> {
     pub(super) hosts: BTreeMap<&'a str, HostFacts<'a>>,
     pub(super) pings: Vec<DatedPing<'a>>,
     pub(super) defects: Vec<(&'a str, Defect)>,
+    pub(super) pause: Option<ServicePause>,
     /// The revision and the kind of the record that was written last.
     newest_record: Option<(u64, Kind)>,
 }
@@ -85,7 +90,7 @@ pub(super) struct DatedPing<'a> {
 }
 
 impl<'a> Folder<'a> {
-    /// Parses one key, and adds its record, report or ping. `name` is the last part of the key.
+    /// Parses one key, and adds its fact. `name` is the last part of the key.
     pub(super) fn add(
         &mut self,
         name: &'a str,
@@ -109,8 +114,14 @@ impl<'a> Folder<'a> {
                 let at = key.written_at.ok_or(Defect::Unreadable)?;
                 self.pings.push(DatedPing { name, ping, at });
             }
+            Fact::Pause { length_s } => self.pause = ServicePause::running(key, length_s, cluster.now()),
         }
         Ok(())
+    }
+
+    /// Whether no key counts, as when the only one is a pause that has ended.
+    pub(super) fn is_empty(&self) -> bool {
+        self.hosts.is_empty() && self.pings.is_empty() && self.defects.is_empty() && self.pause.is_none()
     }
 
     fn host(&mut self, name: &'a str, kind: Kind) -> &mut HostFacts<'a> {
@@ -146,6 +157,18 @@ impl<'a> Folder<'a> {
     pub(super) fn kind(&self) -> Option<Kind> {
         let live = self.processes().next().map(|process| process.report.kind);
         live.or(self.newest_record.map(|(_, kind)| kind))
+    }
+}
+
+impl ServicePause {
+    /// The pause that began with the write of `key`. `None` once it has ended, and while its date is in the future.
+    fn running(key: &ServiceKey<'_>, length_s: u64, now: u64) -> Option<ServicePause> {
+        let at = key.written_at?;
+        let until = at.saturating_add(length_s);
+        if now >= until || is_ahead(at, now) {
+            return None;
+        }
+        Some(ServicePause { by: printable(key.writer.as_deref()?), until: time_text(until) })
     }
 }
 

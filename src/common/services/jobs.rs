@@ -52,7 +52,8 @@ pub(super) fn judge_job(verdict: &mut Verdict, folder: &Folder<'_>, now: u64) {
     let run_period = jobs.iter().filter_map(|job| job.run_period.as_ref()).max();
     // A slow call can be answered after one of the next period.
     let call_period = jobs.iter().flat_map(|job| job.calls()).map(|call| &call.period).max();
-    if run_period.is_some() && run_period < call_period {
+    // An installation is recorded as a call without a period.
+    if run_period < call_period.filter(|period| !period.is_empty()) {
         let text = "the host of the last run has not reported it: it was cut off or retired, or lacks --service or its right";
         verdict.add_problem(ServiceState::Unknown, None, text);
     }

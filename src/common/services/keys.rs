@@ -6,6 +6,8 @@ use crate::common::util::holder_name::{is_holder_name, is_plain};
 use crate::common::util::text::decode;
 
 pub const FOLDER: &str = "_services/";
+/// The name of the key that pauses its service. Its value is the length of the pause, in the form of a ping.
+const PAUSE_NAME: &str = ".paused";
 /// The maximum number of keys that one request for verdicts reads.
 pub(crate) const KEYS_MAX: usize = 1000;
 const VALUE_BYTES_MAX: usize = 1024;
@@ -21,6 +23,7 @@ pub enum Fact {
     Record(Box<Record>),
     Report(Report),
     Ping(Ping),
+    Pause { length_s: u64 },
 }
 
 #[must_use]
@@ -31,6 +34,10 @@ pub(crate) fn is_name(name: &str) -> bool {
 #[must_use]
 pub fn folder_of(service: &str) -> String {
     format!("{FOLDER}{service}/")
+}
+
+pub(crate) fn pause_key(service: &str) -> String {
+    folder_of(service) + PAUSE_NAME
 }
 
 /// Splits `_services/SERVICE/NAME` into the service and the name. Neither is validated.
@@ -46,7 +53,7 @@ pub(crate) fn host_of(name: &str) -> &str {
 }
 
 impl Fact {
-    /// Parses a key and its value. Returns `None` unless they are a valid record, report or ping.
+    /// Parses a key and its value. Returns `None` unless they are a valid record, report, ping or pause.
     #[must_use]
     pub fn parse(key: &str, value: &[u8]) -> Option<Fact> {
         let (service, name) = split_key(key)?;
@@ -58,6 +65,8 @@ impl Fact {
             parse_report(value).map(Fact::Report)
         } else if !is_name(name) {
             None
+        } else if name == PAUSE_NAME {
+            parse_ping(value).map(|ping| Fact::Pause { length_s: ping.limit_s })
         } else if value.starts_with(b"{") {
             parse_record(value).map(Fact::Record)
         } else {

@@ -5,7 +5,8 @@
 //! |---|---|
 //! | `HOST` | a [`Record`]: the host is expected, and this is its past |
 //! | `HOST:PID:RANDOM` | a [`Report`]: a process lives, and this is its state |
-//! | any plain name | a [`Ping`](facts::Ping): a script has ended |
+//! | `.paused` | how long the verdict is `paused`, from the write of this key |
+//! | any other plain name | a [`Ping`](facts::Ping): a script has ended |
 //!
 //! A verdict's state says whether the work is being done, and whether an operator must act. `survives` says whether
 //! another host is ready to take over. Nodes of the last release call a new key or state `unknown`, so the formats can
@@ -51,7 +52,7 @@ pub use self::folder::{Cluster, LockPosition, ServiceKey};
 pub(crate) use self::jobs::JobLimit;
 pub use self::keys::{FOLDER, Fact, folder_of};
 pub(crate) use self::keys::{
-    JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, host_of, is_name, split_key,
+    JUDGED_BYTES_MAX, KEYS_MAX, NAME_LEN_MAX, NAME_RULE, host_of, is_name, pause_key, split_key,
 };
 pub use self::overview::{HostState, Overview, ServiceState, Verdict};
 pub(crate) use self::ranks::{Rank, Unfitness, check_fitness, failures_count_from};

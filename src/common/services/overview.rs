@@ -8,7 +8,7 @@ use crate::common::services::ranks::Rank;
 /// The verdicts on all requested services.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Overview {
-    /// Whether there is at least one service, and all are `ok`.
+    /// Whether there is at least one service, and all are `ok` or `paused`.
     pub ok: bool,
     pub services: Vec<Verdict>,
 }
@@ -18,12 +18,22 @@ pub struct Overview {
 pub struct Verdict {
     pub name: String,
     pub kind: Option<Kind>,
-    /// The state of the most severe problem, or `Ok` if there is none.
+    /// `Paused` during a pause, and otherwise the [health](Verdict::health).
     pub state: ServiceState,
     /// Whether the service works now, and would still work after the loss of any one host.
     pub survives: bool,
     pub hosts: Vec<HostVerdict>,
     pub problems: Vec<ServiceProblem>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause: Option<ServicePause>,
+}
+
+/// The planned work during which a service causes no alert.
+#[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
+pub struct ServicePause {
+    /// The token that has set the pause, or else the address of its client.
+    pub by: String,
+    pub until: String,
 }
 
 /// The health of a service, from worst to best. If several states apply, the service has the worst.
@@ -37,6 +47,8 @@ pub enum ServiceState {
     Late,
     Degraded,
     Ok,
+    /// An operator has silenced the problems. No problem has this state.
+    Paused,
 }
 
 /// One reason why a service is not `ok`, with a text for the operator.
@@ -100,7 +112,13 @@ impl Verdict {
             survives: false,
             hosts: Vec::new(),
             problems: Vec::new(),
+            pause: None,
         }
+    }
+
+    /// The state of the most severe problem, even during a pause. `Ok` if there is none.
+    pub(crate) fn health(&self) -> ServiceState {
+        self.problems.iter().map(|problem| problem.state).min().unwrap_or(ServiceState::Ok)
     }
 
     /// The text of the last problem of this host. That is the most specific one, such as the cause of its flapping.
@@ -116,7 +134,7 @@ impl Verdict {
 }
 
 impl ServiceState {
-    pub const ALL: [ServiceState; 7] = [
+    pub const ALL: [ServiceState; 8] = [
         ServiceState::Unknown,
         ServiceState::Flapping,
         ServiceState::Down,
@@ -124,5 +142,6 @@ impl ServiceState {
         ServiceState::Late,
         ServiceState::Degraded,
         ServiceState::Ok,
+        ServiceState::Paused,
     ];
 }

@@ -42,6 +42,9 @@ pub(super) fn describe_sickness(report: &Report, reason: Reason) -> String {
             "a unit or a disk of the group is active there without the lock; stop or unmount it (see its log)",
         );
     }
+    if report.setup.lacks_unit {
+        return String::from("a unit of the group is missing, masked or invalid there; install it again");
+    }
     if reason == Reason::CheckFailed && report.candidacy.has_program {
         return String::from("--ready failed");
     }

@@ -21,9 +21,7 @@ pub(super) fn count_able_hosts(verdict: &mut Verdict, folder: &Folder<'_>, clust
         if cluster.tolerates_failure() && depends_on_other_host(&shown.name, folder) {
             doubts.push(String::from("knows only one node"));
         }
-        if host.record.job.as_ref().is_some_and(|job| !job.was_called()) {
-            doubts.push(String::from("unproved until its first call"));
-        }
+        doubts.extend(doubt_of_caller(&host.record).map(String::from));
         if shown.state == HostState::Ready
             && let Some(process) = host.processes.first()
         {
@@ -39,6 +37,16 @@ pub(super) fn count_able_hosts(verdict: &mut Verdict, folder: &Folder<'_>, clust
         }
     }
     names.len()
+}
+
+fn doubt_of_caller(record: &Record) -> Option<&'static str> {
+    if !record.job.as_ref()?.was_called() {
+        return Some("unproved until its first call");
+    }
+    if record.last_end.as_ref()?.disproves_host(Kind::Once) {
+        return Some("unproved until its next run");
+    }
+    None
 }
 
 fn doubts_of_standby(service: &str, name: &str, record: &Record, report: &Report) -> Vec<String> {

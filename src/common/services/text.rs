@@ -1,13 +1,16 @@
 //! Verdicts in words, as a table, and for Prometheus.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Serialize;
 
 use crate::common::config::units::rough_duration;
 use crate::common::services::facts::{Reason, Record, is_ahead};
 use crate::common::services::keys::folder_of;
-use crate::common::services::overview::{HostState, HostVerdict, Overview, ServiceState, ShownEnd};
+use crate::common::services::overview::{
+    HostState, HostVerdict, Overview, ServicePause, ServiceState, ShownEnd,
+};
 use crate::common::services::ranks::Rank;
 use crate::common::services::reasons::describe;
 use crate::common::util::columns::aligned;
@@ -41,7 +44,9 @@ impl Overview {
                 let [name, state, survives, kind] = first_cells.take().unwrap_or_default();
                 rows.push([name, state, survives, kind, host, now, summary]);
             };
-            if service.hosts.is_empty() {
+            if let Some(pause) = &service.pause {
+                add_row([String::new(), String::new(), pause.to_string()]);
+            } else if service.hosts.is_empty() {
                 add_row(Default::default());
             }
             for host in &service.hosts {
@@ -64,7 +69,7 @@ impl Overview {
         }
         let mut unknown_by_cause: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         let mut others = Vec::new();
-        for service in &self.services {
+        for service in self.services.iter().filter(|service| service.pause.is_none()) {
             for problem in &service.problems {
                 if problem.state == ServiceState::Unknown {
                     unknown_by_cause.entry(&problem.text).or_default().push(&service.name);
@@ -99,6 +104,12 @@ impl Overview {
                 &format!("keva_service_survives{{service=\"{name}\"}} {}\n", u8::from(service.survives));
         }
         format!("{count}keva_services {}\n{states}{survivals}", self.services.len())
+    }
+}
+
+impl fmt::Display for ServicePause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "paused by {} until {}", self.by, self.until)
     }
 }
 

@@ -14,10 +14,13 @@ use crate::common::services::{daemons, differences, jobs, takeover};
 pub fn judge(cluster: &dyn Cluster, names: &BTreeSet<String>) -> Overview {
     let mut services = Vec::new();
     for (name, mut folder) in read_folders(cluster, names) {
+        if folder.is_empty() && !names.contains(&name) {
+            continue;
+        }
         folder.account_for_dead_processes();
         services.push(judge_service(name, &folder, cluster));
     }
-    let ok = !services.is_empty() && services.iter().all(|service| service.state == ServiceState::Ok);
+    let ok = !services.is_empty() && services.iter().all(|service| service.state >= ServiceState::Ok);
     Overview { ok, services }
 }
 
@@ -77,6 +80,10 @@ fn judge_service(name: String, folder: &Folder<'_>, cluster: &dyn Cluster) -> Ve
     let works = verdict.state >= ServiceState::Degraded;
     verdict.survives = works && has_reserve && !is_job_running && cluster.tolerates_failure();
     verdict.problems.sort_by_key(|problem| problem.state);
+    if let Some(pause) = &folder.pause {
+        verdict.state = ServiceState::Paused;
+        verdict.pause = Some(pause.clone());
+    }
     verdict
 }
 
@@ -122,7 +129,8 @@ fn describe_defect(key: &str, defect: Defect) -> String {
     match defect {
         Defect::Unreadable => {
             format!(
-                "the key {key} is not valid; delete it. A ping is {FOLDER}NAME/JOB, with a value such as 26h or 26h 1"
+                "the key {key} is not valid; delete it. A ping is {FOLDER}NAME/JOB, with a value such as 26h or 26h 1, \
+                 and the value of a pause is a time such as 2h"
             )
         }
         Defect::BeyondLimit => {

@@ -138,7 +138,8 @@ impl SavedServices {
         }
         match fact_of(&line) {
             None | Some(Fact::Ping(_)) => Some(line),
-            Some(Fact::Report(_)) => None,
+            // A pause would begin again.
+            Some(Fact::Report(_) | Fact::Pause { .. }) => None,
             Some(Fact::Record(_)) if self.existing.contains(&line.key) => None,
             Some(Fact::Record(saved)) => {
                 Some(put_record(&line.key, &self.restored_record(&line.key, *saved)?))

@@ -15,7 +15,7 @@ pub(crate) enum Origin {
     User,
     /// A wrapper, such as `keva lock --service`, that records that its host belongs to the service.
     Record,
-    /// A wrapper that reports the state of its process.
+    /// A wrapper that reports the state of its process, or a pause. Both hold only for the moment.
     Report,
     /// Probably a script that reports that it has finished. A user's setting such as `_services/web/timeout = 30s`
     /// looks the same.
@@ -34,7 +34,7 @@ impl Origin {
         if key.starts_with(FOLDER) {
             return Ok(match Fact::parse(key, &read_value()?) {
                 Some(Fact::Record(_)) => Origin::Record,
-                Some(Fact::Report(_)) => Origin::Report,
+                Some(Fact::Report(_) | Fact::Pause { .. }) => Origin::Report,
                 Some(Fact::Ping(_)) => Origin::Ping,
                 None => Origin::User,
             });

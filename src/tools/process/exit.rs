@@ -40,9 +40,9 @@ impl Exit {
         }
     }
 
-    /// The reason to record for the end of a service that should run all the time.
+    /// The reason to record for the end of a run.
     pub(crate) fn reason(&self) -> Reason {
-        if self.was_asked_to_exit { Reason::Signal } else { Reason::Exited { code: self.code() } }
+        Reason::of_exit(self.code(), self.was_asked_to_exit)
     }
 
     /// Describes the exit as text that follows "the command", such as "exited with code 1".
@@ -82,6 +82,20 @@ impl Exit {
             Some(_) => Err(Failure { code: self.code(), reason: String::new() }),
             None => Err(Failure { code: self.code(), reason: format!("{} {}", self.name, self.describe()) }),
         }
+    }
+
+    /// Like [`Exit::result`], for a job. A script must not go on as if a job that was asked to exit had done its work.
+    pub(crate) fn result_of_job(&self) -> Result<(), Failure> {
+        self.result()?;
+        let Some(signal) = self.stop_signal.filter(|_| self.was_asked_to_exit) else { return Ok(()) };
+        Err(Failure {
+            code: EXIT_SIGNAL + exit_code(signal.as_raw()),
+            reason: format!(
+                "{} has exited with 0 after {}, so this run has failed",
+                self.name,
+                signal_text(signal)
+            ),
+        })
     }
 }
 

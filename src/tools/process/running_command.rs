@@ -22,11 +22,11 @@ use crate::tools::process::forwarding::{Forwarded, signal_unlisted_group};
 use crate::tools::process::guard::{FOLLOW_INTERVAL, Guard, unmark};
 use crate::tools::process::killing::Killing;
 use crate::tools::process::shutdown::{
-    CHILD_GRACE, CommandStage, ExitCause, Remains, Shutdown, ShutdownStep,
+    CHILD_GRACE, CommandStage, DETACH_TIME, ExitCause, Leftovers, Remains, Shutdown, ShutdownStep,
 };
 use crate::tools::process::signals::{KEYBOARD_SIGNALS, STOP_SIGNALS, Signals, as_exit_signal};
 use crate::tools::process::start::start_failure;
-use crate::tools::process::tree::{find_unlisted_child, has_children, own_descendants};
+use crate::tools::process::tree::{find_unlisted_child, has_children, own_descendants, without_detached};
 use crate::tools::process::witness::{Reach, SENDER_DELAY, Witnesses};
 use crate::tools::terminal::output::warn;
 
@@ -67,6 +67,8 @@ pub(super) struct RunningCommand {
     forwarded: Forwarded,
     /// When the user is told of a child that is slow to stop.
     notice_at: BootTime,
+    /// When the command has exited with [`ExitCause::Failure`]. From then on, its detached processes do not count.
+    failed_at: Option<BootTime>,
     killing: Killing,
     witnesses: Witnesses,
     guard: Option<Guard>,
@@ -117,6 +119,7 @@ impl RunningCommand {
             stop_signal: None,
             forwarded: Forwarded::default(),
             notice_at: BootTime::NEVER,
+            failed_at: None,
             killing: Killing::default(),
             guard,
             _kill_switch: kill_switch,
@@ -209,6 +212,9 @@ impl RunningCommand {
         {
             return Remains::Killed;
         }
+        if self.failed_at.is_some_and(|at| !(at + DETACH_TIME).has_passed()) {
+            return Remains::Stopping;
+        }
 
         // Without a list of processes, any process that is left may be cleaning up. So in a chroot without /proc, only
         // `--grace` ends one that ignores the signal.
@@ -229,10 +235,16 @@ impl RunningCommand {
             self.await_own_signal(signals, Duration::ZERO, deadline);
         }
 
+        let stops_leftovers =
+            status.exit_status() != Some(0) && self.shutdown.leftovers == Leftovers::StayAfterSuccess;
         let cause = match (signal, self.stop_signal) {
             // The program of a start script has crashed. Its workers must not keep serving beside the next command.
             (None, None) if self.protection != Protection::None && reports_crash(status) => {
                 ExitCause::OtherSignal
+            }
+            (None, None) if leaves_children && stops_leftovers => {
+                self.failed_at = Some(BootTime::now());
+                ExitCause::Failure
             }
             (None, None) => ExitCause::Itself,
             (Some(Signal::KILL), _) => ExitCause::Kill,
@@ -293,6 +305,9 @@ impl RunningCommand {
     fn end_helpers(&mut self, deadline: BootTime) {
         answer_by(Duration::MAX);
         if let Some(guard) = self.guard.take() {
+            if self.failed_at.is_some() {
+                unmark(&unrelated());
+            }
             guard.end(deadline);
         }
         self.witnesses.end(deadline);
@@ -318,7 +333,8 @@ impl RunningCommand {
     }
 
     pub(super) fn has_processes(&self) -> bool {
-        if unrelated().is_empty() || !has_process_list() {
+        let counts_all = unrelated().is_empty() && self.failed_at.is_none();
+        if counts_all || !has_process_list() {
             return has_children();
         }
         !self.process_tree().is_empty()
@@ -371,6 +387,8 @@ impl RunningCommand {
         // The child has not been reaped, so its process ID is still valid.
         if process_tree.is_empty() && self.child.wait_status().is_none() {
             vec![self.child.pid]
+        } else if self.failed_at.is_some() {
+            without_detached(process_tree)
         } else {
             process_tree
         }

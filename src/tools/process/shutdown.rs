@@ -11,6 +11,8 @@ use crate::client::host::BootTime;
 /// The default time from the command's exit until its remaining children get SIGKILL. It can be extended while they are
 /// cleaning up after a signal to stop.
 pub(crate) const CHILD_GRACE: Duration = Duration::from_secs(5);
+/// How long the leftovers of a failed command may take to load `nohup` or `setsid`, or to end by themselves.
+pub(super) const DETACH_TIME: Duration = Duration::from_secs(1);
 /// A command that still runs this long after SIGINT or SIGQUIT counts as having survived the signal. This is systemd's
 /// default stop timeout.
 pub(crate) const SURVIVAL_TIME: Duration = Duration::from_secs(90);
@@ -48,11 +50,23 @@ pub enum ExitSignal {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExitCause {
     Itself,
+    /// The process has exited by itself with an error, under [`Leftovers::StayAfterSuccess`].
+    Failure,
     /// The process died from a signal that `keva` forwarded to it.
     ForwardedSignal,
     Kill,
     /// Some other signal was involved in the exit, so the process may not have stopped its children.
     OtherSignal,
+}
+
+/// What happens to the children of a command that exits by itself.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Leftovers {
+    Stay,
+    /// After a failure, only those under `nohup` or `setsid` stay. The script has missed its `wait` for the others, and
+    /// they would run beside the next holder.
+    StayAfterSuccess,
+    Stop,
 }
 
 /// The state of the command's processes that still exist.
@@ -93,8 +107,7 @@ pub struct Shutdown {
     stage: CommandStage,
     /// The time from SIGTERM until SIGKILL, if it is limited.
     grace: Option<Duration>,
-    /// Whether children may outlive a command that exits by itself.
-    pub may_detach: bool,
+    pub leftovers: Leftovers,
     must_terminate: bool,
     /// The deadline for SIGKILL, if [`Shutdown::stop`] has set one.
     kill_at: Option<BootTime>,
@@ -112,7 +125,7 @@ impl Shutdown {
         Shutdown {
             stage: CommandStage::Running,
             grace,
-            may_detach: true,
+            leftovers: Leftovers::Stay,
             must_terminate: false,
             kill_at: None,
             orphans: None,
@@ -145,11 +158,13 @@ impl Shutdown {
     pub fn on_exit(&mut self, now: BootTime, cause: ExitCause) {
         let was_requested =
             self.stage != CommandStage::Running || self.must_terminate || cause == ExitCause::ForwardedSignal;
-        self.orphans = Some(Orphans { kill_at: now + self.child_grace(), may_clean_up: was_requested });
+        let terminate_at = if cause == ExitCause::Failure { now + DETACH_TIME } else { now };
+        self.orphans =
+            Some(Orphans { kill_at: terminate_at + self.child_grace(), may_clean_up: was_requested });
         if cause == ExitCause::Kill {
             self.was_killed = true;
         }
-        if cause == ExitCause::Itself && !was_requested && self.may_detach {
+        if cause == ExitCause::Itself && !was_requested && self.leftovers != Leftovers::Stop {
             self.stage = CommandStage::Detached;
         }
     }
@@ -307,5 +322,23 @@ impl Shutdown {
     #[must_use]
     pub fn was_killed(&self) -> bool {
         self.was_killed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_to_detach_is_no_part_of_the_grace() {
+        let grace = Duration::from_secs(1);
+        let terminate_at = BootTime::default() + DETACH_TIME;
+        let mut shutdown = Shutdown::new(Some(grace));
+        shutdown.on_exit(BootTime::default(), ExitCause::Failure);
+        assert_eq!(shutdown.next_step(terminate_at, Remains::Running), ShutdownStep::Terminate);
+        assert_eq!(
+            shutdown.next_step(terminate_at, Remains::Stopping),
+            ShutdownStep::Wait(terminate_at + grace)
+        );
     }
 }

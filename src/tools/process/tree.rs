@@ -1,10 +1,11 @@
 //! Finds the processes below another one, and kills them.
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, waitid};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, getpid, getsid, kill_process, waitid};
 
 use crate::common::os::processes::{self, has_process_list};
 use crate::common::os::records::descendants_among;
+use crate::common::util::signals::IgnoredSignals;
 
 /// The highest process ID that Linux can be set to use: see `pid_max` in proc(5).
 const PID_MAX: i32 = 1 << 22;
@@ -64,6 +65,23 @@ pub(crate) fn descendants(ancestor: Pid, unrelated: &[Pid]) -> Vec<Pid> {
     let mut others = processes::list();
     others.retain(|process| !unrelated.contains(&process.pid));
     descendants_among(&others, ancestor)
+}
+
+/// Leaves out the processes that run under `setsid` or `nohup`, and their descendants. `process_tree` has parents first.
+pub(super) fn without_detached(mut process_tree: Vec<Pid>) -> Vec<Pid> {
+    // If this process runs under nohup itself, all others have inherited that.
+    let shows_nohup = !IgnoredSignals::read().contains(Signal::HUP);
+    let mut detached = Vec::new();
+    for &pid in &process_tree {
+        let has_other_session = getsid(Some(pid)).is_ok_and(|session| Ok(session) != getsid(None));
+        let has_nohup = shows_nohup && IgnoredSignals::of(pid).contains(Signal::HUP);
+        let has_detached_parent = processes::parent_of(pid).is_some_and(|parent| detached.contains(&parent));
+        if has_other_session || has_nohup || has_detached_parent {
+            detached.push(pid);
+        }
+    }
+    process_tree.retain(|pid| !detached.contains(pid));
+    process_tree
 }
 
 /// Kills `root` and its descendants, in any process group or session. Any of them may have just exited.

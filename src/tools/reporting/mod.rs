@@ -5,17 +5,19 @@
 //! The status is global, because a signal can end the process from any thread. `rules` decides what is written, and
 //! when.
 
-mod program;
+pub(in crate::tools) mod program;
 pub mod rules;
 
 use std::ffi::OsString;
+use std::fs;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use rustix::process::geteuid;
 
 use crate::client::{Client, Error};
-use crate::common::services::{Kind, NAME_RULE, Reason, folder_of, is_name};
+use crate::common::services::{Kind, NAME_RULE, Reason, folder_of, is_name, short_checksum};
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::job::Job;
@@ -83,7 +85,7 @@ impl ServiceOption {
     /// Like [`ServiceOption::run`], with the status for the first report.
     pub(in crate::tools) fn run_from(
         &self,
-        status: OwnStatus,
+        mut status: OwnStatus,
         command: &[OsString],
         client: Client,
         signals: &Signals,
@@ -97,6 +99,10 @@ impl ServiceOption {
                 return work(client);
             }
         };
+
+        // `keva lock` has a checksum of its own for its command.
+        let job_command = if status.kind == Kind::Once { command } else { &[] };
+        status.runner_checksum = runner_checksum(geteuid().as_raw(), job_command);
 
         let mut own_client = client.another();
         // Reports are not counted as writes of the process. They must not turn "nothing was applied" into "unknown".
@@ -119,6 +125,17 @@ impl ServiceOption {
         await_extension(&worker.shared, signals);
         result
     }
+}
+
+/// Computes [`Record::runner_checksum`](crate::common::services::Record::runner_checksum) for this machine.
+pub(in crate::tools) fn runner_checksum(user_id: u32, job_command: &[OsString]) -> u32 {
+    let command = short_checksum(job_command.iter().map(|word| word.as_encoded_bytes()));
+    crc32c::crc32c(&[&machine_id()[..], &user_id.to_be_bytes(), &command.to_be_bytes()].concat())
+}
+
+/// The ID that tells this machine from another one with its name: see machine-id(5). Empty if the system has none.
+pub(in crate::tools) fn machine_id() -> Vec<u8> {
+    fs::read("/etc/machine-id").unwrap_or_default().trim_ascii().to_vec()
 }
 
 fn current() -> Option<Arc<Shared<Reporting>>> {

@@ -9,7 +9,7 @@ use rustix::fs::{Access, access};
 /// Where the C library searches for programs if `PATH` is not set.
 const PATH_DEFAULT: &str = "/usr/local/bin:/bin:/usr/bin";
 
-pub(super) fn can_execute(command: &[OsString]) -> bool {
+pub(in crate::tools) fn can_execute(command: &[OsString]) -> bool {
     let Some((program, arguments)) = command.split_first() else { return true };
     if !is_on_path(program) {
         return false;

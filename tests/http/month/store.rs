@@ -94,6 +94,7 @@ impl Cluster for Store {
                 value: value.as_bytes().into(),
                 revision: *revision,
                 written_at: None,
+                writer: None,
             });
         }
         keys

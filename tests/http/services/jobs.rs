@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use keva::common::services::{ServiceState, judge};
 use serde_json::json;
 
-use super::{HOUR, NOW, Node, SeveralNodes, finished_job, job, process, report};
+use super::{HOUR, NOW, Node, SeveralNodes, finished_job, job, process, report, skipped_job};
 
 /// The period in the record of a job that is installed, but was not called yet.
 const NO_PERIOD: &str = "";
@@ -14,7 +14,6 @@ const NO_PERIOD: &str = "";
 fn no_advice_deletes_the_last_success_of_a_job() {
     let mut node = Node::new();
     let mut runner = finished_job(NOW, "1", 0, 5);
-    runner["job"]["run_period"] = json!("1");
     runner["job"]["lacks_program"] = json!(true);
     node.write("a", &runner);
     node.expect("degraded", "install it, and wait for the next\n");
@@ -88,8 +87,7 @@ fn the_limit_of_an_installed_job_counts_from_its_installation() {
 #[test]
 fn a_host_whose_timer_never_fires_degrades_a_job_that_works() {
     let mut node = Node::new();
-    let mut runner = finished_job(NOW, "1", 0, 5);
-    runner["job"]["run_period"] = json!("1");
+    let runner = finished_job(NOW, "1", 0, 5);
     node.write("a", &runner);
     node.write("b", &job(NOW - 53 * HOUR, NO_PERIOD));
     node.expect("degraded", "b has not called the job for");
@@ -110,13 +108,33 @@ fn a_job_survives_only_once_two_hosts_have_called_it() {
 #[test]
 fn an_earlier_success_does_not_stand_for_a_run_that_no_host_has_reported() {
     let mut node = Node::new();
-    let mut runner = finished_job(NOW - 24 * HOUR, "1", 0, 5);
-    runner["job"]["run_period"] = json!("1");
+    let runner = finished_job(NOW - 24 * HOUR, "1", 0, 5);
     node.write("a", &runner);
-    node.write("b", &job(NOW, "1"));
+    node.write("b", &skipped_job(NOW, "1"));
     node.expect("ok", "idle");
-    node.write("b", &job(NOW, "2"));
+    node.write("b", &skipped_job(NOW, "2"));
     node.expect("unknown", "the host of the last run has not reported it");
+}
+
+#[test]
+fn a_first_run_that_no_host_has_reported_is_unknown() {
+    let mut node = Node::new();
+    node.write("b", &skipped_job(NOW, "1"));
+    node.expect("unknown", "the host of the last run has not reported it");
+}
+
+#[test]
+fn a_host_whose_last_run_has_soon_failed_does_not_count() {
+    for (code, ran_s, survives) in [(3, 59, false), (3, 60, true), (0, 1, true)] {
+        let mut earlier = finished_job(NOW, "1", code, 5);
+        earlier["last_end"]["ran_s"] = json!(ran_s);
+        let reports = vec![
+            (String::from("_services/s/a"), earlier),
+            (String::from("_services/s/b"), finished_job(NOW, "2", 0, 6)),
+        ];
+        let verdict = &judge(&SeveralNodes { reports, is_degraded: false }, &BTreeSet::new()).services[0];
+        assert_eq!((verdict.state, verdict.survives), (ServiceState::Ok, survives), "{verdict:?}");
+    }
 }
 
 #[test]

@@ -7,6 +7,8 @@ mod host;
 mod jobs;
 mod mistakes;
 mod own_units;
+mod proofs;
+mod schedules;
 mod stops;
 mod used_addresses;
 
@@ -63,7 +65,7 @@ fn each_kind_is_verified_started_and_removed() {
             // The stop command has only CAP_KILL.
             "systemctl stop keva-web; grep -x 'CapPrm:.0*20' /tmp/stop",
         ),
-        ("once", "--at '*:*:*' once web/runs --every 1d -- touch /ran", "test -e /ran"),
+        ("once", "--at '*:*:*' once web/runs --every 1d --until-success -- touch /ran", "test -e /ran"),
     ] {
         host.run(&format!("keva access add web --for {purpose} --force; keva service install web {words}"));
         assert_eq!(host.run("systemd-analyze verify /etc/systemd/system/keva-web.* 2>&1"), "", "{words}");
@@ -213,7 +215,7 @@ fn a_unit_allows_the_time_of_a_long_grace() {
         ("--grace 5m --stop true", Some("infinity")),
         ("hold web/host up --grace 2m", Some("150")),
         ("env web/ --restart --grace 2m", Some("150")),
-        ("--at 03:00 once web/runs --every 1d --grace 1h", Some("3630")),
+        ("--at 04:30 once web/runs --every 1d --grace 1h", Some("3630")),
     ] {
         let mut command = crate::program::keva(&std::env::temp_dir());
         command.args(["service", "install", "web", "--print"]).args(words.split(' ')).args(["--", "true"]);

@@ -8,6 +8,7 @@ pub(crate) mod install;
 pub(crate) mod jobs;
 pub(crate) mod lock;
 pub(crate) mod once;
+mod pauses;
 pub(crate) mod queues;
 pub(crate) mod services;
 pub(crate) mod slow_disks;

@@ -72,18 +72,19 @@ int clock_gettime(clockid_t clock, struct timespec *time) {
 "#;
 
 #[test]
-fn an_old_key_is_an_error_only_without_every_and_ttl() {
+fn a_skip_succeeds_and_is_silent_unless_the_key_has_outlived_its_ttl() {
     let (_cluster, caller) = one_node();
     let clock = build_library(&caller.directory, HOUR_LATER);
     let call_later = |words: &[&str]| outcome(caller.keva(words).env("LD_PRELOAD", &clock));
     // This is what an hour leaves of the default.
     caller.check(&["once", "job", "--ttl", "19h", "--", "true"], 0, "", "");
+    assert_eq!(call_later(&["once", "job", "--", "echo", "ran"]), (0, String::new(), String::new()));
 
-    let (code, output, errors) = call_later(&["once", "job", "--", "echo", "ran"]);
-    assert_eq!((code, output.as_str()), (125, ""), "{errors}");
-    assert!(errors.contains("--every") && errors.contains("--ttl"), "{errors}");
-    let skipped = call_later(&["once", "job", "--ttl", "20h", "--", "echo", "ran"]);
-    assert_eq!(skipped, (0, String::new(), String::new()));
+    // The time to live of this key has stood still for an hour.
+    caller.check(&["once", "other", "--ttl", "50m", "--", "true"], 0, "", "");
+    let (code, output, errors) = call_later(&["once", "other", "--ttl", "50m", "--", "echo", "ran"]);
+    assert_eq!((code, output.as_str()), (0, ""), "{errors}");
+    assert!(errors.contains("an outage has extended its time to live"), "{errors}");
 }
 
 #[test]
@@ -213,4 +214,61 @@ fn another_key_with_the_name_of_the_lease_is_an_error() {
     let (_cluster, caller) = one_node();
     caller.check(&["put", "job.running", "yes"], 0, "", "");
     caller.check(&["once", "job", "--ttl", "1s", "--", "echo", "ran"], 125, "", "for its lease");
+}
+
+#[test]
+fn a_run_that_was_told_to_stop_has_failed_whatever_its_exit_code() {
+    let script = "trap 'exit 0' TERM INT; trap '' HUP; echo $$ > pid; until test -e go; do sleep 0.01; done";
+    for (signal, option, state, next_output) in [
+        (Signal::TERM, "--until-success", "failed", "ran\n"),
+        (Signal::INT, "--until-success", "failed", "ran\n"),
+        (Signal::TERM, "--allow-overlap", "failed", ""),
+        // SIGHUP may mean "reload".
+        (Signal::HUP, "--until-success", "ok", ""),
+    ] {
+        let (_cluster, caller) = one_node();
+        let options = format!("--every 366d --service s {option}");
+        let words: Vec<&str> =
+            "once job".split(' ').chain(options.split(' ')).chain(["--", "sh", "-c", script]).collect();
+        let job = caller.start(&words);
+        caller.wait_file("pid");
+        job.send(signal);
+        if signal == Signal::HUP {
+            write(caller.directory.join("go"), "");
+        }
+        let code = if signal == Signal::HUP { 0 } else { 128 + signal.as_raw() };
+        assert_eq!(job.end().0, Some(code), "{signal:?} {option}");
+
+        let verdict = caller.ask("GET", "/v1/services?name=s", "").1;
+        assert!(verdict.contains(&format!(" {state} ")), "{signal:?} {option}: {verdict}");
+        assert_eq!(call(&caller, &options).0, next_output, "{signal:?} {option}");
+    }
+}
+
+#[test]
+fn a_job_with_the_key_of_another_one_fails_instead_of_skipping() {
+    let (_cluster, caller) = one_node();
+    let _job = start_slow_job(&caller, "--every 1d");
+    caller.check(&["once", "job", "--every", "10s", "--", "echo", "ran"], 125, "", "--every 1d runs on");
+}
+
+#[test]
+fn the_keys_that_keva_adds_are_no_settings() {
+    let (_cluster, caller) = one_node();
+    let holder = format!("host1:7:{:032x}", 1);
+    for (key, value) in [("job/own.running", "yes"), ("job/lock.mounted/host1:0000abcd", &holder)] {
+        caller.check(&["put", key, value], 0, "", "");
+    }
+    let _job = start_slow_job(&caller, "--every 1d");
+    caller.check(
+        &["env", "job/", "--", "sh", "-c", "env | grep -e RUNNING -e host1"],
+        0,
+        "OWN_RUNNING=yes\n",
+        "",
+    );
+    assert_eq!(outcome(&mut caller.keva(&["pull", "job/", "files"])).0, 0);
+    assert_eq!(std::fs::read_dir(caller.directory.join("files")).expect("a directory").count(), 1);
+
+    let _watch = caller.start(&["watch", "--prefix", "job/", "--all", "--", "sh", "-c", "cat > set"]);
+    assert_eq!(caller.wait_file("set").matches("\"key\"").count(), 1);
 }

@@ -21,7 +21,7 @@ SERVICE  STATE     SURVIVES  KIND  HOST  NOW     LAST END
 backup   ok        no        once  web1  active  exit code 0, after 0s
 blog     ok        no        env   web1  active
 files    ok        no        pull  web1  active
-report   failed    no        once  web1  idle    exit code 3, after 0s
+report   failed    no        once  web1  idle    exit code 3, after 0s; unproved until its next run
 script   ok        no        ping  web1  idle    exit code 0
 web      degraded  no        hold  web1  active
                                    web2  gone    stopped by a signal
@@ -103,7 +103,7 @@ fn each_field_of_a_release_is_read() {
             Some(Fact::Record(record)) => serde_json::json!(record),
             Some(Fact::Report(report)) => serde_json::json!(report),
             Some(Fact::Ping(_)) => continue,
-            None => panic!("{key} cannot be read"),
+            None | Some(Fact::Pause { .. }) => panic!("{key} cannot be read"),
         };
         let mut stored: serde_json::Value = serde_json::from_str(&value).expect("JSON");
         // It said that a failed start clears `active_at`, as each one does now.

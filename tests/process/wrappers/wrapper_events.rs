@@ -47,7 +47,8 @@ const WRAPPERS: [(Wrapper, &str); 8] = [
 
 const SERVER: &str = "echo $$ > pid; exec sleep 600";
 /// Logs each signal, and dies only from SIGTERM.
-const SURVIVOR: &str = "for name in USR1 ALRM WINCH HUP INT QUIT; do trap \"echo $name >> log\" $name; done
+const SURVIVOR: &str =
+    "for name in USR1 ALRM WINCH TTIN TTOU CONT HUP INT QUIT; do trap \"echo $name >> log\" $name; done
 echo $$ > pid; while test -e pid; do sleep 0.05; done";
 
 /// Only the first `$STARTS` threads and processes of keva start. As under a real limit, more can once the command is gone:
@@ -232,6 +233,9 @@ fn all_duties_go_on_after_signals_that_the_command_survives() {
         (Signal::USR1, "USR1"),
         (Signal::ALARM, "ALRM"),
         (Signal::WINCH, "WINCH"),
+        (Signal::TTIN, "TTIN"),
+        (Signal::TTOU, "TTOU"),
+        (Signal::CONT, "CONT"),
         (Signal::HUP, "HUP"),
         (Signal::INT, "INT"),
         (Signal::QUIT, "QUIT"),
@@ -340,20 +344,38 @@ fn the_search_for_a_program_skips_a_file_that_is_not_executable() {
 
 /// A start script exits with 128 plus the signal that has ended its program.
 #[test]
-fn a_crash_behind_a_script_stops_the_workers_of_a_service() {
+fn a_failure_or_a_crash_stops_the_workers_that_a_script_leaves() {
     let exiting = [Wrapper::Lock, Wrapper::Hold, Wrapper::Once, Wrapper::Env];
     for row in rows().filter(|row| exiting.contains(&row.wrapper)) {
-        for code in 131..=140 {
+        for code in (131..=140).chain([1]) {
             let program = format!("sleep 600 & echo $! > pid; exit {code}");
             assert_eq!(row.await_exit(row.start(&mut row.command("", &program))).code(), Some(code));
 
             let is_crash = [132, 134, 135, 136, 137, 139].contains(&code);
-            let is_stopped = is_crash && matches!(row.wrapper, Wrapper::Lock | Wrapper::Env);
+            let is_stopped = match row.wrapper {
+                Wrapper::Lock | Wrapper::Once => true,
+                Wrapper::Env => is_crash,
+                _ => false,
+            };
             let worker = row.caller.wait_file("pid");
             assert_eq!(runs(&worker), !is_stopped, "{code}, {}", row.errors());
             if !is_stopped {
                 send(&worker, Signal::KILL);
             }
+        }
+    }
+}
+
+#[test]
+fn a_failure_stops_no_detached_process() {
+    let program = "setsid sleep 600 & echo $! > session; nohup sleep 600 & echo $! > nohup; sleep 600 & echo $! > pid; exit 1";
+    for row in rows().filter(|row| matches!(row.wrapper, Wrapper::Lock | Wrapper::Once)) {
+        assert_eq!(row.await_exit(row.start(&mut row.command("", program))).code(), Some(1));
+        assert!(!runs(&row.caller.wait_file("pid")), "{}", row.errors());
+        for name in ["session", "nohup"] {
+            let server = row.caller.wait_file(name);
+            assert!(runs(&server), "{name}: {}", row.errors());
+            send(&server, Signal::KILL);
         }
     }
 }

@@ -362,6 +362,8 @@ marks! {
     ExitLeftReportBehind: "wrapper exited before its reporter had finished",
     UnknownWithoutReports: "unknown: no host had reported",
     UnknownBehindSilentHolder: "unknown: the holder did not report",
+    StoppedJobExitedCleanly: "job exited with 0 after it was told to stop",
+    StandbyReplaced: "working service judged after a new machine got the name of a proved standby",
     UnknownAfterSilentRun: "unknown: the last run of the job was not reported",
     FlappingInCrashLoop: "flapping: the worker kept failing",
     FlappingBehindSilentHolder: "flapping: the worker had failed, and its holder did not report",

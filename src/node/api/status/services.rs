@@ -148,8 +148,9 @@ impl Cluster for NodeCluster<'_> {
     fn keys(&self, prefix: &str, limit: usize) -> Vec<ServiceKey<'_>> {
         let mut keys = Vec::new();
         for (key, item) in self.store.range(&KeyRange::prefix(prefix)).take(limit) {
-            let written_at = item.attribution.map(|attribution| attribution.time_s);
-            keys.push(ServiceKey { key, value: item.value, revision: item.revision.0, written_at });
+            let written_at = item.attribution.as_ref().map(|attribution| attribution.time_s);
+            let writer = item.attribution.map(|attribution| String::from(attribution.writer));
+            keys.push(ServiceKey { key, value: item.value, revision: item.revision.0, written_at, writer });
         }
         keys
     }

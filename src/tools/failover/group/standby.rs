@@ -1,21 +1,20 @@
 //! The thread with which a standby proves that it runs nothing of its group, and lets go of the group's mounts.
 
-use std::fs;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use crate::client::Client;
 use crate::client::lock::MountKey;
-use crate::common::os::launch::Stream;
 use crate::common::os::mounts::mounts_of_disk;
 use crate::tools::failover::group::disks::{GroupMount, awaited_mount_points};
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::BootTime;
+use crate::tools::process::capture::capture_with;
 use crate::tools::process::job::Job;
-use crate::tools::process::script::Run;
 use crate::tools::process::signals::Signals;
 use crate::tools::process::worker::{IdleWorker, Shared, Worker};
-use crate::tools::reporting::report;
 use crate::tools::reporting::rules::reported_name;
+use crate::tools::reporting::{machine_id, report};
 use crate::tools::terminal::output::warn;
 
 /// The pause between two rounds. Each costs about 10 ms of CPU time.
@@ -43,9 +42,7 @@ type IsIdle = Option<bool>;
 
 impl Members {
     pub(super) fn new(units: &[String], mounts: Vec<GroupMount>, lock: &str, client: &Client) -> Members {
-        // Without that file, the name alone identifies the host.
-        let machine_id = fs::read("/etc/machine-id").unwrap_or_default();
-        let mount_key = MountKey::new(lock, &reported_name(client.host()), machine_id.trim_ascii());
+        let mount_key = MountKey::new(lock, &reported_name(client.host()), &machine_id());
         Members { units: units.to_vec(), mounts, mount_key }
     }
 
@@ -80,9 +77,11 @@ impl Members {
             let activity = self.find_activity(shared);
             // A reservation is never released, so one sight is enough.
             sees_reservation = sees_reservation || self.sees_reservation(shared);
+            let lacks_unit = self.lacks_unit(shared);
             if shared.is_dismissed() {
                 return;
             }
+            report(|status, _| status.setup.lacks_unit = lacks_unit);
             self.publish(activity.as_deref(), sees_reservation, shared);
 
             let has_let_go = activity.is_none() && self.let_go(&mut client, shared);
@@ -103,6 +102,14 @@ impl Members {
             return Some(format!("one of {} is active", self.units.join(", ")));
         }
         None
+    }
+
+    /// Whether systemd says that it has not loaded a member, as after the removal of its package.
+    fn lacks_unit(&self, shared: &Shared<IsIdle>) -> bool {
+        let mut question = vec!["systemctl", "show", "--property=LoadState", "--value", "--"];
+        question.extend(self.units.iter().map(String::as_str));
+        let answer = capture_with(&question, ANSWER_TIMEOUT, |_| pause_for_exit(shared));
+        answer.is_ok_and(|states| states.split_whitespace().any(|state| state != "loaded"))
     }
 
     /// Whether this host sees a reservation on each disk that the group reserves. A hypervisor may keep a separate one
@@ -150,17 +157,12 @@ impl Members {
 
 /// Runs a program to its end, unless the thread is dismissed.
 fn succeeds(words: &[&str], shared: &Shared<IsIdle>) -> bool {
-    let started = Run::start_program(words, ANSWER_TIMEOUT, |process| {
-        process.stdout(Stream::Null).stderr(Stream::Null)
-    });
-    let Ok(run) = started else { return false };
-    while !shared.is_dismissed() {
-        match run.result() {
-            Some(result) => return result.is_ok(),
-            None => shared.pause(EXIT_POLL_INTERVAL),
-        }
-    }
-    false
+    capture_with(words, ANSWER_TIMEOUT, |_| pause_for_exit(shared)).is_ok()
+}
+
+fn pause_for_exit(shared: &Shared<IsIdle>) -> ControlFlow<()> {
+    shared.pause(EXIT_POLL_INTERVAL);
+    if shared.is_dismissed() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 impl MemberWatch {

@@ -4,10 +4,9 @@ use std::env;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use crate::tools::failover::install::host_checks::TOOL_TIMEOUT;
 use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failure::Failure;
-use crate::tools::process::capture::capture;
+use crate::tools::process::capture::{TOOL_TIMEOUT, capture};
 use crate::tools::process::signals::Signals;
 
 /// The `PATH` that systemd gives to a service.

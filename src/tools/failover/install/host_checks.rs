@@ -3,7 +3,6 @@
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::process::geteuid;
 
@@ -13,11 +12,7 @@ use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failover::systemd::systemctl::Systemctl;
 use crate::tools::failover::systemd::{UNIT_DIRECTORY, unit_path};
 use crate::tools::failure::Failure;
-use crate::tools::process::capture::capture;
 use crate::tools::process::signals::Signals;
-
-/// How long a program such as `id` may take to answer.
-pub(super) const TOOL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn require_root_and_systemd() -> Result<(), Failure> {
     // See sd_booted(3).
@@ -40,13 +35,6 @@ pub(super) fn check_host(request: &InstallRequest, signals: &Signals) -> Result<
         if systemctl.show(unit)?.text("LoadState") == "not-found" {
             return Err(Failure::usage(format!("there is no unit {unit}; install it, or correct --before")));
         }
-    }
-    if let Some(time) = &request.options.at
-        && let Err(error) = capture(&["systemd-analyze", "calendar", time], TOOL_TIMEOUT, signals)
-    {
-        return Err(Failure::usage(format!(
-            "systemd-analyze does not accept --at ({error}); write a time such as 03:00; see man systemd.time"
-        )));
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `options`, `wrapper`, `request` | the command line |
+//! | `calendar`, `schedule` | when a job will start, and whether its period and its limit fit that |
 //! | `names`, `unit_text`, `quoting` | the names and the text of the units |
 //! | `access_source`, `account`, `host_checks`, `cluster_checks`, `doubts` | the checks, which all run before the first write |
 //! | `plan`, `files` | the changes to the host, in an order that can be interrupted and repeated |
@@ -11,6 +12,7 @@
 
 mod access_source;
 mod account;
+mod calendar;
 mod cluster_checks;
 mod doubts;
 mod files;
@@ -21,6 +23,7 @@ mod options;
 mod plan;
 mod quoting;
 mod request;
+mod schedule;
 mod startup;
 pub(super) mod uninstall;
 mod unit_text;
@@ -42,11 +45,14 @@ use crate::tools::failover::install::options::InstallOptions;
 use crate::tools::failover::install::plan::InstallPlan;
 use crate::tools::failover::install::request::InstallRequest;
 use crate::tools::failover::install::startup::start;
+use crate::tools::failover::rules::Installation;
 use crate::tools::failover::systemd::systemctl::Systemctl;
+use crate::tools::failover::systemd::unit_path;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
 use crate::tools::options::ClientOptions;
 use crate::tools::process::signals::Signals;
+use crate::tools::reporting::runner_checksum;
 use crate::tools::terminal::output::{print, print_line, warn};
 
 const HELP: &str = "\
@@ -57,14 +63,15 @@ Examples:
   keva service install address --address 192.0.2.100 --check 'curl -sf localhost'
   keva service install mqtt --address 192.0.2.100 --unit keva-scsi@data --unit /data --unit mosquitto
   keva service install worker --user worker -- /usr/local/bin/worker
-  keva service install report --at 03:00 once report/runs --every 1d -- make-report
+  keva service install report --at 04:30 once report/runs --every 1d -- make-report
   keva service install nginx pull nginx/ /etc/nginx/conf.d --watch --rollout -- reload-nginx
   keva service install blog --user blog env blog/ --restart -- blog
 
 keva checks the command, writes keva-NAME.service, starts it, and waits until this host is active or ready. A second \
 run restarts the service only if a change needs that. KEVA_ACCESS_FILE and KEVA_ENDPOINT are ignored.
 
-A daily job is late after 26h without a success. If --at is less frequent, give once the option --late-after.
+A job is late after the longest gap between its runs and 2h, such as 26h for a daily job. keva refuses two starts in \
+one period of --every, unless they are retries with --until-success, and a local time that the clocks skip.
 
 With --unit, keva stops those units, and lets them start only on the active host. If a process blocks \
 a move by using a listed mount, keva kills it.
@@ -113,7 +120,11 @@ impl Install {
             words.extend_from_slice(&self.command);
         }
 
-        let request = InstallRequest::parse(&self.name, &self.options, self.force, &words)?;
+        let mut request = InstallRequest::parse(&self.name, &self.options, self.force, &words)?;
+        if !request.options.print {
+            require_root_and_systemd()?;
+        }
+        request.fit_schedule(&words, signals)?;
         if request.options.print {
             request.force.refuse(doubts_of_line(&request))?;
             let plan =
@@ -126,7 +137,6 @@ impl Install {
 }
 
 fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
-    require_root_and_systemd()?;
     let systemctl = Systemctl::new(signals);
     // The checks must see a unit or a line of fstab that the user has just added.
     systemctl.run(&["daemon-reload"])?;
@@ -154,9 +164,14 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
         pull.announce_privacy(&client);
     }
     let is_unchanged = update == Update::Nothing && plan.is_in_effect(systemctl)?;
+    let installation = match update {
+        _ if !unit_path(&request.name.unit()).exists() => Installation::New,
+        Update::Restart => Installation::Changed,
+        _ => Installation::Repeated,
+    };
     plan.apply(update, systemctl)?;
     // The timer starts even if its job could not be recorded.
-    let recorded = record(request, &mut client, update);
+    let recorded = record(request, &account, &mut client, installation);
     let state = start(request, &mut client, signals)
         .map_err(|failure| Failure::failed(format!("{failure}. {}", plan.way_back())))?;
     recorded?;
@@ -166,17 +181,24 @@ fn install(request: &InstallRequest, signals: &Signals) -> Result<(), Failure> {
 }
 
 /// Records the installation in the cluster. Only a job depends on that: other services report at their start.
-fn record(request: &InstallRequest, client: &mut Client, update: Update) -> Result<(), Failure> {
+fn record(
+    request: &InstallRequest,
+    account: &Account<'_>,
+    client: &mut Client,
+    installation: Installation,
+) -> Result<(), Failure> {
     let name = request.name.as_str();
-    if let Some(limit) = request.wrapper.job_limit() {
-        return client.call().record_installed_job(name, limit).map_err(|error| {
+    if let Some(job) = request.wrapper.once() {
+        let limit = job.limit().expect("--service requires --every");
+        let runner = runner_checksum(account.user_id, &job.command);
+        return client.call().record_installed_job(name, limit, runner, installation == Installation::New).map_err(|error| {
             Failure::failed(format!(
                 "the timer runs, but keva cannot record the job, so a monitor may miss it: {error}; run this \
                  command again"
             ))
         });
     }
-    if let Err(error) = client.call().record_installation(name, update == Update::Restart) {
+    if let Err(error) = client.call().record_installation(name, installation) {
         warn(&format!("keva services may still show an earlier state of this host: {error}"));
     }
     Ok(())

@@ -18,7 +18,7 @@ pub(super) struct InstallOptions {
     #[arg(long, value_name = "UNIT", value_parser = unit_name)]
     pub(super) before: Vec<String>,
 
-    /// With once: when to start the job, such as 03:00, hourly or 'Mon..Fri 03:00'
+    /// With once: when to start the job, such as 04:30, hourly or 'Mon..Fri 04:30'
     #[arg(long, value_name = "TIME", value_parser = calendar_time)]
     pub(super) at: Option<String>,
 
@@ -80,7 +80,7 @@ fn user_name(text: &str) -> Result<String, &'static str> {
 }
 
 fn calendar_time(text: &str) -> Result<String, &'static str> {
-    plain_value(text, " :*,/~+", "write a time such as 03:00; see man systemd.time")
+    plain_value(text, " :*,/~+", "write a time such as 04:30; see man systemd.time")
 }
 
 fn endpoint(text: &str) -> Result<String, &'static str> {

@@ -5,11 +5,17 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use crate::common::services::Kind;
+use crate::tools::duration::exact_text;
+use crate::tools::failover::install::calendar::{ANALYZER, Calendar};
 use crate::tools::failover::install::names::ServiceName;
 use crate::tools::failover::install::options::InstallOptions;
+use crate::tools::failover::install::schedule::Schedule;
 use crate::tools::failover::install::wrapper::Wrapper;
+use crate::tools::failover::lock::once::period::{local_zone, system_zone};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
+use crate::tools::process::signals::Signals;
+use crate::tools::reporting::program::can_execute;
 
 /// A command line of `keva service install` whose options fit together.
 pub(super) struct InstallRequest {
@@ -37,9 +43,35 @@ impl InstallRequest {
         Ok(request)
     }
 
+    /// Fits the timer and the limit of a job to the starts that systemd announces, and refuses what does not fit. `words`
+    /// are those that [`InstallRequest::parse`] has got.
+    pub(super) fn fit_schedule(&mut self, words: &[OsString], signals: &Signals) -> Result<(), Failure> {
+        let (Some(job), Some(event)) = (self.wrapper.once(), &mut self.options.at) else { return Ok(()) };
+        // The printed command also serves other init systems.
+        if self.options.print && !can_execute(&[ANALYZER.into()]) {
+            return Ok(());
+        }
+        let period = job.every.expect("--service requires --every");
+        // The printed units may be meant for a host in the zone of TZ.
+        let zone = if self.options.print { local_zone() } else { system_zone() };
+        let Some(calendar) = Calendar::read(event, signals)? else { return Ok(()) };
+        let schedule = Schedule::new(&calendar, job, period, &zone);
+        self.force.refuse(schedule.doubts)?;
+
+        if schedule.needs_utc {
+            *event += " UTC";
+        }
+        if let Some(limit) = schedule.late_after {
+            let mut words = words.to_vec();
+            words.insert(1, format!("--late-after={}", exact_text(limit)).into());
+            (self.wrapper, _) = Wrapper::parse(self.name.as_str(), &words)?;
+        }
+        Ok(())
+    }
+
     fn check_combination(&self) -> Result<(), &'static str> {
         if self.is_job() && self.options.at.is_none() {
-            return Err("once needs the time at which the job starts; add an option such as --at 03:00");
+            return Err("once needs the time at which the job starts; add an option such as --at 04:30");
         }
         if !self.is_job() && self.options.at.is_some() {
             return Err("--at is only for a job; write --at TIME once KEY --every PERIOD -- PROGRAM");

@@ -145,9 +145,9 @@ impl Wrapper {
         if let WrapperCommand::Hold(hold) = &self.parsed { Some(hold) } else { None }
     }
 
-    /// How long a job may go without a success. `None` for the other wrappers.
-    pub(super) fn job_limit(&self) -> Option<Duration> {
-        if let WrapperCommand::Once(once) = &self.parsed { once.limit() } else { None }
+    /// The arguments of `keva once`. `None` for the other wrappers.
+    pub(super) fn once(&self) -> Option<&Once> {
+        if let WrapperCommand::Once(once) = &self.parsed { Some(once) } else { None }
     }
 
     /// The floating addresses.

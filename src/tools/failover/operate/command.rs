@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 
 use crate::tools::failover::install::Install;
 use crate::tools::failover::install::uninstall::Uninstall;
+use crate::tools::failover::operate::pause::{Pause, Resume};
 use crate::tools::failover::operate::placement::Move;
 use crate::tools::failure::Failure;
 use crate::tools::process::signals::Signals;
@@ -24,6 +25,10 @@ enum ServiceCommand {
     Uninstall(Uninstall),
     /// Move a service to another host
     Move(Move),
+    /// Silence the alerts of a service during planned work
+    Pause(Pause),
+    /// End the pause of a service
+    Resume(Resume),
 }
 
 impl Service {
@@ -31,6 +36,8 @@ impl Service {
         match &self.command {
             ServiceCommand::Install(install) => install.run(signals),
             ServiceCommand::Move(arguments) => arguments.run(),
+            ServiceCommand::Pause(pause) => pause.run(),
+            ServiceCommand::Resume(resume) => resume.run(),
             ServiceCommand::Uninstall(uninstall) => uninstall.run(signals),
         }
     }

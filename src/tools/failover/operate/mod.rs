@@ -3,11 +3,13 @@
 //! | module | what it holds |
 //! |---|---|
 //! | `command` | `keva service`, which only chooses its subcommand |
+//! | `pause` | `keva service pause` and `resume` |
 //! | `placement` | `keva service move`, `keva drain` and `keva undrain` |
 //!
 //! `common/services` has the formats and the verdicts, and `failover/rules` makes the decisions.
 
 pub(crate) mod command;
+mod pause;
 pub(crate) mod placement;
 
 use std::io::{IsTerminal as _, stderr};
@@ -43,14 +45,14 @@ For the states, and to get mail when one changes, see keva help monitoring.
 The token needs --read _services/.
 
 Exit codes:
-  0  the cluster has answered; with --strict: all services are ok
-  1  it has not; with --strict: a service is not ok, or there are none")]
+  0  the cluster has answered; with --strict: all services are ok or paused
+  1  it has not; with --strict: a service is neither, or there are none")]
 pub struct Services {
     /// Show only these services; one that has never reported is unknown [default: all that have reported]
     #[arg(value_name = "NAME", value_parser = service_name)]
     names: Vec<String>,
 
-    /// Fail unless there are services, and all are ok
+    /// Fail unless there are services, and all are ok or paused
     #[arg(long)]
     strict: bool,
 
@@ -88,7 +90,7 @@ impl Services {
     /// Fails if the first name is probably meant as a command of `keva service`. A service may have such a name too.
     fn refuse_mistyped_command(&self, overview: &Overview) -> Result<(), Failure> {
         if let [action, _, ..] = self.names.as_slice()
-            && matches!(action.as_str(), "install" | "uninstall" | "move")
+            && matches!(action.as_str(), "install" | "uninstall" | "move" | "pause" | "resume")
             && overview.services.iter().any(|verdict| verdict.name == *action && verdict.hosts.is_empty())
         {
             return Err(Failure::usage(format!(

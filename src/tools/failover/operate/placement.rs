@@ -187,10 +187,11 @@ impl HostArguments {
         host: &str,
     ) -> Result<Vec<Placement>, Failure> {
         let mut placements = Vec::new();
-        for Verdict { name, kind, state, hosts, .. } in verdicts {
+        for verdict in verdicts {
+            let Verdict { name, kind, hosts, .. } = verdict;
             // The host may hold this lock without reporting.
             let may_be_holder =
-                goal == Goal::Drain && *kind == Some(Kind::Lock) && *state == ServiceState::Unknown;
+                goal == Goal::Drain && *kind == Some(Kind::Lock) && verdict.health() == ServiceState::Unknown;
             let is_listed = hosts.iter().any(|listed| listed.name == host);
             let may_be_renamed =
                 goal == Goal::Drain && hosts.iter().any(|listed| is_same_host(&listed.name, host));

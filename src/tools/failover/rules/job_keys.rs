@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::common::util::holder_name::is_holder_name;
+use crate::common::util::holder_name::{LEASE_SUFFIX, is_holder_name};
 
 /// The time to live of a key that a running job renews. After a crash, other hosts wait this long.
 pub const JOB_LEASE_TTL: Duration = Duration::from_secs(30);
-const LEASE_SUFFIX: &str = ".running";
 
 /// What one call of `keva once` wants to run, and under which rules.
 #[derive(Clone, Debug)]
@@ -38,12 +37,14 @@ pub struct JobPlan {
     pub called_at: Timestamp,
 }
 
-/// The run that holds the lease of a job. It is stored as `HOST:PID:RANDOM TIME PERIOD`.
+/// The run that holds the lease of a job. It is stored as `HOST:PID:RANDOM TIME PERIOD EVERY`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobLease {
     pub(super) process: String,
     pub called_at: Timestamp,
     pub period: Option<String>,
+    /// The seconds of `--every`. `None` without that option, and in a lease of 0.9.0.
+    pub(super) every_s: Option<u64>,
 }
 
 impl JobPlan {
@@ -55,6 +56,11 @@ impl JobPlan {
     #[must_use]
     pub(crate) fn lease_key(&self) -> String {
         self.prefix() + LEASE_SUFFIX
+    }
+
+    pub(super) fn lease_of(&self, process: String) -> JobLease {
+        let every_s = self.period.as_ref().map(|_| self.interval.as_secs());
+        JobLease { process, called_at: self.called_at, period: self.period.clone(), every_s }
     }
 
     fn prefix(&self) -> String {
@@ -82,7 +88,9 @@ impl JobLease {
             return None;
         }
         let called_at = words.next()?.parse().ok()?;
-        Some(JobLease { process: process.to_owned(), called_at, period: words.next().map(String::from) })
+        let period = words.next().map(String::from);
+        let every_s = words.next().and_then(|seconds| seconds.parse().ok());
+        Some(JobLease { process: process.to_owned(), called_at, period, every_s })
     }
 
     #[must_use]
@@ -103,10 +111,13 @@ impl JobLease {
 impl fmt::Display for JobLease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {:.0}", self.process, self.called_at)?;
-        match &self.period {
-            Some(period) => write!(f, " {period}"),
-            None => Ok(()),
+        if let Some(period) = &self.period {
+            write!(f, " {period}")?;
         }
+        if let Some(every_s) = self.every_s {
+            write!(f, " {every_s}")?;
+        }
+        Ok(())
     }
 }
 
@@ -116,9 +127,10 @@ mod tests {
 
     #[test]
     fn a_lease_is_read_as_it_was_written() {
-        for period in [None, Some(String::from("2026-03-29"))] {
+        let day = Some(String::from("2026-03-29"));
+        for (period, every_s) in [(None, None), (day.clone(), None), (day, Some(86_400))] {
             let process = format!("host1:7:{:032x}", 1);
-            let lease = JobLease { process, called_at: Timestamp::UNIX_EPOCH, period };
+            let lease = JobLease { process, called_at: Timestamp::UNIX_EPOCH, period, every_s };
             assert_eq!(JobLease::parse(lease.to_string().as_bytes()), Some(lease));
         }
         assert_eq!(JobLease::parse(b"yes 1970-01-01T00:00:00Z"), None);

@@ -14,7 +14,10 @@ use crate::client::keys::{Put, Written};
 use crate::client::lock::{LAST_RELEASE_TIMEOUT, LockKey, RELEASE_TIMEOUT, own_name, send_lock_write};
 use crate::client::transaction::{Condition, Operation, transaction};
 use crate::client::transport::request::Prepared;
+use crate::common::config::units::show_duration_ms;
+use crate::common::services::Reason;
 use crate::common::util::holder_name::run_value;
+use crate::common::util::text::for_terminal;
 use crate::tools::failover::rules::job_keys::{JobLease, JobPlan};
 
 /// The most attempts to start a run. A call tries again if the key that was in its way is gone.
@@ -37,6 +40,14 @@ pub enum JobEnd {
     Succeeded,
     Failed,
     NotStarted,
+}
+
+impl JobEnd {
+    /// The end of a run whose command has started. Only a command that has ended by itself can have succeeded.
+    #[must_use]
+    pub fn of(reason: Reason) -> JobEnd {
+        if reason == Reason::SUCCESS { JobEnd::Succeeded } else { JobEnd::Failed }
+    }
 }
 
 /// The keys of a job that this client runs.
@@ -69,6 +80,7 @@ impl JobRun {
             if !call.wait_until_gone(&plan.lease_key(), until)?
                 && let Some(lease) = read_lease(call, &plan.lease_key())?
             {
+                check_same_job(plan, &lease)?;
                 return Ok(JobStart::Busy(lease));
             }
         }
@@ -85,8 +97,7 @@ impl JobRun {
         let mut lease = None;
         if !plan.allows_overlap {
             let mut key = LockKey::new(host, &plan.lease_key(), plan.lease_ttl);
-            key.value =
-                JobLease { process, called_at: plan.called_at, period: plan.period.clone() }.to_string();
+            key.value = plan.lease_of(process).to_string();
             lease = Some(key);
         }
         let now = host.now();
@@ -240,6 +251,18 @@ impl JobRun {
         let value = run_value(&own_name(call.host()));
         call.store(Put { ttl: Some(time_left), ..Put::new(&self.period_key.key, value) })
     }
+}
+
+/// Fails if the lease is that of a job with another `--every`. Each of the two jobs would be skipped while the other runs.
+fn check_same_job(plan: &JobPlan, lease: &JobLease) -> Result<(), Error> {
+    let Some(every_s) = lease.every_s.filter(|every_s| *every_s != plan.interval.as_secs()) else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!(
+        "the command was not run, because a job with the same key and --every {} runs on {}; give each job its own key",
+        show_duration_ms(every_s.saturating_mul(1000)),
+        for_terminal(lease.host())
+    )))
 }
 
 /// Reads the lease of a job. Fails for a key that would block the job although no run goes on.

@@ -34,6 +34,7 @@ pub(crate) use self::addresses::ADDRESS_TTL_MIN;
 pub use self::addresses::{AddressEvent, FloatingAddresses, Obstacle};
 pub(crate) use self::health::CheckOutcome;
 pub use self::health::Health;
+pub(crate) use self::installation::Installation;
 pub(crate) use self::job_keys::JobLease;
 pub use self::job_keys::{JOB_LEASE_TTL, JobPlan};
 pub use self::job_run::{JobEnd, JobRun, JobStart};

@@ -408,7 +408,7 @@ mod tests {
 
     use super::*;
     use crate::client::fake_host::{A, FakeHost, Step};
-    use crate::common::services::{ServiceState, folder_of};
+    use crate::common::services::folder_of;
     use crate::tools::reporting::rules::Roster;
 
     /// A reading in which web1 waits for the lock with `value`, and its record has the mark `chosen`.
@@ -535,7 +535,8 @@ mod tests {
     #[test]
     fn a_drain_waits_for_a_starting_host_beside_a_stopped_one() {
         let mut service = lock_service();
-        service.verdict.state = ServiceState::Down;
+        service.verdict.problems =
+            serde_json::from_value(json!([{"state": "down", "text": ""}])).expect("a problem");
         let mut stopped = lock_service().roster.hosts.remove("web1").expect("it has a record");
         stopped.reports.clear();
         service.roster.hosts.insert(String::from("web2"), stopped);

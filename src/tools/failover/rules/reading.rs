@@ -32,7 +32,7 @@ impl Reading {
     /// Whether the wrappers of all hosts have ended in order, as when the operator has stopped their units.
     pub(super) fn is_stopped_everywhere(&self) -> bool {
         let is_stopped = |host: &RosterHost| host.reports.is_empty() && host.record.open_run.is_none();
-        self.verdict.state == ServiceState::Down && self.roster.hosts.values().all(is_stopped)
+        self.verdict.health() == ServiceState::Down && self.roster.hosts.values().all(is_stopped)
     }
 
     pub(super) fn has_state(&self, name: &str, state: HostState) -> bool {

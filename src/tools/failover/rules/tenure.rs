@@ -31,7 +31,7 @@ use crate::client::host::BootTime;
 use crate::client::lock::{Admission, Deadlines, RELEASE_TIMEOUT};
 use crate::tools::failover::rules::addresses::Obstacle;
 use crate::tools::failover::rules::stop::{StopSchedule, StopStep};
-use crate::tools::process::shutdown::{CommandStage, Shutdown};
+use crate::tools::process::shutdown::{CommandStage, Leftovers, Shutdown};
 
 /// How often a holder checks whether it must give way to a waiting host of higher priority, such as the one that
 /// `--prefer` names. It must poll, because the lock's queue cannot be watched.
@@ -214,7 +214,8 @@ impl Tenure {
     #[must_use]
     pub fn new_shutdown(&self, grace: Option<Duration>) -> Shutdown {
         let mut shutdown = Shutdown::new(grace);
-        shutdown.may_detach = !self.options.has_stop_command;
+        shutdown.leftovers =
+            if self.options.has_stop_command { Leftovers::Stop } else { Leftovers::StayAfterSuccess };
         shutdown
     }
 

@@ -16,8 +16,15 @@ use crate::tools::reporting::rules::roster::{FactListing, list_facts, put_fact};
 const ATTEMPTS_MAX: usize = 8;
 
 impl Call<'_> {
-    /// Makes the cluster expect this host to call the job `service` within `limit`.
-    pub(crate) fn record_installed_job(&mut self, service: &str, limit: Duration) -> Result<(), Error> {
+    /// Makes the cluster expect this host to call the job `service` within `limit`. `runner` is the
+    /// [checksum](Record::runner_checksum) that its calls will have.
+    pub(crate) fn record_installed_job(
+        &mut self,
+        service: &str,
+        limit: Duration,
+        runner: u32,
+        is_new_unit: bool,
+    ) -> Result<(), Error> {
         let folder = folder_of(service);
         let key = folder.clone() + &reported_name(self.host());
         for _ in 0..ATTEMPTS_MAX {
@@ -32,6 +39,12 @@ impl Call<'_> {
             }
             let jobs: Vec<&JobRecord> = records.values().filter_map(|record| record.job.as_ref()).collect();
             let mut record = records.get(&key).cloned().unwrap_or(Record::new(Kind::Once));
+            // The calls of another machine, user, command or unit prove as little as those in a backup.
+            if (record.replace_runner(runner) || is_new_unit)
+                && let Some(job) = &mut record.job
+            {
+                job.is_restored = true;
+            }
             record.job = Some(installed_job(record.job.take(), &jobs, limit.as_secs(), now));
             if records.get(&key) == Some(&record) {
                 return Ok(());

@@ -19,8 +19,8 @@ const ENDS_MAX: usize = CRASH_LOOP_FAILURES + 1;
 /// What a wrapper process knows about its own service: its state, its current run, and how its last runs ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OwnStatus {
-    pub(super) kind: Kind,
-    has_command: bool,
+    pub(in crate::tools) kind: Kind,
+    pub(super) has_command: bool,
     /// The current state. `None` before a job runs, and from the end of a run or a wait until the next state is set.
     state: Option<ReportedState>,
     pub(super) since: BootTime,
@@ -35,6 +35,8 @@ pub struct OwnStatus {
     pub(crate) address_checksum: Option<u32>,
     /// The checksum of what `keva lock` runs, or of the key of `keva once`.
     pub checksum: Option<u16>,
+    /// See [`Record::runner_checksum`](crate::common::services::Record::runner_checksum).
+    pub runner_checksum: u32,
     pub setup: Setup,
     has_exited: bool,
 }
@@ -93,6 +95,7 @@ impl OwnStatus {
             candidacy: Candidacy::default(),
             address_checksum: None,
             checksum: None,
+            runner_checksum: 0,
             setup: Setup::default(),
             has_exited: false,
         }
@@ -195,7 +198,7 @@ impl OwnStatus {
         }
         match self.state {
             None if self.kind != Kind::Once => Some(ReportedState::Stopping),
-            Some(ReportedState::Waiting) if self.lacks_program => {
+            Some(ReportedState::Waiting) if self.lacks_program || self.setup.lacks_unit => {
                 Some(ReportedState::Sick(Reason::NotStarted))
             }
             state => state,

@@ -82,6 +82,9 @@ impl Recording<'_> {
         }
         // Another process of this host has taken this one for dead.
         record.last_end.take_if(|end| end.reason == Reason::Vanished && end.process == self.process);
+        if record.replace_runner(self.status.runner_checksum) {
+            record.active_at = None;
+        }
         match &self.status.call {
             Some(call) => self.add_call(record, call),
             None => self.add_command(record),
@@ -160,7 +163,7 @@ impl Recording<'_> {
 
     fn add_end(&self, record: &mut Record, end: &OwnEnd) {
         let at = self.clock.second_at(end.at);
-        record.set_end(End {
+        let recorded = End {
             reason: end.reason,
             at: Some(at),
             began_at: None,
@@ -168,8 +171,10 @@ impl Recording<'_> {
             revision: self.revision(),
             process: self.process.to_owned(),
             number: end.number,
-        });
-        if end.is_failed_start {
+        };
+        let disproves_host = self.status.has_command && recorded.disproves_host(record.kind);
+        record.set_end(recorded);
+        if end.is_failed_start || disproves_host {
             record.active_at = None;
         } else if end.run.is_some_and(|run| run.was_active) {
             record.active_at = Some(at);
@@ -343,10 +348,22 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_has_worked_proves_a_host_until_a_start_fails() {
+    fn a_run_proves_only_its_own_machine_and_user() {
+        // A record of 0.9.0 names neither.
+        let mut record = Record { active_at: Some(1), ..Record::new(Kind::Lock) };
+        for (checksum, is_proven) in [(7, true), (7, true), (8, false), (7, false)] {
+            let mut status = started(1_000, ReportedState::Waiting);
+            status.runner_checksum = checksum;
+            assert!(write(&mut record, &status, 1_000));
+            assert_eq!(record.active_at.is_some(), is_proven, "{checksum}");
+        }
+    }
+
+    #[test]
+    fn a_run_that_has_worked_proves_a_host_until_a_short_run_fails() {
         let mut record = Record::new(Kind::Lock);
         for (second, run_s, is_proven) in
-            [(1_000, 9, false), (2_000, 9, false), (3_000, 10, true), (4_000, 1, false)]
+            [(1_000, 9, false), (2_000, 59, false), (3_000, 60, true), (4_000, 15, false)]
         {
             let mut status = started(second, ReportedState::Active);
             assert!(write(&mut record, &status, second) && write(&mut record, &status, second));

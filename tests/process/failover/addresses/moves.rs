@@ -325,11 +325,17 @@ fn a_drain_fails_beside_a_holder_that_does_not_report_but_not_for_a_stopped_serv
     let standby = site.start(2, "ready");
     site.check_failure("drain host1 --wait 1ms", "the holder of the lock does not report");
     site.check_failure("drain host1 --wait 1ms", "s: the active host is unknown");
+    site.run("keva service pause s --for 1h");
+    site.check_failure("drain host1 --wait 1ms", "s: the active host is unknown");
+    site.run("keva service resume s");
 
     standby.process.send(Signal::TERM);
     site.await_view("down no lock host2 gone");
     wait_until("the end of its report", || !site.run("keva keys _services/").contains("host2:"));
-    assert_eq!(site.run("keva drain host2; keva undrain host2"), "s: active on no host\n".repeat(2));
+    for step in ["true", "keva service pause s --for 1h > /dev/null"] {
+        let output = site.run(&format!("{step}; keva drain host2; keva undrain host2"));
+        assert_eq!(output, "s: active on no host\n".repeat(2));
+    }
 }
 
 #[test]

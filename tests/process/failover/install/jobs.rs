@@ -117,3 +117,23 @@ fn a_restored_job_is_ok_once_it_is_installed_again() {
         }
     }
 }
+
+#[test]
+#[ignore = "boots systemd, as root: scripts/check.sh install"]
+fn the_nightly_backup_of_the_manual_runs_as_printed() {
+    let Some(host) = BootedHost::start() else { return };
+    let page = keva::common::help::text("backup").expect("a page");
+    let token = page.split('`').find(|code| code.contains("backup --for once")).expect("a command");
+    let script =
+        page.split("```").find(|block| block.contains("sudo keva service install")).expect("a block");
+    host.run(&format!("{token}; {}", script.trim_start_matches("sh").replace("sudo ", "")));
+    host.run(
+        "systemctl start keva-backup; keva services --strict backup; ls /var/backups/keva/keva-*.backup",
+    );
+
+    let nested =
+        "env -u KEVA_ACCESS_FILE keva once backup/now --access-file backup.access -- keva backup /saved";
+    let errors =
+        host.outcome(&format!("export KEVA_ENDPOINT={}; {nested}", host.cluster.client_address(0))).2;
+    assert!(errors.contains("a keva that another keva runs needs that option too"), "{errors}");
+}

@@ -39,9 +39,9 @@ fn a_wrong_command_line_is_refused() {
         ("web env web/ --restart --cache cache -- true", "cache is a relative path"),
         ("web pull web/ /srv", "--watch"),
         ("web env web/ -- true", "--restart"),
-        ("web --at 03:00 once web/runs -- true", "--every"),
-        ("web once web/runs --every 1d -- true", "such as --at 03:00"),
-        ("web --at 03:00 -- true", "only for a job"),
+        ("web --at 04:30 once web/runs -- true", "--every"),
+        ("web once web/runs --every 1d -- true", "such as --at 04:30"),
+        ("web --at 04:30 -- true", "only for a job"),
     ] {
         let mut command = keva(&std::env::temp_dir());
         let (code, output, errors) =
@@ -75,7 +75,7 @@ fn a_service_that_cannot_work_is_refused() {
         ("web pull web/ /srv --watch --template /missing.j2", "/missing.j2"),
         ("web pull web/ /srv --watch --owner nobdy", "getent passwd does not find it"),
         ("web env web/ --restart --rollout -- true", "--rollout needs --cache"),
-        ("web --at 03:00 once web/runs --every 1d -- true", "uninstall web first"),
+        ("web --at 04:30 once web/runs --every 1d -- true", "uninstall web first"),
         ("job --at 25:00 once job/runs --every 1d -- true", "does not accept --at"),
         ("web2 --access-file web.access lock web/lock -- true", "a token with --write _services/web2/;"),
     ] {

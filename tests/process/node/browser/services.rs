@@ -115,6 +115,21 @@ fn a_service_is_followed_through_a_move_and_an_outage() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn a_paused_service_shows_its_pause_and_its_problem_but_no_alarm() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "_services/backup/nightly", "26h 3");
+    put(&mut client, "_services/backup/.paused", "2h");
+    let Some(mut console) = Console::open(&format!("{}#/services", url(&cluster, 0))) else { return };
+    console.has_header("good", "1 service paused");
+    console.sees("backup ping paused no nightly idle");
+    console.sees("Paused by 127.");
+    console.sees("run keva service resume backup. exit code 3 from nightly");
+    console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn hostile_records_stay_text_and_the_services_are_never_green() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);

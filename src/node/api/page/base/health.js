@@ -4,7 +4,7 @@
 import { ApiError, ask, connection, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
 import { counted } from "./format.js";
-import { readOverview, serviceGrade } from "./overview.js";
+import { needsAttention, readOverview, serviceGrade } from "./overview.js";
 import { loadViewer } from "./session.js";
 
 /**
@@ -79,9 +79,15 @@ function summarizeServices({ services, failure }) {
     return { grade: "warn", text: "Services unknown" };
   }
 
-  const broken = services.filter(({ state }) => state !== "ok");
+  const broken = services.filter(needsAttention);
   if (broken.length === 0) {
-    return { grade: "good", text: services.length > 0 ? `${counted(services.length, "service")} ok` : "" };
+    const paused = services.filter(({ pause }) => pause).length;
+    const working = services.length - paused;
+    const parts = [
+      working && `${counted(working, "service")} ok`,
+      paused && `${counted(paused, "service")} paused`,
+    ];
+    return { grade: "good", text: parts.filter(Boolean).join(", ") };
   }
   const count = broken.reduce((sum, { problems }) => sum + Math.max(problems.length, 1), 0);
   const text = `${counted(count, "problem")} in ${counted(broken.length, "service")}`;

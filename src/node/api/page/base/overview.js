@@ -22,6 +22,7 @@ import { mayRead, readableParts } from "./session.js";
  * @property {boolean} survives
  * @property {HostVerdict[]} hosts
  * @property {{state: string, text: string}[]} problems
+ * @property {{by: string, until: string}} [pause] Only a paused service has it.
  */
 /**
  * @typedef {object} Overview
@@ -45,8 +46,16 @@ export function serviceOf(key) {
   return SERVICE_KEY.exec(key)?.[1];
 }
 
+/** Whether the operator must act. @param {Verdict} service */
+export function needsAttention({ state }) {
+  return state !== "ok" && state !== "paused";
+}
+
 /** @param {{state: string}} verdict Of a service, or one of its problems. */
 export function serviceGrade({ state }) {
+  if (state === "paused") {
+    return "";
+  }
   if (state === "ok") {
     return "good";
   }

@@ -5,7 +5,13 @@ import { code, emptyState, make, nameInput, renew, suggestionsOf, tableHead } fr
 import { age, counted, exactDurationText } from "../base/format.js";
 import { health } from "../base/health.js";
 import { addressOf, helpLink } from "../base/links.js";
-import { SERVICES_FOLDER, serviceGrade, serviceOf, servicePrefixes } from "../base/overview.js";
+import {
+  needsAttention,
+  SERVICES_FOLDER,
+  serviceGrade,
+  serviceOf,
+  servicePrefixes,
+} from "../base/overview.js";
 import { mayRead } from "../base/session.js";
 
 /** @type {[string, string][]} */
@@ -100,8 +106,8 @@ function hasEndedBadly({ last_end }) {
 /** @param {HostVerdict} host @param {Verdict} service @param {boolean} isMatch The filter selects this host. */
 function hostRow(host, service, isMatch) {
   const { name, state, since, summary, limit_seconds } = host;
-  // Red asks the operator to act, so a service that is ok has none.
-  const failureGrade = service.state === "ok" ? "warn" : "bad";
+  // Red asks the operator to act, so a service that is ok or paused has none.
+  const failureGrade = needsAttention(service) ? "bad" : "warn";
   const grade = HOST_GRADES.get(state);
   const label = nameLabel(name, addressOf("services", { host: name }), "The services of this host");
   return make(
@@ -127,8 +133,13 @@ function problemItem(problem) {
 }
 
 /** @param {Verdict} service */
-function problemsRow({ problems }) {
+function problemsRow({ name, problems, pause }) {
   const items = problems.map(problemItem);
+  if (pause) {
+    const until = make("time", { datetime: pause.until }, new Date(pause.until).toLocaleString());
+    const advice = [". To end that, run ", code(`keva service resume ${name}`), "."];
+    items.unshift(make("li", { class: "warn" }, `Paused by ${pause.by} until `, until, ...advice));
+  }
   const cell = make("td", { class: "problems", colspan: HOST_COLUMN_COUNT }, make("ul", {}, ...items));
   return make("tr", {}, cell);
 }
@@ -136,7 +147,7 @@ function problemsRow({ problems }) {
 /** @param {Verdict} service @param {string[]} matches The hosts that the filter selects. */
 function serviceRows(service, matches) {
   const rows = service.hosts.map((host) => hostRow(host, service, matches.includes(host.name)));
-  if (service.problems.length > 0 || rows.length === 0) {
+  if (service.problems.length > 0 || service.pause || rows.length === 0) {
     rows.push(problemsRow(service));
   }
 
@@ -152,8 +163,8 @@ function serviceRows(service, matches) {
 
 /** Services with a problem come first, so that a long list does not hide them. @param {Verdict[]} services @param {string[]} matches */
 function servicesTable(services, matches) {
-  const broken = services.filter(({ state }) => state !== "ok");
-  const working = services.filter(({ state }) => state === "ok");
+  const broken = services.filter(needsAttention);
+  const working = services.filter((service) => !needsAttention(service));
   const groups = [...broken, ...working].map((service) => serviceRows(service, matches));
   return make("div", { class: "card services" }, make("table", {}, tableHead(SERVICE_COLUMNS), ...groups));
 }

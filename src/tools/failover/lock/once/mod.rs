@@ -1,7 +1,7 @@
 //! `keva once`: runs a command only on the first host that creates a key.
 
 mod clock_check;
-mod period;
+pub(in crate::tools) mod period;
 mod renewer;
 mod skip;
 
@@ -30,7 +30,7 @@ use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::exit::Exit;
 use crate::tools::process::job::Job;
 use crate::tools::process::running_command::Protection;
-use crate::tools::process::shutdown::Shutdown;
+use crate::tools::process::shutdown::{Leftovers, Shutdown};
 use crate::tools::process::signals::Signals;
 use crate::tools::process::worker::IdleWorker;
 use crate::tools::reporting::{ServiceOption, extend_exit_wait, report};
@@ -54,8 +54,10 @@ While an earlier run goes on, a call prints that run's host and age, and exits w
 for 30 seconds no longer holds other runs back, but is never stopped.
 
 Without --every, --ttl must be shorter than the time between two runs, and longer than any host may be late. \
-It stands still while the cluster is down, so an outage can cost the next run. Without either option, a key \
-that is over 10 minutes old is an error.
+It stands still while the cluster is down, so an outage can cost the next run.
+
+A run that gets SIGTERM, SIGINT or SIGQUIT through keva has failed. If the command then exits with 0, keva \
+exits with 128 + that signal.
 
 Exit codes (as for env and timeout): the command's own code, or 128 + the signal that ended it, or
   0    the key exists already, or an earlier run goes on, so the command was not run
@@ -71,7 +73,7 @@ pub struct Once {
 
     /// Run the command once in each period of this length, such as 1d or 15m; at least 10s
     #[arg(long, value_name = "PERIOD", value_parser = Period::parse, conflicts_with = "ttl")]
-    every: Option<Period>,
+    pub(in crate::tools) every: Option<Period>,
 
     /// Time to live of the key; after it expires, the command can run again [default: 20h]
     #[arg(long, value_name = "TIME", value_parser = ttl)]
@@ -79,7 +81,7 @@ pub struct Once {
 
     /// Keep the key only if the command succeeds, so that a later call tries again after a failure or a crash
     #[arg(long)]
-    until_success: bool,
+    pub(in crate::tools) until_success: bool,
 
     /// Run the command even while an earlier run goes on
     #[arg(long)]
@@ -96,7 +98,7 @@ pub struct Once {
     /// The service is late after this time without a success, such as 74h for a job on weekdays
     /// [default: the period and 2h, but at most two periods]
     #[arg(long, value_name = "TIME", value_parser = ttl, requires = "service")]
-    late_after: Option<Duration>,
+    pub(in crate::tools) late_after: Option<Duration>,
 
     /// The command to run, with its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
@@ -223,12 +225,11 @@ impl Once {
         }
 
         let end = match &exit {
-            Ok(exit) if exit.has_succeeded() => JobEnd::Succeeded,
-            Ok(_) => JobEnd::Failed,
+            Ok(exit) => JobEnd::of(exit.reason()),
             Err(_) => JobEnd::NotStarted,
         };
         renewer.finish(end, deletion_timeout(exit.as_ref().ok(), timeout, deferral, signals));
-        exit?.result()
+        exit?.result_of_job()
     }
 
     /// Runs the command, and reports its start and its end. `revision` has created the period's key.
@@ -242,13 +243,15 @@ impl Once {
             run.report_call(&run.name, Some(revision));
             run.check_delay()?;
         }
+        let mut shutdown = Shutdown::new(self.grace);
+        shutdown.leftovers = Leftovers::StayAfterSuccess;
         let mut job = Job::new(signals);
-        job.start(&self.command, Protection::None, Shutdown::new(self.grace), |process| match period_run {
+        job.start(&self.command, Protection::None, shutdown, |process| match period_run {
             Some(run) => process.env("KEVA_PERIOD", &run.name),
             None => process,
         });
         let exit = job.finish();
-        let reason = exit.as_ref().map_or(Reason::NotStarted, |exit| Reason::Exited { code: exit.code() });
+        let reason = exit.as_ref().map_or(Reason::NotStarted, Exit::reason);
         report(|status, now| status.end(now, reason));
         exit
     }
@@ -272,8 +275,8 @@ impl Once {
         if let Some(run) = period_run {
             run.report_call(&run.name, None);
         }
-        let has_schedule = self.every.is_some() || self.ttl.is_some();
-        explain_taken(client, plan, has_schedule)
+        explain_taken(client, plan);
+        Ok(())
     }
 }
 

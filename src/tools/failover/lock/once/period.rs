@@ -29,7 +29,7 @@ const ZONE_SPREAD: i64 = 26 * HOUR;
 
 /// The length of the period of `--every`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Period {
+pub(in crate::tools) struct Period {
     seconds: i64,
 }
 
@@ -47,21 +47,30 @@ impl Period {
         Duration::from_secs(self.seconds.unsigned_abs())
     }
 
+    /// The length of a period in which the clocks go back.
+    pub(in crate::tools) fn longest(self) -> Duration {
+        if self.is_local() { self.length() + Duration::from_hours(1) } else { self.length() }
+    }
+
     /// Whether the period follows local time instead of UTC. A daily job must move with daylight saving, as cron does.
     /// An hourly job uses UTC, because it must also run in the repeated hour.
     fn is_local(self) -> bool {
         self.seconds > HOUR
     }
 
-    /// The name of the period that contains `time`: the date or time of its beginning.
-    pub(super) fn name(self, time: Timestamp, zone: &TimeZone) -> String {
+    /// The beginning of the period that contains `time`, in seconds since 1970 on the clock that the period follows.
+    pub(in crate::tools) fn beginning(self, time: Timestamp, zone: &TimeZone) -> i64 {
         let mut second = time.as_second();
         if self.is_local() {
             second += i64::from(zone.to_offset(time).seconds());
         }
         let origin = if self.seconds % WEEK == 0 { FIRST_MONDAY } else { 0 };
-        second -= (second - origin).rem_euclid(self.seconds);
+        second - (second - origin).rem_euclid(self.seconds)
+    }
 
+    /// The name of the period that contains `time`: the date or time of its beginning.
+    pub(super) fn name(self, time: Timestamp, zone: &TimeZone) -> String {
+        let second = self.beginning(time, zone);
         let start = Timestamp::from_second(second).expect("the clock of Linux ends in the year 2262");
         let shown = TimeZone::UTC.to_datetime(start);
         if self.seconds % DAY == 0 {
@@ -88,7 +97,7 @@ impl Period {
 
     /// The default of `--late-after`.
     pub(super) fn late_after(self) -> Duration {
-        Duration::from_secs((self.seconds + self.seconds.min(2 * HOUR)).unsigned_abs())
+        limit_for(self.length())
     }
 
     /// How far a host's clock may be from those of the nodes.
@@ -97,9 +106,19 @@ impl Period {
     }
 }
 
+/// How long a job may go without a success, if its runs start at most `gap` apart.
+pub(in crate::tools) fn limit_for(gap: Duration) -> Duration {
+    gap + gap.min(Duration::from_hours(2))
+}
+
+/// The time zone of systemd and its units.
+pub(in crate::tools) fn system_zone() -> TimeZone {
+    read_zone("/etc/localtime").unwrap_or(TimeZone::UTC)
+}
+
 /// The time zone that the C library would use: tzset(3).
-pub(super) fn local_zone() -> TimeZone {
-    let Ok(variable) = env::var("TZ") else { return read_zone("/etc/localtime").unwrap_or(TimeZone::UTC) };
+pub(in crate::tools) fn local_zone() -> TimeZone {
+    let Ok(variable) = env::var("TZ") else { return system_zone() };
     let name = variable.trim_start_matches(':');
     if name.is_empty() || name == "UTC" {
         return TimeZone::UTC;
@@ -114,7 +133,7 @@ pub(super) fn local_zone() -> TimeZone {
 }
 
 /// Reads a time zone from its file. `name` is relative to the zoneinfo directory, or an absolute path.
-fn read_zone(name: &str) -> Option<TimeZone> {
+pub(in crate::tools) fn read_zone(name: &str) -> Option<TimeZone> {
     let folder = env::var_os("TZDIR").unwrap_or_else(|| "/usr/share/zoneinfo".into());
     let bytes = read_small(&Path::new(&folder).join(name)).ok()?;
     TimeZone::tzif(name, &bytes).ok()

@@ -7,6 +7,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use keva::client::Client;
 use keva::client::host::Host as _;
+use keva::common::services::Reason;
 use keva::tools::failover::rules::{JobEnd, JobPlan, JobRun, JobStart};
 
 pub(super) use self::checks::{OnceChecks, RunEvent};
@@ -94,8 +95,10 @@ impl Job {
                 host.pause_until(host.true_time() + micros(Duration::from_secs(1)));
             }
         }
-        let has_succeeded = !host.has_signal() && self.rng.bool();
+        // Like many programs, it exits with 0 on SIGTERM.
+        let was_stopped = host.has_signal();
+        let has_succeeded = !was_stopped && self.rng.bool();
         host.report(Report::Once(RunEvent::Ended { has_succeeded }));
-        if has_succeeded { JobEnd::Succeeded } else { JobEnd::Failed }
+        JobEnd::of(Reason::of_exit(u8::from(!has_succeeded && !was_stopped), was_stopped))
     }
 }

@@ -12,6 +12,7 @@ use keva::tools::failover::rules::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobSt
 use super::SECOND_US;
 use super::unit::Condition;
 use super::wrapper::{JobCall, Outcome, Wrapper};
+use crate::runner::marks::Mark;
 use crate::workloads::real_clients::host::{Shared, SimHost};
 use crate::workloads::real_clients::jobs::effect_of;
 
@@ -38,13 +39,16 @@ pub(super) fn call(host: &SimHost, mut client: Client, shared: &Shared<Wrapper>)
     report_call(host, shared, &name, Some(run.revision));
     shared.lock().facts.begin_run(host.true_time(), run.revision);
     let code = run_command(host, &mut client, &mut run, shared);
-    let (outcome, end) = match code {
-        0 => (Outcome::Succeeded, JobEnd::Succeeded),
-        _ => (Outcome::Failed, JobEnd::Failed),
-    };
+    let was_stopped = shared.lock().has_signal;
+    if was_stopped && code == 0 {
+        host.mark(Mark::StoppedJobExitedCleanly);
+    }
+    let outcome = if code == 0 && !was_stopped { Outcome::Succeeded } else { Outcome::Failed };
     shared.lock().facts.end_run(host.true_time(), outcome);
-    shared.lock().status.end(host.now(), Reason::Exited { code });
-    if let Err(error) = run.finish(&mut client, end, RELEASE_TIMEOUT) {
+
+    let reason = Reason::of_exit(code, was_stopped);
+    shared.lock().status.end(host.now(), reason);
+    if let Err(error) = run.finish(&mut client, JobEnd::of(reason), RELEASE_TIMEOUT) {
         effect_of(host, &error);
     }
 }
@@ -80,7 +84,9 @@ fn run_command(host: &SimHost, client: &mut Client, run: &mut JobRun, shared: &S
         host.pause(step_ends_at.since(host.now()));
         let mut wrapper = shared.lock();
         match wrapper.condition {
-            _ if wrapper.has_signal || wrapper.must_crash => return 143,
+            _ if wrapper.must_crash => return 143,
+            // Like many programs, it exits with 0 on SIGTERM.
+            _ if wrapper.has_signal => return 0,
             Condition::Fails => return 3,
             Condition::Hangs => {}
             Condition::KillsUnit => wrapper.condition = Condition::Dead,

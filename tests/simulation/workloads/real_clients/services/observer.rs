@@ -11,6 +11,7 @@ use crate::cluster::env::{Env, Event};
 use crate::cluster::world::World;
 use crate::faults::Death;
 use crate::runner::marks::Mark;
+use crate::runner::plan::stream;
 
 /// Longer than the TTL of a report on the slowest clock, and than the limit of the job.
 const SETTLE_US: u64 = 25 * SECOND_US;
@@ -40,11 +41,46 @@ impl World {
             verdicts = self.settle_and_judge(core);
             self.env.mark(Mark::FlappingWaitedOut);
         }
+        if stream(self.env.plan.seed, 14_600).u32(..3) == 0 {
+            verdicts = self.replace_standbys(core);
+        }
         self.lose_host_and_voter(core, &verdicts);
 
         self.for_each_unit(|unit, env| unit.set_condition(env, Condition::Dead));
         self.services().is_running = false;
         self.await_recovery(core);
+    }
+
+    /// Runs the worker on each host, and then replaces the machines of most standbys. Returns the verdict on the worker.
+    fn replace_standbys(&mut self, core: &[usize]) -> Vec<Verdict> {
+        self.for_each_unit(|unit, env| {
+            unit.repair(env);
+            unit.needs_proof = unit.service == Service::Worker;
+            unit.terminate(env);
+        });
+        for _ in 0..self.services().units_of(Service::Worker).len() {
+            self.run_for(SETTLE_US);
+            self.for_each_unit(|unit, env| {
+                if unit.runs_command() {
+                    unit.terminate(env);
+                }
+            });
+        }
+        self.run_for(SETTLE_US);
+
+        let mut rng = self.services().rng.fork();
+        self.for_each_unit(|unit, env| {
+            if unit.service == Service::Worker && !unit.runs_command() && rng.u32(..4) > 0 {
+                unit.replace_machine(env);
+            }
+        });
+        self.run_for(TAKEOVER_US);
+        let mut verdicts = self.ask_for_verdicts(core).services;
+        verdicts.retain(|verdict| verdict.name == Service::Worker.name());
+        if verdicts.iter().any(|verdict| verdict.state == ServiceState::Ok) {
+            self.env.mark(Mark::StandbyReplaced);
+        }
+        verdicts
     }
 
     pub(super) fn services(&mut self) -> &mut Services {

@@ -219,7 +219,8 @@ impl Situation<'_> {
             let first_miss = |called_at: Option<u64>| called_at.map(|at| at + LIMIT_US);
             let has_missed_again = self.has_limit_passed(first_miss(last_sent), first_miss(last_call));
             truth.add(has_missed_again, ServiceState::Degraded, Mark::DegradedByMissingCaller);
-            truth.able_hosts += usize::from(is_gone == Known::No);
+            // A failed run may have ended the proof of its host.
+            truth.able_hosts += usize::from(is_gone == Known::No && failures_of(unit).is_empty());
         }
         Some(truth)
     }
@@ -233,7 +234,7 @@ impl Situation<'_> {
         let run = last_period(|facts| facts.has_reporter && facts.run.is_some());
         let sent_call = last_period(|facts| sent_call_at(facts).is_some());
         let sent_run = last_period(|facts| sent_call_at(facts).is_some() && facts.run.is_some());
-        Known::between(sent_run.is_some() && run < sent_call, sent_run < call)
+        Known::between(run < sent_call, sent_run < call)
     }
 
     /// The limit counts from some time between these two.

@@ -93,6 +93,10 @@ pub(super) struct Unit {
     pub(super) condition: Condition,
     pub(super) condition_since: u64,
     pub(super) alarm: Alarm,
+    /// Whether its next processes say that they run a program, so that only a run proves their host.
+    pub(super) needs_proof: bool,
+    /// A new machine has got the host's name, but not the settings of its program.
+    is_replaced: bool,
     setup: WorkerSetup,
     rng: Rng,
     next_start_at: u64,
@@ -119,6 +123,8 @@ impl Unit {
             condition: Condition::Well,
             condition_since: 0,
             alarm: Alarm::new(user),
+            needs_proof: false,
+            is_replaced: false,
             setup,
             next_start_at: if service == Service::Operator { u64::MAX } else { rng.u64(..RESTART_US) },
             processes: Vec::new(),
@@ -197,9 +203,17 @@ impl Unit {
         self.tell_processes(env, "is repaired", |wrapper| wrapper.must_crash = false);
     }
 
-    /// From now on, a program that exists works.
+    pub(super) fn replace_machine(&mut self, env: &mut Env) {
+        self.kill(env);
+        self.is_replaced = true;
+        self.set_condition(env, Condition::Fails);
+    }
+
+    /// From now on, a program that exists works, unless its machine is new.
     pub(super) fn repair_program(&mut self, env: &mut Env) {
-        if matches!(self.condition, Condition::Fails | Condition::Hangs | Condition::KillsUnit) {
+        if !self.is_replaced
+            && matches!(self.condition, Condition::Fails | Condition::Hangs | Condition::KillsUnit)
+        {
             self.set_condition(env, Condition::Well);
         }
     }
@@ -279,6 +293,8 @@ impl Unit {
         let endpoints = self.shuffled_endpoints(env);
 
         let wrapper = Shared::new(Wrapper::new(env.now, service, self.condition));
+        wrapper.lock().status.runner_checksum = u32::from(self.is_replaced);
+        wrapper.lock().status.candidacy.has_program = self.needs_proof;
         let ranking = worker::ranking(self.setup, self.tag(), self.condition);
         let mut lookout = None;
         if let Some(ranking) = ranking.clone() {
