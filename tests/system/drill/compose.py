@@ -111,10 +111,10 @@ def await_state(services: Services, host: Host, *states: str) -> None:
 
 
 def spoil_file(fault: Fault) -> None:
-    """The help's --ready notices a restart policy, `attach: false`, and a missing file."""
+    """The help's --ready notices a restart policy, `attach: false`, a missing image, and a missing file."""
     services = fault.services
     standby = services.others(await_calm(services))[0]
-    for setting in ("restart unless-stopped", "attach false"):
+    for setting in ("restart unless-stopped", "attach false", "image missing"):
         standby.set_up(f"compose_file {setting}")
         await_state(services, standby, "sick")
         standby.set_up("compose_file")

@@ -203,7 +203,7 @@ step_units() {
     edit_command 's/ localhost/&:8080/' nginx
     edit_command 's/--check /--check-start 10s --check-for 1s &/' nginx firewall blog
     # A day is too long. A timer runs the job every 10 seconds, and cron runs a copy every minute.
-    edit_command 's|report --at 03:00|report-10s --access-file report.access --at "*:*:0/10"|
+    edit_command 's|report --at 04:30|report-10s --access-file report.access --at "*:*:0/10"|
         s/ --every 1d --/-10s --every 10s -- env PERIOD=10/' report
 
     cp -r /srv/tests/process/releases/stored/bd80092-examples "$EXAMPLES"

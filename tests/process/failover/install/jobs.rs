@@ -53,9 +53,10 @@ fn an_installation_starts_no_run_for_a_time_that_has_passed() {
 #[ignore = "boots systemd, as root: scripts/check.sh install"]
 fn an_installation_keeps_the_result_of_a_job() {
     let Some(host) = BootedHost::start() else { return };
-    host.run(&install("").replace("true", "false"));
+    let failing = install("").replace("true", "false");
+    host.run(&failing);
     host.outcome("systemctl start keva-web");
-    host.run(&install(""));
+    host.run(&failing);
     let (code, table, errors) = host.outcome("keva services --strict");
     assert!(code == 1 && errors.contains("exit code 1 on host1"), "{errors}");
     assert!(!table.contains(UNPROVED), "{table}");
