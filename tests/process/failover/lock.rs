@@ -138,7 +138,11 @@ fn signals_are_passed_on() {
             let child = caller.start(&[command, &key, "--ttl", "10m", "--", "sh", "-c", &script]);
             caller.wait_file(&ready);
             child.send(signal);
-            check_end(child, 0, &format!("{name}\n"), "");
+            if command == "once" && matches!(signal, Signal::TERM | Signal::INT) {
+                check_end(child, 128 + signal.as_raw(), &format!("{name}\n"), "this run has failed");
+            } else {
+                check_end(child, 0, &format!("{name}\n"), "");
+            }
             let left = if command == "lock" { 204 } else { 200 };
             assert_eq!(caller.ask("GET", &format!("/v1/storage/key/{key}"), "").0, left, "{key}");
         }

@@ -106,10 +106,10 @@ impl Members {
 
     /// Whether systemd says that it has not loaded a member, as after the removal of its package.
     fn lacks_unit(&self, shared: &Shared<IsIdle>) -> bool {
-        let mut question = vec!["systemctl", "show", "--property=LoadState", "--value", "--"];
+        let mut question = vec!["systemctl", "show", "--property=LoadState", "--"];
         question.extend(self.units.iter().map(String::as_str));
-        let answer = capture_with(&question, ANSWER_TIMEOUT, |_| pause_for_exit(shared));
-        answer.is_ok_and(|states| states.split_whitespace().any(|state| state != "loaded"))
+        let answer = capture_with(&question, ANSWER_TIMEOUT, |_| pause_for_exit(shared)).unwrap_or_default();
+        answer.lines().filter_map(|line| line.strip_prefix("LoadState=")).any(|state| state != "loaded")
     }
 
     /// Whether this host sees a reservation on each disk that the group reserves. A hypervisor may keep a separate one
