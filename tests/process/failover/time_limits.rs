@@ -107,16 +107,16 @@ fn a_job_has_its_whole_limits_after_a_long_wait() {
         start_script(&caller, &["once", key, "--timeout=4m"], options, script)
     };
     let jobs = [
-        start_job("ttl", &["--ttl=15s"], "keva get ttl > /dev/null && echo done"),
-        start_job("grace", &["--grace=15s"], SLOW_STOP),
-        start_job("late", &["--every=366d", "--service=late", "--late-after=15s"], "echo done"),
+        (start_job("ttl", &["--ttl=15s"], "keva get ttl > /dev/null && echo done"), 0),
+        (start_job("grace", &["--grace=15s"], SLOW_STOP), 143),
+        (start_job("late", &["--every=366d", "--service=late", "--late-after=15s"], "echo done"), 0),
     ];
     thread::sleep(WAIT);
 
     cluster.start_node(0);
-    for job in jobs {
+    for (job, expected_code) in jobs {
         let (code, output, errors) = job.end();
-        assert_eq!((code, output.as_str()), (Some(0), "done\n"), "{errors}");
+        assert_eq!((code, output.as_str()), (Some(expected_code), "done\n"), "{errors}");
     }
     let (status, verdict) = caller.ask("GET", "/v1/services?strict&name=late", "");
     assert_eq!(status, 200, "{verdict}");
