@@ -7,6 +7,7 @@
 #       static_configs: [{targets: ['host1:8380', 'host2:8380', 'host3:8380']}]
 #       # If the cluster has a secret: keva ca --secret-file keva.secret > keva.pem
 #       # The token: keva access add monitor --read _services/ --secret-file keva.secret; keva access show monitor.access --token
+#       # For the alerts on other tokens, it needs --read '' instead, which also lets it read all values.
 #       scheme: https
 #       tls_config: {ca_file: keva.pem}
 #       authorization: {credentials: THE-TOKEN}
@@ -76,6 +77,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in less than three days: put a new certificate into certificate_file"
+      # These two cover only the token of Prometheus itself, unless that token may read all keys.
+      - alert: KevaTokenExpires
+        expr: max by (token) (keva_token_ttl_seconds{job="keva"}) < 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The token {{ $labels.token }} expires in less than a week. To extend it: keva access change {{ $labels.token }} --expires TIME"
+      - alert: KevaQuotaFillsUp
+        expr: max by (token) (keva_token_used_bytes{job="keva"} / keva_token_quota_bytes{job="keva"}) > 0.8
+        labels: {severity: warning}
+        annotations:
+          summary: "The token {{ $labels.token }} uses {{ $value | humanizePercentage }} of its quota: delete keys, or run keva access change {{ $labels.token }} --quota SIZE"
       # Snapshots take space and release it, so only a trend over hours is meaningful.
       - alert: KevaDiskFillsUp
         expr: >-

@@ -164,3 +164,33 @@ tests:
       - {series: 'up{job="keva", instance="host1"}', values: "1x10"}
     alert_rule_test:
       - {eval_time: 10m, alertname: KevaServicesUnwatched}
+  # A token has a week and five minutes left, and is extended after ten minutes. Two nodes report it, for one alert.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_token_ttl_seconds{job="keva", instance="host1", token="guest"}', values: "605100-60x9 7776000-60x9"}
+      - {series: 'keva_token_ttl_seconds{job="keva", instance="host2", token="guest"}', values: "605100-60x9 7776000-60x9"}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: KevaTokenExpires}
+      - eval_time: 6m
+        alertname: KevaTokenExpires
+        exp_alerts:
+          - exp_labels: {token: guest, severity: warning}
+            exp_annotations:
+              summary: "The token guest expires in less than a week. To extend it: keva access change guest --expires TIME"
+      - {eval_time: 10m, alertname: KevaTokenExpires}
+  # One token fills its quota, and another stays at half. host2 still counts the keys, so it reports no use.
+  - interval: 1m
+    input_series:
+      - {series: 'keva_token_quota_bytes{job="keva", instance="host1", token="shop"}', values: "1000x10"}
+      - {series: 'keva_token_quota_bytes{job="keva", instance="host2", token="shop"}', values: "1000x10"}
+      - {series: 'keva_token_used_bytes{job="keva", instance="host1", token="shop"}', values: "0+100x10"}
+      - {series: 'keva_token_quota_bytes{job="keva", instance="host1", token="web"}', values: "4000x10"}
+      - {series: 'keva_token_used_bytes{job="keva", instance="host1", token="web"}', values: "2000x10"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: KevaQuotaFillsUp}
+      - eval_time: 9m
+        alertname: KevaQuotaFillsUp
+        exp_alerts:
+          - exp_labels: {token: shop, severity: warning}
+            exp_annotations:
+              summary: "The token shop uses 90% of its quota: delete keys, or run keva access change shop --quota SIZE"

@@ -1,16 +1,18 @@
 //! The calls that manage the cluster's access tokens, and that find out what this client may do.
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::call::Call;
-use crate::client::error::Error;
+use crate::client::error::{Error, ErrorKind};
 use crate::client::keys::Put;
 use crate::client::transport::connection::Connection;
 use crate::client::transport::reply::Reply;
 use crate::client::transport::request::Request;
+use crate::common::config::Rights;
+use crate::common::limits::levels::TOKEN_LIMITS_LEVEL;
 use crate::common::secrets::Token;
-use crate::common::token_usage::UsageReport;
+use crate::common::token_usage::{LimitStatus, UsageReport};
 
 const ACCESS_PATH: &str = "/v1/access";
 const WHOAMI_PATH: &str = "/v1/whoami";
@@ -25,13 +27,15 @@ pub(crate) struct TokenList {
 }
 
 /// An access token that the cluster knows, with the key prefixes that it may read and write.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 pub(crate) struct KnownToken {
     pub(crate) name: String,
     pub(crate) read: Vec<String>,
     pub(crate) write: Vec<String>,
     sha256: String,
     pub(crate) source: String,
+    #[serde(flatten)]
+    pub(crate) limits: LimitStatus,
 }
 
 impl KnownToken {
@@ -40,25 +44,68 @@ impl KnownToken {
     }
 }
 
-/// The hash and the rights of a token to store.
-#[derive(Serialize)]
+/// The new value of one limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Limit {
+    Unset,
+    Set(u64),
+}
+
+/// A change of a token's limits. `None` keeps a limit.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct NewLimits {
+    /// The quota, in bytes.
+    pub(crate) quota: Option<Limit>,
+    /// The time until the token ends, in milliseconds.
+    pub(crate) ttl_ms: Option<Limit>,
+}
+
+/// The hash, the rights and the limits of a token to store.
 pub(crate) struct NewToken<'a> {
     pub(crate) read: &'a [String],
     pub(crate) sha256: String,
     pub(crate) write: &'a [String],
+    pub(crate) limits: NewLimits,
     /// Whether to replace an existing token of the same name, which then stops working. If false, such a token makes
     /// the cluster refuse the write.
-    #[serde(skip)]
     pub(crate) replaces: bool,
 }
 
-/// The reply to `/v1/whoami`: the caller's rights.
+/// The reply to `/v1/whoami`: the client's token, rights and limits.
 #[derive(Deserialize)]
-struct CallerJson {
-    read: Vec<String>,
-    write: Vec<String>,
+pub(crate) struct Caller {
+    pub(crate) name: Option<String>,
+    pub(crate) read: Vec<String>,
+    pub(crate) write: Vec<String>,
     root: bool,
-    checks_tokens: bool,
+    pub(crate) checks_tokens: bool,
+    #[serde(flatten)]
+    pub(crate) limits: LimitStatus,
+    /// The whole reply as raw JSON, as the node sent it.
+    #[serde(skip)]
+    pub(crate) json: Vec<u8>,
+}
+
+impl Limit {
+    pub(crate) fn value(self) -> Option<u64> {
+        match self {
+            Limit::Unset => None,
+            Limit::Set(value) => Some(value),
+        }
+    }
+}
+
+impl NewLimits {
+    /// The request that writes the token `name` with these limits, and with the other fields of `body`.
+    fn request(self, name: &str, mut body: Value) -> Request {
+        if let Some(quota) = self.quota {
+            body["quota"] = json!(quota.value());
+        }
+        if let Some(ttl_ms) = self.ttl_ms {
+            body["ttl"] = json!(ttl_ms.value().map(|ttl_ms| format!("{ttl_ms}ms")));
+        }
+        Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body.to_string().into_bytes())
+    }
 }
 
 impl Call<'_> {
@@ -78,19 +125,38 @@ impl Call<'_> {
 
     /// Stores a token in the cluster. The caller must have validated the name, because it goes into the URL unencoded.
     pub(crate) fn put_token(&mut self, name: &str, token: &NewToken<'_>) -> Result<(), Error> {
-        let body = serde_json::to_vec(token).expect("strings are JSON");
-        let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
-        self.apply(request.flag_if("replace", token.replaces))?;
+        let body = json!({"read": token.read, "sha256": token.sha256, "write": token.write});
+        self.apply(token.limits.request(name, body).flag_if("replace", token.replaces))?;
         Ok(())
     }
 
-    /// Replaces the prefixes that a stored token may read and write. Fails if the token was removed. The name must be
-    /// valid.
-    pub(crate) fn set_rights(&mut self, name: &str, read: &[String], write: &[String]) -> Result<(), Error> {
-        let body = json!({"read": read, "write": write}).to_string().into_bytes();
-        let request = Request::write("PUT", &format!("{ACCESS_PATH}/{name}"), body);
-        self.apply(request.flag("rights"))?;
+    /// Changes the limits of a stored token, and replaces its rights if `rights` is given. Fails if the token was removed.
+    /// The name must be valid.
+    pub(crate) fn change_token(
+        &mut self,
+        name: &str,
+        rights: Option<&Rights>,
+        limits: NewLimits,
+    ) -> Result<(), Error> {
+        self.apply(match rights {
+            Some(Rights { read, write }) => {
+                limits.request(name, json!({"read": read, "write": write})).flag("rights")
+            }
+            None => limits.request(name, json!({})).flag("limits"),
+        })?;
         Ok(())
+    }
+
+    /// Fails if the cluster cannot store the limits of tokens. A node of 0.9.0 would only call them unknown.
+    pub(crate) fn check_limits_level(&mut self) -> Result<(), Error> {
+        if self.cluster()?.level >= TOKEN_LIMITS_LEVEL {
+            return Ok(());
+        }
+        let reason = format!(
+            "the quota and the end of a token need format level {TOKEN_LIMITS_LEVEL}, so nothing was changed; update all \
+             nodes, and run keva upgrade"
+        );
+        Err(Error::new(ErrorKind::NeedsUpgrade, reason))
     }
 
     /// Removes a stored token from the cluster. The name must be valid.
@@ -99,23 +165,30 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// The prefixes that this client may write.
-    pub(crate) fn writable_prefixes(&mut self) -> Result<Vec<String>, Error> {
-        let CallerJson { write, .. } = self.execute(Request::get(WHOAMI_PATH))?.parse()?;
-        Ok(write)
+    /// What the cluster knows of this client.
+    pub(crate) fn caller(&mut self) -> Result<Caller, Error> {
+        let reply = self.execute(Request::get(WHOAMI_PATH))?;
+        let caller = reply.parse()?;
+        Ok(Caller { json: reply.body, ..caller })
+    }
+
+    /// The prefixes that this client may read and write.
+    pub(crate) fn rights(&mut self) -> Result<Rights, Error> {
+        let Caller { read, write, .. } = self.caller()?;
+        Ok(Rights { read, write })
     }
 
     /// The prefixes that a client without a token may read.
     pub(crate) fn public_prefixes(&mut self) -> Result<Vec<String>, Error> {
         let mut request = Request::get(WHOAMI_PATH);
         request.is_anonymous = true;
-        let CallerJson { read, write, .. } = self.execute(request)?.parse()?;
+        let Caller { read, write, .. } = self.execute(request)?.parse()?;
         Ok([read, write].concat())
     }
 
     /// Whether this client may do what needs the root token.
     pub(crate) fn may_administer(&mut self) -> Result<bool, Error> {
-        let CallerJson { root, checks_tokens, .. } = self.execute(Request::get(WHOAMI_PATH))?.parse()?;
+        let Caller { root, checks_tokens, .. } = self.caller()?;
         Ok(root || !checks_tokens)
     }
 

@@ -3,6 +3,9 @@
 //! A batch is one transaction. If a condition fails, the batch is halved and sent again until the key with that
 //! condition is found. A value that is too large for a transaction is sent alone.
 
+use std::iter::Sum;
+use std::ops::Add;
+
 use serde_json::Value;
 
 use crate::client::call::Call;
@@ -10,13 +13,23 @@ use crate::client::error::{Error, ErrorKind, Refusal};
 use crate::client::keys::{Put, Written};
 use crate::client::transaction::{Condition, Operation, PutFields, transaction};
 use crate::client::transport::request::Request;
-use crate::common::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX};
+use crate::common::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES, TRANSACTION_OPERATIONS_MAX};
+use crate::common::mark;
 
 /// Size at which a batch is sent, in bytes. It is small so that other clients' writes are not delayed.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
-/// The size of the largest write that is sent as a transaction, in bytes. A larger one is sent as a plain `PUT`. The
-/// limit leaves room for a key of only control characters, each of which takes six bytes in JSON.
-const WRITE_BYTES_MAX: usize = TRANSACTION_BODY_BYTES_MIN - 6 * KEY_BYTES_MAX - 100;
+/// The maximum size of the operations and conditions of one transaction, in bytes. It leaves room for the frame, and for
+/// a fence with a key of only control characters, each of which takes six bytes in JSON.
+const CONTENT_BYTES_MAX: usize = TRANSACTION_BODY_BYTES - 6 * KEY_BYTES_MAX - 100;
+/// The maximum number of operations in a batch, and also of their conditions. One condition is left for a fence.
+const BATCH_ELEMENTS_MAX: usize = TRANSACTION_OPERATIONS_MAX - 1;
+
+/// A key that must still have this revision for a batch to be applied.
+#[derive(Clone, Debug)]
+pub(crate) struct Fence {
+    pub(crate) key: String,
+    pub(crate) revision: u64,
+}
 
 /// The write of one key.
 #[derive(Debug)]
@@ -47,45 +60,58 @@ pub(crate) struct Size {
     elements: usize,
 }
 
+impl Fence {
+    pub(crate) fn to_json(&self) -> Value {
+        Condition::Revision(self.revision).to_json(&self.key)
+    }
+}
+
 impl Size {
     /// The size of an operation without conditions.
     pub(crate) fn of(operation: &Operation) -> Size {
-        Size { bytes: operation.json().len(), elements: 1 }
+        Size { bytes: operation.json().len() + ",".len(), elements: 1 }
+    }
+
+    pub(crate) fn bytes(self) -> usize {
+        self.bytes
+    }
+
+    /// Whether writes of this size fit into one transaction. That can be larger than `BATCH_BYTES`, the usual size of a
+    /// batch. A node with little memory or of 0.9.0 may still refuse it, and so may a proxy.
+    pub(crate) fn fits_one_transaction(self) -> bool {
+        self.bytes <= CONTENT_BYTES_MAX && self.elements <= TRANSACTION_OPERATIONS_MAX
+    }
+
+    /// Like [`Size::fits_one_transaction`], beside a fence.
+    pub(crate) fn fits_one_batch(self) -> bool {
+        self.fits_one_transaction() && self.elements <= BATCH_ELEMENTS_MAX
     }
 }
 
-/// Whether writes of these sizes fit into one transaction that every node accepts. Such a transaction can be larger
-/// than `BATCH_BYTES`, the usual size of a batch.
-pub(crate) fn fit_one_transaction(sizes: impl Iterator<Item = Size>) -> bool {
-    let mut bytes = transaction(Vec::new(), &[]).body.len();
-    for (position, size) in sizes.enumerate() {
-        bytes += size.bytes + ",".len();
-        if position >= TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BODY_BYTES_MIN {
-            return false;
-        }
+impl Add for Size {
+    type Output = Size;
+
+    fn add(self, other: Size) -> Size {
+        Size { bytes: self.bytes + other.bytes, elements: self.elements + other.elements }
     }
-    true
 }
 
-/// The first of `conditions` that fit into one transaction with these operations, and whether those are all.
-pub(crate) fn fitting_conditions(
-    operations: &[Operation],
+impl Sum for Size {
+    fn sum<I: Iterator<Item = Size>>(sizes: I) -> Size {
+        sizes.fold(Size::default(), Size::add)
+    }
+}
+
+/// The conditions, if all fit into one transaction with these operations.
+pub(crate) fn fit_one_transaction(
     conditions: impl Iterator<Item = Value>,
-) -> (Vec<Value>, bool) {
-    let mut bytes = transaction(Vec::new(), &[]).body.len();
-    for operation in operations {
-        bytes += operation.json().len() + ",".len();
-    }
-
-    let mut fitting = Vec::new();
-    for condition in conditions {
-        bytes += condition.to_string().len() + ",".len();
-        if fitting.len() == TRANSACTION_OPERATIONS_MAX || bytes > TRANSACTION_BODY_BYTES_MIN {
-            return (fitting, false);
-        }
-        fitting.push(condition);
-    }
-    (fitting, true)
+    operations: &[Operation],
+) -> Option<Vec<Value>> {
+    let conditions: Vec<Value> = conditions.take(TRANSACTION_OPERATIONS_MAX + 1).collect();
+    let mut size: Size = operations.iter().map(Size::of).sum();
+    size.bytes += conditions.iter().map(|condition| condition.to_string().len() + ",".len()).sum::<usize>();
+    size.elements = size.elements.max(conditions.len());
+    if size.fits_one_transaction() { Some(conditions) } else { None }
 }
 
 /// Groups writes into batches. A large value gets a batch of its own.
@@ -101,7 +127,7 @@ impl<T> Batcher<T> {
 
     /// Adds a write. If it does not fit into the current batch, returns that batch and starts a new one.
     pub(crate) fn push(&mut self, write: T, size: Size) -> Option<Vec<T>> {
-        let has_room = self.size.elements + size.elements <= TRANSACTION_OPERATIONS_MAX
+        let has_room = self.size.elements + size.elements <= BATCH_ELEMENTS_MAX
             && self.size.bytes + size.bytes <= BATCH_BYTES;
         let mut full = None;
         if !has_room && !self.writes.is_empty() {
@@ -109,8 +135,7 @@ impl<T> Batcher<T> {
         }
 
         self.writes.push(write);
-        self.size.bytes += size.bytes;
-        self.size.elements += size.elements;
+        self.size = self.size + size;
         full
     }
 
@@ -179,21 +204,47 @@ impl Call<'_> {
     }
 
     /// Writes a batch at a single revision, and returns that like [`Call::write_transaction`]. Fails with
-    /// `ConditionFailed` if any condition is false, or any lock is held.
-    pub(crate) fn write_all_or_none(&mut self, batch: &[Write]) -> Result<Option<u64>, Error> {
+    /// `ConditionFailed` if any condition is false, any lock is held, or the fence has changed.
+    pub(crate) fn write_all_or_none(
+        &mut self,
+        batch: &[Write],
+        fence: Option<&Fence>,
+    ) -> Result<Option<u64>, Error> {
         if let [write] = batch
-            && write.size().bytes > WRITE_BYTES_MAX
+            && !write.size().fits_one_batch()
         {
-            let request = write.to_put()?;
-            // A PUT has no condition on another key, so the lock is read just before it.
-            if let Some(lock) = self.held_lock(write)? {
-                let kind = ErrorKind::Refused(Refusal::ConditionFailed);
-                return Err(Error::new(kind, format!("the lock {lock:?} is held")));
-            }
-            return self.apply_for_revision(request);
+            return self.put_alone(write, fence);
         }
+        let conditions =
+            fence.map(Fence::to_json).into_iter().chain(batch.iter().flat_map(Write::conditions));
         let operations: Vec<&Operation> = batch.iter().map(|write| &write.operation).collect();
-        self.apply_for_revision(transaction(batch.iter().flat_map(Write::conditions).collect(), &operations))
+        match (self.apply_for_revision(transaction(conditions.collect(), &operations)), batch) {
+            (Err(error), [write]) if error.is_too_large() => self.put_alone(write, fence),
+            (result, _) => result,
+        }
+    }
+
+    /// Writes a value that is too large for a transaction. A PUT has no condition on another key, so the lock and the
+    /// fence are read just before it.
+    fn put_alone(&mut self, write: &Write, fence: Option<&Fence>) -> Result<Option<u64>, Error> {
+        let request = write.to_put()?;
+        if let Some(lock) = self.held_lock(write)? {
+            return Err(Error::new(
+                ErrorKind::Refused(Refusal::ConditionFailed),
+                format!("the lock {lock:?} is held"),
+            ));
+        }
+        self.check_fence(fence)?;
+        self.apply_for_revision(request)
+    }
+
+    /// Fails with `ConditionFailed` if the key of a fence no longer has its revision.
+    pub(crate) fn check_fence(&mut self, fence: Option<&Fence>) -> Result<(), Error> {
+        let Some(Fence { key, revision }) = fence else { return Ok(()) };
+        if self.get(key)?.is_some_and(|item| item.revision == *revision) {
+            return Ok(());
+        }
+        Err(Error::new(ErrorKind::Refused(Refusal::ConditionFailed), mark::taken_over(key)))
     }
 
     fn apply_for_revision(&mut self, write: Request) -> Result<Option<u64>, Error> {
@@ -202,24 +253,35 @@ impl Call<'_> {
 
     /// Writes a batch, and appends the outcome of each write to `outcomes`, in order. After an error, the remaining
     /// writes have no outcome. A batch without conditions is applied at a single revision.
-    pub(crate) fn write_batch(&mut self, batch: &[Write], outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
+    pub(crate) fn write_batch(
+        &mut self,
+        batch: &[Write],
+        fence: Option<&Fence>,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), Error> {
         if batch.is_empty() {
             return Ok(());
         }
-        let is_conditional = batch.iter().any(Write::is_conditional);
-        match self.write_all_or_none(batch) {
+        let is_conditional = fence.is_some() || batch.iter().any(Write::is_conditional);
+        match self.write_all_or_none(batch, fence) {
             Ok(revision) => {
                 outcomes.resize(outcomes.len() + batch.len(), Outcome::Written { revision });
                 Ok(())
             }
             Err(error) if is_conditional && error.is_refused(Refusal::ConditionFailed) => {
-                self.write_around_conflict(batch, outcomes)
+                self.check_fence(fence)?;
+                self.write_around_conflict(batch, fence, outcomes)
             }
             Err(error) => Err(error),
         }
     }
 
-    fn write_around_conflict(&mut self, batch: &[Write], outcomes: &mut Vec<Outcome>) -> Result<(), Error> {
+    fn write_around_conflict(
+        &mut self,
+        batch: &[Write],
+        fence: Option<&Fence>,
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), Error> {
         if let [write] = batch {
             match self.held_lock(write)? {
                 Some(lock) => outcomes.push(Outcome::Locked(lock)),
@@ -229,8 +291,8 @@ impl Call<'_> {
         }
 
         let (front, back) = batch.split_at(batch.len() / 2);
-        self.write_batch(front, outcomes)?;
-        self.write_batch(back, outcomes)
+        self.write_batch(front, fence, outcomes)?;
+        self.write_batch(back, fence, outcomes)
     }
 
     /// Reads the lock that must be free for this write, and returns its key if the lock is held.
@@ -273,7 +335,7 @@ mod tests {
 
         let mut outcomes = Vec::new();
         let result =
-            client_of(&[node.address().to_owned()], 60_000).call().write_batch(&batch, &mut outcomes);
+            client_of(&[node.address().to_owned()], 60_000).call().write_batch(&batch, None, &mut outcomes);
         assert!(result.is_err_and(|error| error.is_refused(Refusal::Full)));
         let written = Outcome::Written { revision: Some(7) };
         assert_eq!(outcomes, [written, Outcome::ConditionFailed, Outcome::Locked("lock".into())]);
@@ -282,12 +344,14 @@ mod tests {
     }
 
     #[test]
-    fn conditions_fill_only_the_room_that_the_operations_leave() {
-        let operations = [Operation::put("a", &vec![b'v'; TRANSACTION_BODY_BYTES_MIN - 200], None, None)];
-        let conditions = std::iter::repeat_n(Condition::Absent.to_json("key"), 20);
-        let (fitting, is_complete) = fitting_conditions(&operations, conditions);
-        assert_eq!((fitting.len(), is_complete), (5, false));
-        assert!(transaction(fitting, &[&operations[0]]).body.len() <= TRANSACTION_BODY_BYTES_MIN);
+    fn conditions_must_fit_the_room_that_the_operations_leave() {
+        let operations = [Operation::put("a", &vec![b'v'; CONTENT_BYTES_MAX - 200], None, None)];
+        let fitting = |count| {
+            fit_one_transaction(std::iter::repeat_n(Condition::Absent.to_json("key"), count), &operations)
+        };
+        assert_eq!(fitting(7), None);
+        let conditions = fitting(6).expect("they fit");
+        assert!(transaction(conditions, &[&operations[0]]).body.len() <= TRANSACTION_BODY_BYTES);
     }
 
     #[test]

@@ -37,8 +37,10 @@ pub struct Client {
     pub(super) was_accepted: bool,
     /// How many streams of a watch in a row have stalled in the middle of an event or a listing.
     pub(super) watch_stalls: u32,
-    /// Prints the warning that a second cluster was found. Unlike `observer`, every derived client inherits it.
+    /// Prints a warning, such as that a second cluster was found. Unlike `observer`, every derived client inherits it.
     pub(crate) warn: fn(&str),
+    /// Whether writes ask for a history even of keys with a time to live.
+    pub(super) asks_for_records: bool,
     timeout: Duration,
 }
 
@@ -54,6 +56,7 @@ impl Client {
             writes: Arc::default(),
             watch_stalls: 0,
             warn: |_| {},
+            asks_for_records: false,
             timeout: setup.timeout,
         })
     }
@@ -106,6 +109,12 @@ impl Client {
         self.timeout / 2
     }
 
+    /// Lets all further writes ask for a history even of keys with a time to live. That suits the changes of a person,
+    /// and not those of a lock.
+    pub(crate) fn ask_for_records(&mut self) {
+        self.asks_for_records = true;
+    }
+
     pub(crate) fn report_to(&mut self, observer: impl Observer + 'static) {
         self.observer = Arc::new(observer);
     }
@@ -126,6 +135,7 @@ impl Client {
             was_accepted: self.was_accepted,
             watch_stalls: 0,
             warn: self.warn,
+            asks_for_records: self.asks_for_records,
             timeout: self.timeout,
         }
     }

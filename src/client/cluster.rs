@@ -33,6 +33,11 @@ pub(crate) struct ClusterView {
     pub(crate) node: String,
     /// The cluster's ID. `None` while the node has no cluster.
     pub(crate) cluster: Option<String>,
+    /// The name that the operator has given the cluster.
+    pub(crate) cluster_name: Option<String>,
+    /// The cluster's format level.
+    #[serde(default)]
+    pub(crate) level: u16,
     pub(crate) leader: Option<String>,
     #[serde(default)]
     pub(crate) term: u64,

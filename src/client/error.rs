@@ -84,6 +84,16 @@ impl Error {
         self.kind == ErrorKind::Refused(refusal)
     }
 
+    /// Whether the request or one of its values was too large.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self.kind, ErrorKind::Refused(Refusal::ValueTooLarge | Refusal::TooLarge))
+    }
+
+    /// Whether the request has changed nothing, and never will.
+    pub(crate) fn had_no_effect(&self) -> bool {
+        !matches!(self.kind, ErrorKind::Unknown | ErrorKind::BadReply)
+    }
+
     /// Whether the client lacks a valid token or a right.
     #[must_use]
     pub(crate) fn is_denied(&self) -> bool {

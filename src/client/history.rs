@@ -1,5 +1,7 @@
 //! Reads changes from the cluster's history, page by page.
 
+use std::time::Duration;
+
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
@@ -65,6 +67,8 @@ pub(crate) struct OldValue {
     pub(crate) revision: u64,
     pub(crate) size: u64,
     pub(crate) content_type: Option<String>,
+    /// The time to live that the value would have left, if it had one.
+    pub(crate) ttl: Option<Duration>,
     /// The value itself. `None` if the query did not ask for values.
     pub(crate) bytes: Option<Vec<u8>>,
 }
@@ -74,8 +78,18 @@ pub(crate) struct OldValue {
 struct PreviousJson {
     revision: u64,
     kept: bool,
+    #[serde(flatten)]
+    permanent: ContentJson,
+    expiring: Option<ContentJson>,
+}
+
+/// The wire format of an old value.
+#[derive(Deserialize)]
+struct ContentJson {
     #[serde(default)]
     size: u64,
+    /// The remaining time to live, in seconds.
+    ttl: Option<u64>,
     content_type: Option<String>,
     value: Option<String>,
     value_base64: Option<String>,
@@ -86,13 +100,20 @@ impl<'de> Deserialize<'de> for Previous {
         let Some(json) = Option::<PreviousJson>::deserialize(deserializer)? else {
             return Ok(Previous::Absent);
         };
-        let PreviousJson { revision, kept, size, content_type, value, value_base64 } = json;
-        if !kept {
+        let PreviousJson { revision, kept, permanent, expiring } = json;
+        let Some(content) = (if kept { Some(permanent) } else { expiring }) else {
             return Ok(Previous::NotKept { revision });
-        }
+        };
 
+        let ContentJson { size, ttl, content_type, value, value_base64 } = content;
         let bytes = decode_value(value, value_base64).map_err(serde::de::Error::custom)?;
-        Ok(Previous::Kept(OldValue { revision, size, content_type, bytes }))
+        Ok(Previous::Kept(OldValue {
+            revision,
+            size,
+            content_type,
+            ttl: ttl.map(Duration::from_secs),
+            bytes,
+        }))
     }
 }
 
@@ -113,19 +134,43 @@ pub(crate) type Selector<'a, C> = &'a mut dyn FnMut(&C) -> bool;
 /// One page of the reply to a history query.
 #[derive(Deserialize)]
 struct PageJson<C> {
+    revision: u64,
     changes: Vec<C>,
     next: Option<String>,
     #[serde(default)]
     dropped: u64,
+    lost: Option<Lost>,
+    room: Option<u64>,
+}
+
+/// Which deletions of the selected keys the history may lack.
+#[derive(Deserialize, Clone, Copy, Debug)]
+pub(crate) struct Lost {
+    /// The newest revision of such a deletion.
+    pub(crate) deletion: u64,
+    /// Before this revision, `deletion` covers only the last deletion of each key.
+    pub(crate) counted_since: u64,
+}
+
+/// What the pages of a history query say besides their changes.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Extent {
+    /// The revision of the first page. No later change is listed.
+    pub(crate) revision: u64,
+    /// In a query for one revision, the number of its changes that the history no longer has. This includes changes
+    /// outside the query's scope.
+    pub(crate) dropped: u64,
+    /// `None` below format level 6.
+    pub(crate) lost: Option<Lost>,
+    /// The most bytes of the history that this client can get. `None` below format level 6.
+    pub(crate) room: Option<u64>,
 }
 
 /// The result of a history query.
 pub(crate) struct Changes {
     /// The matching changes, newest first.
     pub(crate) changes: Vec<HistoryChange>,
-    /// In a query for one revision, the number of its changes that the history no longer has. This includes changes
-    /// outside the query's scope.
-    pub(crate) dropped: u64,
+    pub(crate) extent: Extent,
 }
 
 /// The reply to a change of the history's size limit: the new limit in bytes.
@@ -152,26 +197,30 @@ impl Query<'_> {
 impl Call<'_> {
     /// Whether the history has a change in this scope.
     pub(crate) fn has_changes(&mut self, scope: Scope<'_>) -> Result<bool, Error> {
-        let query = Query { scope, revision: None, limit: Some(1), with_values: false };
-        Ok(!self.history(&query)?.changes.is_empty())
+        Ok(!self.newest_change(scope)?.changes.is_empty())
+    }
+
+    /// Reads the newest change in this scope, if there is one.
+    pub(crate) fn newest_change(&mut self, scope: Scope<'_>) -> Result<Changes, Error> {
+        self.history(&Query { scope, revision: None, limit: Some(1), with_values: false })
     }
 
     /// Reads all changes that match the query into memory. The size limit of the cluster's history bounds the result.
     pub(crate) fn history(&mut self, query: &Query<'_>) -> Result<Changes, Error> {
         let mut changes = Vec::new();
-        let dropped = self.each_history_page::<_, Error>(query, |_, page| {
+        let extent = self.each_history_page::<_, Error>(query, |_, page| {
             changes.extend(page);
             Ok(())
         })?;
-        Ok(Changes { changes, dropped })
+        Ok(Changes { changes, extent })
     }
 
-    /// Calls `take` with the changes of each page, newest first. Returns [`Changes::dropped`].
+    /// Calls `take` with the changes of each page, newest first.
     pub(crate) fn each_history_page<C: DeserializeOwned, E: From<Error>>(
         &mut self,
         query: &Query<'_>,
         take: impl FnMut(&mut Self, Vec<C>) -> Result<(), E>,
-    ) -> Result<u64, E> {
+    ) -> Result<Extent, E> {
         self.each_selected_page(query, None, take)
     }
 
@@ -182,10 +231,10 @@ impl Call<'_> {
         query: &Query<'_>,
         mut selector: Option<Selector<'_, C>>,
         mut take: impl FnMut(&mut Self, Vec<C>) -> Result<(), E>,
-    ) -> Result<u64, E> {
+    ) -> Result<Extent, E> {
         let mut left = query.limit.unwrap_or(usize::MAX);
         let mut after = None;
-        let mut dropped = 0;
+        let mut extent = Extent::default();
         loop {
             let is_later_page = after.is_some();
             let limit = if selector.is_some() { PAGE_KEYS_DEFAULT } else { left.min(PAGE_KEYS_DEFAULT) };
@@ -193,7 +242,7 @@ impl Call<'_> {
             let mut page: PageJson<C> = self.execute(request)?.parse()?;
 
             if query.revision.is_some() && is_later_page && page.changes.is_empty() && page.next.is_none() {
-                dropped = dropped.max(self.count_dropped(query)?);
+                extent.dropped = extent.dropped.max(self.count_dropped(query)?);
             }
 
             if let Some(accepts) = &mut selector {
@@ -202,10 +251,17 @@ impl Call<'_> {
             }
             left = left.saturating_sub(page.changes.len());
             after = page.next;
-            dropped = dropped.max(page.dropped);
+            let revision = if is_later_page { extent.revision } else { page.revision };
+            // Losses only grow, so the last page has them all.
+            extent = Extent {
+                revision,
+                dropped: extent.dropped.max(page.dropped),
+                lost: page.lost,
+                room: page.room,
+            };
             take(self, page.changes)?;
             if after.is_none() || left == 0 {
-                return Ok(dropped);
+                return Ok(extent);
             }
         }
     }

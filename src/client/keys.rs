@@ -76,6 +76,13 @@ pub struct Transacted {
     pub json: Option<Vec<u8>>,
 }
 
+/// The result of a delete by prefix.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Deleted {
+    pub count: u64,
+    pub revision: u64,
+}
+
 /// The reply to a delete by prefix: the number of deleted keys.
 #[derive(Deserialize)]
 struct DeletedJson {
@@ -274,11 +281,11 @@ impl Call<'_> {
 
     /// Deletes all keys with a prefix, and returns how many there were. `None` if the delete was applied, but the reply
     /// was lost and the cluster no longer stores the outcome.
-    pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<Option<u64>, Error> {
+    pub fn delete_prefix(&mut self, prefix: &str, versions: Versions) -> Result<Option<Deleted>, Error> {
         let request = Request::delete(KEYS_PATH).parameter("prefix", prefix);
         let Some(reply) = self.apply_delete(request, versions)? else { return Ok(None) };
         let DeletedJson { deleted } = reply.parse()?;
-        Ok(Some(deleted))
+        Ok(Some(Deleted { count: deleted, revision: Written::of(reply).revision }))
     }
 
     fn apply_delete(&mut self, request: Request, versions: Versions) -> Result<Option<Reply>, Error> {

@@ -62,6 +62,7 @@ pub(crate) struct Preview {
     /// At least the beginning of the value, if it is text.
     #[serde(rename = "preview", alias = "value")]
     pub(crate) text: Option<String>,
+    pub(crate) content_type: Option<String>,
     /// Whether clients are queued for the key as a lock, or for a semaphore slot in its folder.
     #[serde(skip)]
     pub(crate) is_awaited: bool,

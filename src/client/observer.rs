@@ -8,6 +8,9 @@ pub(crate) trait Observer: Send + Sync + Debug {
     /// Called when a request begins to wait. `expected` is how long a healthy node may take. `outage_after` is set if
     /// the call retries without a limit: it is the timeout after which an ordinary call would fail.
     fn on_wait(&self, expected: Duration, outage_after: Option<Duration>) -> Box<dyn WaitObserver>;
+
+    /// Called when a read must wait for the end of a large change, with a message that says so.
+    fn on_mark(&self, _message: &str) {}
 }
 
 /// Receives the attempts and errors of one request while it waits. It is dropped when the wait ends.

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::client::transport::request::{Request, TXN_PATH, in_millis};
 use crate::client::value_json::{decode_value, with_value};
+use crate::common::mark::is_mark;
 
 /// No key ever has this revision.
 pub(super) const UNREACHED_REVISION: u64 = i64::MAX as u64;
@@ -86,6 +87,12 @@ impl Operation {
         &self.json
     }
 
+    /// Whether the operation writes the [mark](crate::common::mark) of a large change.
+    pub(crate) fn is_mark(&self) -> bool {
+        self.key.ends_with('/')
+            && self.decode_put().is_ok_and(|put| is_mark(&self.key, put.content_type.as_deref()))
+    }
+
     pub(crate) fn decode_put(&self) -> Result<PutFields, String> {
         let json: ValueJson = serde_json::from_slice(&self.json).map_err(|error| error.to_string())?;
         let value = decode_value(json.value, json.value_base64)?;
@@ -123,11 +130,6 @@ impl PrefixState {
     /// The condition that no key with the prefix was written or deleted since the listing.
     pub(crate) fn to_json(self, prefix: &str) -> Value {
         json!({"prefix": prefix, "rev": self.revision, "count": self.count})
-    }
-
-    /// The condition that the prefix still has the same number of keys.
-    pub(crate) fn count_to_json(self, prefix: &str) -> Value {
-        PrefixState { revision: UNREACHED_REVISION, ..self }.to_json(prefix)
     }
 }
 

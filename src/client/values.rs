@@ -19,8 +19,6 @@ pub(crate) struct KeyValue {
     pub(crate) key: String,
     pub(crate) revision: u64,
     pub(crate) value: Vec<u8>,
-    /// The type that the writer has given.
-    pub(crate) content_type: Option<String>,
 }
 
 /// A range of keys whose values are read with one listing.
@@ -112,9 +110,9 @@ struct ValueSink<'a> {
 
 impl ValueSink<'_> {
     fn add(&mut self, valued: ValuedKey) -> Result<(), Error> {
-        let ValuedKey { key, revision, value, content_type, .. } = valued;
+        let ValuedKey { key, revision, value, .. } = valued;
         let value = value.decode().map_err(Error::bad_reply)?;
-        (self.take)(KeyValue { key, revision, value, content_type });
+        (self.take)(KeyValue { key, revision, value });
         Ok(())
     }
 }

@@ -1,8 +1,10 @@
 //! The keys of tools that hold live state, such as locks. `keva restore` does not write them into a cluster that is in
 //! use. Most tools need no entry: a time to live protects their keys.
 
+use crate::common::util::status_keys::{TERRAFORM_FOLDER, TERRAFORM_LOCK_NAMES};
+
 /// Where Terraform keeps its states and locks.
-pub(crate) const TERRAFORM_PREFIX: &str = "terraform/";
+pub(crate) const TERRAFORM_PREFIX: &str = TERRAFORM_FOLDER;
 /// Where Patroni keeps its directories by default.
 pub(crate) const PATRONI_PREFIX: &str = "service/";
 
@@ -10,7 +12,7 @@ pub(crate) const PATRONI_PREFIX: &str = "service/";
 /// alone.
 pub(crate) static LIVE_KEYS: [Tool; 2] = [
     Tool {
-        keys: ToolKeys::Locks(Locks { prefix: TERRAFORM_PREFIX, names: &["lock", "lock-id"] }),
+        keys: ToolKeys::Locks(Locks { prefix: TERRAFORM_PREFIX, names: TERRAFORM_LOCK_NAMES }),
         summary: "the locks of Terraform",
         reason: "it is a lock of Terraform",
     },

@@ -10,6 +10,7 @@
 //! | [`secrets`] | the cluster's secret, tokens, access files and certificates |
 //! | [`token_usage`] | the format in which a node reports how much each token is used |
 //! | [`live_keys`] | which keys of Terraform and Patroni a restore must skip |
+//! | [`mark`] | the key that says that a folder is in the middle of a large change |
 //! | [`content_type`] | the content types of responses and values |
 //! | [`util`] | helpers that know nothing of Keva: time as a number, seeded randomness, hashes, files |
 //! | [`os`] | all that differs between Linux and macOS |
@@ -23,9 +24,10 @@ pub mod help;
 pub mod limits;
 pub(crate) mod live_keys;
 pub mod logging;
+pub mod mark;
 pub(crate) mod os;
 pub mod rollout;
 pub mod secrets;
 pub mod services;
-pub(crate) mod token_usage;
+pub mod token_usage;
 pub mod util;

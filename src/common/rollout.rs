@@ -9,7 +9,7 @@ use crate::common::services::is_name;
 use crate::common::util::holder_name::is_holder_name;
 
 /// The prefix of the keys of all rollouts.
-pub(crate) const FOLDER: &str = "rollout/";
+pub(crate) const FOLDER: &str = crate::common::util::status_keys::ROLLOUTS_FOLDER;
 /// What stands between the folder of a rollout and the name of a record.
 pub(crate) const RECORD_FOLDER: &str = "expected/";
 /// The time to live of a host's report. It is longer than that of the rollout lock. So if a change cuts a host off from

@@ -17,7 +17,8 @@
 //! | `bulk` | what `restore`, `import`, `undo` and `push` share to write many keys |
 //! | `options`, `founding`, `wait_notice` | the options that make a client, and its messages about long waits |
 //! | `process` | child processes, signals, threads and time |
-//! | `terminal`, `duration` | input, output, warnings and tables; times as arguments |
+//! | `next_command`, `duration`, `time_zone` | commands that a message suggests; times as arguments; the local time |
+//! | `terminal` | input, output, warnings and tables |
 //! | `failure`, `effects` | the message and the exit code of a command that fails |
 //!
 //! A module imports only those below it. A folder named `rules` only decides: like the client, it has no clock and no
@@ -43,11 +44,13 @@ mod history;
 mod import;
 pub(crate) mod keys;
 mod mistakes;
+mod next_command;
 mod options;
 pub mod process;
 pub mod reporting;
 pub mod stopped;
 pub(crate) mod terminal;
+mod time_zone;
 mod wait_notice;
 
 pub use self::backup::stopped_node::{EarlierCluster, SavedToken, StoppedNodes};

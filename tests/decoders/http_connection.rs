@@ -3,9 +3,7 @@
 use std::rc::Rc;
 
 use keva::common::config::Rights;
-use keva::common::limits::{
-    KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN,
-};
+use keva::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES};
 use keva::common::secrets::TokenHash;
 use keva::common::util::rng::Rng;
 use keva::node::api::action::{Action, Submission};
@@ -121,7 +119,7 @@ fn check_action(action: &Action) {
             let checked = command.check();
             assert_eq!(checked, Ok::<(), CommandError>(()), "{command:?}");
             let is_transaction = matches!(command.command, Command::Transaction(_));
-            let bytes_max = if is_transaction { 2 * TRANSACTION_BODY_BYTES_MIN } else { VALUE_BYTES_MAX };
+            let bytes_max = if is_transaction { 2 * TRANSACTION_BODY_BYTES } else { VALUE_BYTES_MAX };
             assert!(command.command.value_len() <= bytes_max);
         }
         Request::Read { key, .. } | Request::ReadAt { key, .. } | Request::Waiters { key, .. } => {

@@ -211,7 +211,8 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
     };
     let time = LogicalTime(number(rng) % COUNTER_MAX);
     let attribution = attribution(rng, &command);
-    Payload { id, time, write: Write { command, idempotency_key, attribution } }.encode()
+    let is_recorded = attribution.is_some() && time.0.is_multiple_of(3);
+    Payload { id, time, write: Write { command, idempotency_key, attribution, is_recorded } }.encode()
 }
 
 /// Bytes in front of the idempotency key and the command.

@@ -15,8 +15,8 @@ use crate::bytes::{below, input, one_in};
 use crate::driver::{bounded, drive};
 use crate::payload::{attribution, command};
 use support::commands::{
-    acquire, delete, lock, op_put, put, put_keeping_ttl, put_token, renew, slot, takes_idempotency_key,
-    typed, when,
+    acquire, delete, delete_prefix, lock, op_put, put, put_keeping_ttl, put_token, put_with_ttl, renew, slot,
+    takes_idempotency_key, typed, when,
 };
 
 /// What an outcome may reserve for a length whose bytes are missing, once per input.
@@ -41,7 +41,8 @@ pub(crate) fn valid(rng: &mut Rng) -> Vec<u8> {
         let named = takes_idempotency_key(&command) && one_in(rng, 2);
         let idempotency_key = named.then(|| format!("name {}", rng.range(0, 20)));
         let attribution = attribution(rng, &command);
-        let write = Write { command, idempotency_key, attribution };
+        let is_recorded = attribution.is_some() && index % 2 == 0;
+        let write = Write { command, idempotency_key, attribution, is_recorded };
         let time = LogicalTime(rng.range(0, 100));
         let _ = store.apply(Index(index), Payload { id, time, write });
     }
@@ -70,6 +71,10 @@ pub(crate) fn with_every_section() -> Vec<u8> {
             acquire(Acquisition { content_type: Some("text/plain".into()), ..lock("lock", "next") }),
             Some("waits"),
         ),
+        (put_with_ttl("certificate", "old", 900), None),
+        (delete_prefix("certificate"), None),
+        (put("shortened", "permanent"), None),
+        (put_with_ttl("shortened", "expiring", 900), None),
         (acquire(slot("reboot/a", "", 1)), None),
         (acquire(slot("reboot/b", "", 1)), None),
     ];
@@ -88,7 +93,7 @@ pub(crate) fn with_every_section() -> Vec<u8> {
 
     let befores: Vec<&Before> = store.versions().iter().map(|version| &version.before).collect();
     assert!(
-        matches!(befores[..], [Before::Absent, .., Before::Kept(_), Before::NotKept(_), _]),
+        matches!(befores[..], [Before::Absent, .., Before::Kept(_), Before::NotKept(_), _, _, _, _]),
         "{befores:?}"
     );
     assert_eq!(store.versions().dropped_of(Index(2)), 1);

@@ -73,7 +73,9 @@ fn text_is_a_change_per_line() {
 #[test]
 fn json_has_all_fields() {
     let mut client = story();
-    let mut expected = json!({"revision": 6, "next": null, "changes": [
+    // The versions of the other writer cost 1,001 bytes.
+    let room = (8 << 20) - 1_001;
+    let mut expected = json!({"revision": 6, "next": null, "lost": {"deletion": 0, "counted_since": 1}, "room": room, "changes": [
         {"key": "app/a", "revision": 6, "event": "delete", "writer": "web", "written": NINE, "latest": true,
          "previous": {"revision": 4, "kept": true, "size": 6}},
         {"key": "app/a", "revision": 4, "event": "put", "writer": "ops", "written": NINE, "size": 6,

@@ -1,5 +1,6 @@
 //! `?limit=all`, and text without a limit: any number of keys in one response, at one revision.
 
+use keva::common::limits::PAGE_KEYS_MAX;
 use keva::node::replica::io::ScanId;
 use keva::node::server::scans::LISTINGS_MAX;
 use serde_json::{Value, json};
@@ -76,10 +77,14 @@ fn a_stream_has_the_keys_of_a_page() {
     assert_eq!(client.metric("keva_listings"), 0.0);
 }
 
-/// A node with three pages of keys, and their listing as text.
-fn with_three_pages() -> (Client, String) {
+fn with_more_than_a_page() -> (Client, String) {
+    with_keys(PAGE_KEYS_MAX + 1)
+}
+
+/// A node with this many keys, and their listing as text.
+fn with_keys(count: usize) -> (Client, String) {
     let mut client = unguarded();
-    let keys: Vec<String> = (0..3_000).map(|number| format!("{number:04}")).collect();
+    let keys: Vec<String> = (0..count).map(|number| format!("{number:05}")).collect();
     for batch in keys.chunks(1_000) {
         let puts: Vec<Value> = batch.iter().map(|key| json!({"put": key, "value": ""})).collect();
         ANYONE.write(&mut client, "POST txn", &json!({"then": puts}).to_string());
@@ -89,13 +94,13 @@ fn with_three_pages() -> (Client, String) {
 
 #[test]
 fn a_stream_has_more_keys_than_a_page() {
-    let (mut client, all) = with_three_pages();
+    let (mut client, all) = with_more_than_a_page();
     assert_eq!(list(&mut client, ANYONE, "", "").text(), all);
 }
 
 #[test]
 fn text_without_a_limit_has_all_keys() {
-    let (mut client, all) = with_three_pages();
+    let (mut client, all) = with_more_than_a_page();
     for query in ["", "consistency=stale", "start=0&end=3", "wait=1m&since=1"] {
         let pipe = ANYONE.open(&mut client, &format!("GET keys?{query}"), "", "");
         client.pass(1);
@@ -106,21 +111,35 @@ fn text_without_a_limit_has_all_keys() {
 }
 
 #[test]
+fn one_write_answers_more_long_polls_than_a_node_has_streams() {
+    let (mut client, all) = with_keys(1_500);
+    let target = format!("GET keys?wait=1m&since={}", client.revision());
+    let polls: Vec<Pipe> =
+        (0..LISTINGS_MAX + 20).map(|_| ANYONE.open(&mut client, &target, "", "")).collect();
+    ANYONE.write(&mut client, "PUT key/new", "");
+    client.pass(1);
+    for poll in polls {
+        let listing = answer(&poll).expect("the response is complete");
+        assert_eq!((listing.status, listing.text()), (200, format!("{all}new\n")));
+    }
+}
+
+#[test]
 fn no_request_is_executed_after_text_that_becomes_a_stream() {
-    let (mut client, all) = with_three_pages();
+    let (mut client, all) = with_more_than_a_page();
     let pipe =
         client.open(&(ANYONE.request("GET keys", "", "") + &ANYONE.request("DELETE keys?all", "", "")));
     client.pass(1);
     let listing = answer(&pipe).expect("the response is complete");
     assert_eq!(listing.header("Connection"), Some("close"));
     assert_eq!(listing.text(), all);
-    assert_eq!(ANYONE.get(&mut client, "keys?count").text(), "3000\n");
+    assert_eq!(ANYONE.get(&mut client, "keys?count").text(), "10001\n");
 }
 
 #[test]
 fn text_that_becomes_a_stream_is_the_last_response_of_its_connection() {
-    let (mut client, _) = with_three_pages();
-    let pipe = client.open(&(ANYONE.request("GET keys", "", "") + &ANYONE.request("GET key/0000", "", "")));
+    let (mut client, _) = with_more_than_a_page();
+    let pipe = client.open(&(ANYONE.request("GET keys", "", "") + &ANYONE.request("GET key/00000", "", "")));
     client.pass(1);
     assert_eq!(pipe.output().matches("HTTP/1.1 ").count(), 1);
     assert!(pipe.state().is_output_ended);
@@ -128,7 +147,7 @@ fn text_that_becomes_a_stream_is_the_last_response_of_its_connection() {
 
 #[test]
 fn a_limit_or_an_empty_cursor_asks_for_one_page() {
-    let (mut client, _) = with_three_pages();
+    let (mut client, _) = with_more_than_a_page();
     for query in ["limit=1000", "after=", "contains=&limit=1000", "history&after="] {
         let page = ANYONE.get(&mut client, &format!("keys?{query}"));
         assert_eq!(page.text().lines().count(), 1_000, "{query}");
@@ -138,7 +157,7 @@ fn a_limit_or_an_empty_cursor_asks_for_one_page() {
 
 #[test]
 fn long_text_that_cannot_be_streamed_is_refused() {
-    let (mut client, _) = with_three_pages();
+    let (mut client, _) = with_more_than_a_page();
     let mut requests = vec![String::from("GET /v1/storage/keys HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")];
     for query in ["contains=", "folders", "history"] {
         requests.push(ANYONE.request(&format!("GET keys?{query}"), "", ""));

@@ -31,6 +31,7 @@ mod services;
 mod summary;
 mod takeover;
 mod terraform_model;
+mod token_limits;
 mod tokens;
 mod tools;
 mod transactions;

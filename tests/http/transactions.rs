@@ -1,8 +1,8 @@
 //! Transactions: what their JSON means, what is wrong with it, and what the answers look like.
 
-use keva::common::limits::{
-    KEY_BYTES_MAX, TRANSACTION_BODY_BYTES_MIN, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX,
-};
+use std::rc::Rc;
+
+use keva::common::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};
 use keva::node::api::action::{Action, Submission};
 use keva::node::api::keys::transaction_json::parse_transaction;
 use keva::node::http::status::Status;
@@ -10,7 +10,7 @@ use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Ttl}
 use keva::node::raft::types::Index;
 use keva::node::replica::io::Request;
 
-use support::http::{Answer, Client, VALUE_BYTES_MAX};
+use support::http::{Answer, Client, VALUE_BYTES_MAX, context};
 use support::http_connection::understood;
 
 const TXN: &str = "/v1/storage/txn";
@@ -223,10 +223,10 @@ fn a_value_has_the_bound_of_a_written_one() {
     let value = "v".repeat(VALUE_BYTES_MAX);
     let puts: Vec<String> = (0..5).map(|key| format!(r#"{{"put":"{key}","value":"{value}"}}"#)).collect();
     let body = format!(r#"{{"then":[{}]}}"#, puts.join(","));
-    assert!(body.len() > VALUE_BYTES_MAX && body.len() < TRANSACTION_BODY_BYTES_MIN);
+    assert!(body.len() > VALUE_BYTES_MAX && body.len() < TRANSACTION_BODY_BYTES);
     assert_eq!(tell(&mut client, &body).status, 200);
     let mut client = Client::new();
-    let length = TRANSACTION_BODY_BYTES_MIN + 1;
+    let length = TRANSACTION_BODY_BYTES + 1;
     client.feed(format!("POST {TXN} HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n"));
     assert_eq!(client.responses()[0].problem(), (413, "value-too-large".into()));
 }
@@ -313,4 +313,14 @@ fn heads_of_transactions() {
     client.sent.clear();
     client.feed(format!("POST {TXN} HTTP/1.1\r\nHost: h\r\n\r\n"));
     assert_eq!(client.responses()[0].problem(), (411, "length-required".into()));
+}
+
+#[test]
+fn a_node_with_little_memory_takes_smaller_transactions() {
+    let body = format!(r#"{{"then":[{{"get":"a"}}]{}}}"#, " ".repeat(1 << 20));
+    for (memory_bytes, status) in [(63 << 20, 413), (64 << 20, 200)] {
+        let mut context = context();
+        Rc::get_mut(&mut context).expect("it is new").limits.memory_bytes_max = Some(memory_bytes);
+        assert_eq!(tell(&mut Client::with(context), &body).status, status);
+    }
 }

@@ -16,7 +16,7 @@ fn level_status(client: &mut Client) -> Value {
 #[test]
 fn an_old_cluster_has_renewals_and_queues_without_an_upgrade() {
     let mut client = Client::at_level(LEVEL_FIRST, context());
-    assert_eq!(level_status(&mut client), json!([5, false, 0]));
+    assert_eq!(level_status(&mut client), json!([5, true, 0]));
     assert_eq!(client.metric("keva_format_level"), 5.0);
 
     client.tell("PUT", "/v1/storage/key/k?ttl=1m", "", "v");
@@ -63,4 +63,17 @@ fn a_cluster_of_level_4_serves_requests_of_level_5_without_an_upgrade() {
     for (target, body) in OF_LEVEL_5 {
         assert_eq!(client.tell("POST", target, "", body).status, 200, "{target} {body}");
     }
+}
+
+#[test]
+fn a_request_for_a_record_has_no_effect_before_the_upgrade() {
+    let mut client = Client::at_level(5, context());
+    let is_recorded = |client: &mut Client| {
+        client.tell("PUT", "/v1/storage/key/k?ttl=1h", "", "v");
+        assert_eq!(client.tell("DELETE", "/v1/storage/key/k", "Keva-Record: ?1\r\n", "").status, 200);
+        client.store().versions().count() > 0
+    };
+    assert!(!is_recorded(&mut client));
+    assert_eq!(client.tell("POST", UPGRADE, "", "").status, 200);
+    assert!(is_recorded(&mut client));
 }

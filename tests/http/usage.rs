@@ -226,6 +226,7 @@ fn the_report_says_since_when_the_node_counts_and_when_a_token_was_last_used() {
     let web = json!({
         "name": "web", "kind": "valid", "requests": 1, "refusals": 1, "connections": 0,
         "idle_seconds": 70, "last_address": "127.0.0.1",
+        "addresses": [{"address": "127.0.0.1", "requests": 1, "refusals": 1, "age_seconds": 70, "idle_seconds": 70}],
     });
     assert_eq!(report["usage"][1], web);
 }

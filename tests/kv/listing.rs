@@ -9,7 +9,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use crate::writes::{Machine, applied};
-use support::commands::{delete, delete_prefix, put, typed};
+use support::commands::{delete, delete_prefix, op_delete_prefix, put, typed, when};
 
 /// Counts two keys at a time.
 fn counted(store: &mut Store, range: &KeyRange) -> u64 {
@@ -135,6 +135,29 @@ fn short_range() -> impl Strategy<Value = KeyRange> {
         end,
         after,
     })
+}
+
+#[test]
+fn a_step_that_cannot_be_sliced_ends_the_listings_beyond_its_budget_of_copies() {
+    for (keys, expected) in [(200, 64), (2_000, 1)] {
+        let mut state = Machine::after((0..keys).map(|number| put(&format!("a/{number}"), "")).collect());
+        let listings = || (0..64).map(ScanId::Listing);
+        for id in listings().chain([ScanId::Backup]) {
+            state.store.begin_scan(id, KeyRange::default());
+        }
+        let _ = state.run(when(vec![], vec![op_delete_prefix("a/")]));
+
+        let mut count_keys = |id| {
+            let mut count = 0;
+            state.store.advance_scan(id, usize::MAX, |_, _| {
+                count += 1;
+                1
+            })?;
+            Some(count)
+        };
+        assert_eq!(count_keys(ScanId::Backup), Some(keys));
+        assert_eq!(Vec::from_iter(listings().filter_map(count_keys)), vec![keys; expected]);
+    }
 }
 
 proptest! {

@@ -75,7 +75,9 @@ impl Model {
                 outcome
             }
         };
+        self.versions.records_expiring = false;
         self.advance_queues(revision);
+        self.versions.expire(self.time);
         self.trim_versions();
         outcome
     }
@@ -114,6 +116,8 @@ impl Model {
 
     fn execute(&mut self, revision: u64, id: WriteId, write: &Write) -> Applied {
         let command = &write.command;
+        self.versions.records_expiring =
+            self.versions.level >= 6 && (write.is_recorded || deletes_in_bulk(command));
         let current = command.key().and_then(|key| self.keys.get(key)).map(|key| Index(key.revision));
         if command.condition().is_some_and(|condition| !condition.holds(current)) {
             return Applied::ConditionFailed { current };
@@ -228,7 +232,11 @@ impl Model {
                 }
                 (StoredToken { read: new.read.clone(), write: new.write.clone(), ..old.clone() }, false)
             }
-            TokenChange::SetRights { .. } => unreachable!("no strategy sets rights"),
+            TokenChange::SetRights { .. }
+            | TokenChange::PutWithLimits { .. }
+            | TokenChange::SetLimits { .. } => {
+                unreachable!("no strategy has this change")
+            }
             TokenChange::Remove { name } => {
                 self.write_rights.remove(name);
                 return self.tokens.remove(name).map(drop);
@@ -350,6 +358,18 @@ impl Model {
             });
         }
         Applied::Transaction(TransactionResult { succeeded: failed.is_none(), results })
+    }
+}
+
+fn deletes_in_bulk(command: &Command) -> bool {
+    match command {
+        Command::Transaction(transaction) => {
+            transaction.operations().any(|operation| matches!(operation, Operation::DeletePrefix { .. }))
+        }
+        _ => matches!(
+            command,
+            Command::DeletePrefix { .. } | Command::ForgetPrefix { .. } | Command::Forget { .. }
+        ),
     }
 }
 

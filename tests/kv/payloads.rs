@@ -298,7 +298,8 @@ fn payloads_that_are_cut_or_damaged_are_refused() {
         (3, PayloadError::Header),
         (4, PayloadError::Header),
         (5, PayloadError::Header),
-        (6, PayloadError::Version(6)),
+        (6, PayloadError::Header),
+        (7, PayloadError::Version(7)),
     ] {
         newer[32] = version;
         assert_eq!(Payload::decode(&newer), Err(error));

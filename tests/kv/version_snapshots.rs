@@ -1,6 +1,8 @@
 //! Versions and attributions in snapshots: their format, and how damaged ones are refused.
 
-use keva::common::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
+use keva::common::limits::{
+    KEY_BYTES_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX,
+};
 use keva::node::kv::attribution::TIME_S_MAX;
 use keva::node::kv::command::{Command, Condition};
 use keva::node::kv::outcome::Applied;
@@ -113,7 +115,7 @@ fn broken_versions_are_refused() {
 
 #[test]
 fn too_many_versions_of_a_key_are_refused() {
-    let count = KEY_VERSIONS_MAX as u64 + 1;
+    let count = KEY_VERSIONS_MAX_BELOW_LEVEL_6 as u64 + 1;
     let mut state = Machine::default();
     for _ in 0..count {
         let _ = state.run(Command::Upgrade);

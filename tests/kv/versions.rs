@@ -1,6 +1,9 @@
 //! What the history promises, by example. `model` checks its rules.
 
-use keva::common::limits::{KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_ON_FULL_DISK};
+use keva::common::limits::{
+    KEY_BYTES_MAX, KEY_VERSIONS_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6, VERSION_OVERHEAD_BYTES,
+    VERSIONS_BYTES_ON_FULL_DISK,
+};
 use keva::node::kv::attribution::Attribution;
 use keva::node::kv::command::{Acquisition, Command, Condition};
 use keva::node::kv::history_page::{HistoryQuery, HistoryScope, SCANNED_VERSIONS_MAX};
@@ -44,7 +47,7 @@ fn import(prefix: &str, count: usize) -> Command {
 #[test]
 fn busy_keys_do_not_push_out_the_last_version_of_a_quiet_key() {
     let mut state = with_quiet_key();
-    for round in 0..2 * KEY_VERSIONS_MAX {
+    for round in 0..2 * KEY_VERSIONS_MAX_BELOW_LEVEL_6 {
         for number in 0..100 {
             state.run_as("job", put(&format!("busy/{number}"), &round.to_string()));
         }
@@ -74,7 +77,7 @@ fn from_level_4_repeats_push_out_nothing() {
     };
     let before = changes(&state);
 
-    for _ in 0..2 * KEY_VERSIONS_MAX {
+    for _ in 0..2 * KEY_VERSIONS_MAX_BELOW_LEVEL_6 {
         for number in 0..500 {
             state.run_as("job", change(number));
         }
@@ -110,7 +113,7 @@ fn a_large_busy_key_does_not_push_it_out() {
     for value_bytes in [KEEP_BYTES / 10, KEEP_BYTES / 2, 2 * KEEP_BYTES] {
         let mut state = with_quiet_key();
         let value = "v".repeat(value_bytes as usize);
-        for _ in 0..2 * KEY_VERSIONS_MAX {
+        for _ in 0..2 * KEY_VERSIONS_MAX_BELOW_LEVEL_6 {
             state.run_as("job", put("large", &value));
         }
         assert_quiet_key_can_be_undone(&state);
@@ -267,4 +270,113 @@ fn a_page_may_be_empty_before_the_end() {
         10,
         "few keys need no search"
     );
+}
+
+/// Like [`with_quiet_key`], at format level 6.
+fn at_level_6() -> Machine {
+    let mut state = Machine::after(vec![
+        Command::KeepVersions { bytes: KEEP_BYTES },
+        typed("quiet", b"precious", Some("text/csv")),
+    ]);
+    state.store.set_level(6);
+    state.run_as("culprit", put("quiet", "wrong"));
+    state
+}
+
+#[test]
+fn a_mass_deletion_pushes_out_nothing_of_another_writer() {
+    let mut state = at_level_6();
+    for prefix in ["a/", "b/"] {
+        state.run_as("cleaner", import(prefix, 1_000));
+        state.run_as("cleaner", delete_prefix(prefix));
+    }
+    assert_quiet_key_can_be_undone(&state);
+    assert!(state.store.versions().bytes() > KEEP_BYTES - 2 * VERSION_OVERHEAD_BYTES, "the budget is used");
+}
+
+#[test]
+fn clients_without_a_token_are_one_writer() {
+    let mut state = at_level_6();
+    for number in 0..1_000 {
+        let address = if number % 2 == 0 {
+            format!("10.0.{}.{}", number / 100, number % 100)
+        } else {
+            format!("::{number}")
+        };
+        state.run_as(&address, put(&format!("{number:03}"), "v"));
+    }
+    assert_quiet_key_can_be_undone(&state);
+}
+
+#[test]
+fn a_key_keeps_55_versions_from_level_6() {
+    let longest = "k".repeat(KEY_BYTES_MAX);
+    for (level, count) in [(5, KEY_VERSIONS_MAX_BELOW_LEVEL_6), (6, KEY_VERSIONS_MAX)] {
+        let mut state = Machine::default();
+        state.store.set_level(level);
+        for number in 0..100 {
+            state.run_as("web", put(&longest, &number.to_string()));
+        }
+        assert_eq!(state.store.versions().count(), count);
+        assert_eq!(Store::restore(&snapshot(&mut state.store)).as_ref(), Ok(&state.store));
+    }
+}
+
+#[test]
+fn the_history_names_only_the_keys_whose_deletions_it_has_dropped() {
+    let mut state = at_level_6();
+    state.run_as("cleaner", import("a/", 1_000));
+    state.run_as("cleaner", delete_prefix("a/"));
+    let deletion = state.store.applied_index();
+
+    let restored = Store::restore(&snapshot(&mut state.store)).expect("a valid snapshot");
+    for store in [&state.store, &restored] {
+        let lost = ["", "a/", "a/999", "b/", "quiet"].map(|prefix| store.versions().lost_below(prefix));
+        assert_eq!(lost, [deletion, deletion, deletion, Index(2), Index(2)].map(Some));
+    }
+}
+
+#[test]
+fn a_recorded_value_with_a_time_to_live_stays_until_its_deadline() {
+    let mut state = at_level_6();
+    for key in ["deleted", "replaced"] {
+        let _ = state.run(put_with_ttl(key, "certificate", 1_000));
+    }
+    state.run_recorded(10, delete("deleted"));
+    state.run_recorded(10, put("replaced", "permanent"));
+    let kept = |state: &Machine| {
+        ["deleted", "replaced"]
+            .map(|key| state.store.versions().of(key).next().map(|version| version.kept().is_some()))
+    };
+
+    let _ = state.run_at(999, Command::Tick);
+    assert_eq!(kept(&state), [Some(true), Some(true)]);
+    assert_eq!(Store::restore(&snapshot(&mut state.store)).as_ref(), Ok(&state.store));
+    let _ = state.run_at(1_000, Command::Tick);
+    assert_eq!(kept(&state), [None, Some(false)]);
+    assert!(!snapshot(&mut state.store).windows(11).any(|bytes| bytes == b"certificate"));
+}
+
+#[test]
+fn a_lock_that_has_a_new_holder_is_not_recorded() {
+    let mut state = at_level_6();
+    let with_ttl = |holder| acquire(Acquisition { ttl_ms: Some(5_000), ..lock("lock", holder) });
+    for holder in ["first", "second"] {
+        state.run_as("job", with_ttl(holder));
+    }
+    state.run_recorded(0, delete("lock"));
+    assert_eq!(state.value("lock").as_deref(), Some(&b"second"[..]));
+    assert_eq!(state.store.versions().of("lock").count(), 0);
+}
+
+/// A node of 0.9.0 must compute the same state, and read its snapshot.
+#[test]
+fn below_level_6_a_deleted_prefix_leaves_nothing_new() {
+    let mut state = with_quiet_key();
+    state.store.set_level(5);
+    let before = state.store.versions().clone();
+    let _ = state.run(put_with_ttl("app/certificate", "pem", 1_000));
+    state.run_as("web", delete_prefix("app/"));
+    assert_eq!(state.store.versions(), &before);
+    assert_eq!(before.lost_below(""), None);
 }

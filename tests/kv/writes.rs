@@ -76,7 +76,13 @@ impl Machine {
     /// Applies a command with an attribution.
     pub(crate) fn run_as(&mut self, writer: &str, command: Command) -> Applied {
         let attribution = Some(Attribution { writer: writer.into(), time_s: WRITTEN_S });
-        self.write(0, Write { command, idempotency_key: None, attribution })
+        self.write(0, Write { attribution, ..command.into() })
+    }
+
+    /// Applies a command with an attribution at this time, and asks for a record of it.
+    pub(crate) fn run_recorded(&mut self, time: u64, command: Command) -> Applied {
+        let attribution = Some(Attribution { writer: "web".into(), time_s: WRITTEN_S });
+        self.write(time, Write { attribution, is_recorded: true, ..command.into() })
     }
 
     fn write(&mut self, time: u64, write: Write) -> Applied {

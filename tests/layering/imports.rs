@@ -6,13 +6,13 @@ const LAYERS: [(&str, &str); 5] = [
     ("", "build common client node tools start program"),
     (
         "common",
-        "limits os util content_type live_keys token_usage secrets config logging help services rollout",
+        "limits os util content_type mark live_keys token_usage secrets config logging help services rollout",
     ),
     ("node", "raft storage kv replica net http metrics watch peer api server"),
     (
         "tools",
-        "effects failure terminal duration process wait_notice options founding bulk mistakes history keys \
-         backup reporting deliver import admin failover command_line stopped",
+        "effects failure terminal time_zone duration next_command process wait_notice options founding bulk \
+         mistakes history keys backup reporting deliver import admin failover command_line stopped",
     ),
     ("tools::failover", "rules systemd group lock install operate"),
 ];

@@ -1,5 +1,6 @@
 //! Who changed a key, and what was there: `keva history`, `get --at`, `keys --writers` and `rm --forget`.
 
+mod complete;
 mod erasure;
 mod filters;
 mod if_changed;
@@ -267,7 +268,7 @@ fn size_of_the_history(cluster: &Cluster, shell: &Shell) {
     assert!(shell.run(&["upgrade"]).contains("the history is off"));
     assert_status("history: off ...");
     set(cluster, "who/a", "not recorded");
-    shell.fail(&["undo", "who/a"], 1, "the history has no record of that change");
+    shell.fail(&["undo", "who/a"], 1, "the history has no record of what it was before");
 
     assert_eq!(shell.run(&["history", "--keep", "1.5MiB"]), "the cluster keeps up to 1536KiB of history\n");
     assert_status("history: empty, 0 % of 1536KiB");

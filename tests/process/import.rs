@@ -127,14 +127,14 @@ fn an_export_of_many_batches_is_copied_through_a_pipe_while_a_node_is_down() {
 
     let mut lines = vec![
         json!({"key": "a/../\"$(x)\"\n\0//", "value": "$(x) 'y'\r\n"}),
-        // As JSON, this value is too long for a transaction.
         json!({"key": "a/../large", "value_base64": "////".repeat(300_000), "ttl": 3600}),
     ];
     lines.extend((0..1100).map(|number| json!({"key": format!("a/{number}"), "value": number.to_string()})));
     let file: Vec<String> = lines.iter().map(Value::to_string).collect();
     let (code, output, errors) = import(&caller, file.join("\n"), "--format keva");
     assert_eq!((code, output.as_str()), (0, "1102\n"));
-    assert!(errors.lines().count() == 1 && errors.contains("created a/../large again"), "{errors}");
+    assert!(errors.lines().count() == 2 && errors.contains("created a/../large again"), "{errors}");
+    assert!(errors.contains("the import took several revisions"), "{errors}");
     let original = keys(&caller, "a/");
     assert_eq!(original[0], ("../\"$(x)\"\n\0//".into(), json!("$(x) 'y'\r\n"), false));
     assert!(original[1] == ("../large".into(), json!({"base64": "////".repeat(300_000)}), true));

@@ -34,6 +34,8 @@ pub(crate) struct Setup {
     /// The nodes take part in early elections.
     pub(crate) may_suspect: bool,
     pub(crate) keys_per_turn: usize,
+    /// The setting `memory_max`.
+    pub(crate) memory_bytes_max: Option<u64>,
 }
 
 impl Default for Setup {
@@ -45,6 +47,7 @@ impl Default for Setup {
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             may_suspect: false,
             keys_per_turn: 1,
+            memory_bytes_max: None,
         }
     }
 }
@@ -71,6 +74,7 @@ pub(crate) struct World {
     founders: Configuration,
     may_suspect: bool,
     keys_per_turn: usize,
+    memory_bytes_max: Option<u64>,
 }
 
 /// A request in the form of `METHOD TARGET`. An empty token is left out.
@@ -118,6 +122,7 @@ impl World {
             barriers: 0,
             may_suspect: setup.may_suspect,
             keys_per_turn: setup.keys_per_turn,
+            memory_bytes_max: setup.memory_bytes_max,
             troubled: 0,
             troubled_turn_ms: TURN_MS,
             root: Token::root(&secret).as_str().into(),
@@ -142,6 +147,7 @@ impl World {
     fn start(&self, config: ReplicaConfig, storage: MemoryStorage) -> Node<MemoryStorage> {
         let own = &config.bootstrap.own;
         let mut settings = Config::one_node(&own.name).expect("a good name");
+        settings.limits.memory_bytes_max = self.memory_bytes_max;
         if let Some(secret) = &self.secret {
             settings.access.anonymous = Some(Rights::default());
             settings.secrets = Keyring::parse(&secret.to_text()).expect("a secret");

@@ -136,6 +136,8 @@ fn a_cluster_from_a_backup_has_the_newest_level() {
             sha256: format!("{number:064}"),
             read: Vec::new(),
             write: Vec::new(),
+            quota: None,
+            expires: None,
         };
         let tokens: Vec<SavedToken> = (0..count).map(token).collect();
         let directory = tempfile::tempdir().unwrap();

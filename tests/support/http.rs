@@ -62,6 +62,7 @@ pub fn view(status: ReplicaStatus, members: Vec<Member<'_>>) -> NodeView<'_> {
         aborted_listings: 0,
         responses: Box::leak(Box::default()),
         usage: None,
+        token_limits: Vec::new(),
         client_traffic: Box::leak(Box::default()),
         certificate: None,
         second: 0,

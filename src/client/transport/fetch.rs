@@ -22,7 +22,10 @@ pub(crate) enum Opened {
 
 impl Call<'_> {
     /// Sends a request and reads the whole reply. An error that a retry cannot fix is returned as a reply.
-    pub(in crate::client) fn fetch(&mut self, request: Request) -> Result<Reply, Error> {
+    pub(in crate::client) fn fetch(&mut self, mut request: Request) -> Result<Reply, Error> {
+        if self.client.asks_for_records && request.method != "GET" {
+            request = request.header("Keva-Record", "?1");
+        }
         self.send(&mut request.prepare(self.host()))
     }
 

@@ -261,6 +261,7 @@ impl Reply {
         }
         match status {
             400 | 409 if self.has_passing_code() => RetryClass::NotNow,
+            FULL if self.has_code("over-quota") => RetryClass::NotNow,
             409 if self.is_taken_over() => RetryClass::NotDone,
             503 if self.is_out_of_listings() => RetryClass::NotNow,
             _ => RetryClass::of(status),

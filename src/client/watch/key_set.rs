@@ -1,8 +1,9 @@
 //! All keys with a prefix and their values, at one revision.
 //!
-//! The keys are read from a watch. Unlike a listing, a watch can continue with the later changes.
+//! The keys are read from a watch. Unlike a listing, a watch can continue with the later changes. While a folder has
+//! the [mark](crate::common::mark) of a large change, its changes are held back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -11,9 +12,11 @@ use serde_json::json;
 
 use crate::client::call::Call;
 use crate::client::error::{Error, ErrorKind};
+use crate::client::host::BootTime;
 use crate::client::value_json::with_value;
 use crate::client::watch::progress::{EventKind, WatchProgress};
 use crate::client::watch::stream::{Event, WatchChange, Watched};
+use crate::common::mark;
 use crate::common::util::holder_name::is_bookkeeping;
 
 /// The maximum number of bytes of keys and values in a set. A larger set means that the prefix or the directory is
@@ -98,34 +101,72 @@ impl Call<'_> {
         self.first_set(prefix, true)
     }
 
+    /// Reads the keys, and reads them again after each large change that is in progress, until the call's timeout.
     fn first_set(&mut self, prefix: &str, is_stale: bool) -> Result<KeySet, Error> {
-        let mut set = KeySet::default();
-        self.follow_set(prefix, is_stale, |update| {
-            set.apply(update)?;
-            Ok(ControlFlow::Break(()))
-        })?;
-        Ok(set)
+        let mut deadline = self.mark_deadline();
+        loop {
+            let mut set = KeySet::default();
+            let mut marked = None;
+            self.follow_set(prefix, is_stale, |collected| {
+                match collected {
+                    Collected::Whole(update) => drop(set.apply(update)?),
+                    Collected::Marked(folder) => marked = Some(folder),
+                }
+                Ok(ControlFlow::Break(()))
+            })?;
+            let Some(folder) = marked else { return Ok(set) };
+            if is_stale {
+                return Err(Error::new(ErrorKind::NotApplied, mark::describe(&folder)));
+            }
+            self.outwait_mark(&folder, &mut deadline)?;
+        }
+    }
+
+    /// The time until which a read that begins now waits for large changes.
+    pub(crate) fn mark_deadline(&self) -> BootTime {
+        self.policy.at_most_until.min(self.now() + self.policy.timeout)
+    }
+
+    /// Waits until this folder has no mark, and fails at the deadline. A call without a time limit only warns then.
+    pub(crate) fn outwait_mark(&mut self, folder: &str, deadline: &mut BootTime) -> Result<(), Error> {
+        let message = mark::describe(folder);
+        self.client.observer.on_mark(&message);
+        while self.host().has_passed(*deadline) || !self.wait_until_gone(folder, *deadline)? {
+            if self.policy.outage_after().is_none() {
+                return Err(Error::new(ErrorKind::NotApplied, message));
+            }
+            (self.client.warn)(&format!("still waiting: {message}"));
+            *deadline = BootTime::NEVER;
+        }
+        Ok(())
     }
 
     /// Watches the keys with a prefix. Calls `take` with an update that has all keys, and then with one for each later
-    /// revision, until `take` returns `Break` or an error.
+    /// revision outside a large change, until `take` returns `Break` or an error.
     pub fn watch_set(
         &mut self,
         prefix: &str,
-        take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
+        mut take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
-        self.follow_set(prefix, false, take)
+        let warn = self.client.warn;
+        self.follow_set(prefix, false, |collected| match collected {
+            Collected::Whole(update) => take(update),
+            Collected::Marked(folder) => {
+                warn(&format!("waiting: {}", mark::describe(&folder)));
+                Ok(ControlFlow::Continue(()))
+            }
+        })
     }
 
     fn follow_set(
         &mut self,
         prefix: &str,
         is_stale: bool,
-        mut take: impl FnMut(Update) -> Result<ControlFlow<()>, Error>,
+        mut take: impl FnMut(Collected) -> Result<ControlFlow<()>, Error>,
     ) -> Result<(), Error> {
         let mut collector = Collector::default();
         let mut deliver = |event: Event<'_>| match collector.add(event.decode()?)? {
-            Some(update) => take(update),
+            Some(collected) => take(collected),
             None => Ok(ControlFlow::Continue(())),
         };
         loop {
@@ -140,16 +181,26 @@ impl Call<'_> {
     }
 }
 
-/// Collects watch events into an `Update` until their revision is complete.
+/// What the events of a watch have added up to.
+enum Collected {
+    Whole(Update),
+    /// This folder is in the middle of a large change. It is said once for each listing or change.
+    Marked(String),
+}
+
+/// Collects watch events into an `Update` until their revision is complete, and no folder has a mark.
 #[derive(Default)]
 struct Collector {
     update: Update,
     /// Full listings that have begun since the last complete update.
     listings: u32,
+    marks: BTreeSet<String>,
+    /// Whether the last complete revision had a mark.
+    is_held_back: bool,
 }
 
 impl Collector {
-    fn add(&mut self, change: WatchChange) -> Result<Option<Update>, Error> {
+    fn add(&mut self, change: WatchChange) -> Result<Option<Collected>, Error> {
         if change.kind == EventKind::Reset {
             self.listings += 1;
             if self.listings > LISTINGS_MAX {
@@ -162,20 +213,43 @@ impl Collector {
                 ));
             }
             self.update = Update { is_full: true, ..Update::default() };
+            self.marks.clear();
         }
 
         if let Some(key) = change.key {
-            self.update.bytes += key.len() + change.value.as_ref().map_or(0, Vec::len);
-            check_size(self.update.bytes)?;
-            self.update.changes.insert(key, change.value.map(Arc::from));
+            if change.is_mark {
+                self.marks.insert(key.clone());
+            } else {
+                self.marks.remove(&key);
+            }
+            self.update.add(key, change.value)?;
         }
         if change.more {
             return Ok(None);
         }
 
-        self.listings = 0;
+        let is_listing = mem::take(&mut self.listings) > 0;
+        let was_held_back = mem::replace(&mut self.is_held_back, !self.marks.is_empty());
+        if let Some(folder) = self.marks.first() {
+            return Ok(if is_listing || !was_held_back {
+                Some(Collected::Marked(folder.clone()))
+            } else {
+                None
+            });
+        }
         self.update.revision = change.revision;
-        Ok(Some(mem::take(&mut self.update)))
+        Ok(Some(Collected::Whole(mem::take(&mut self.update))))
+    }
+}
+
+impl Update {
+    fn add(&mut self, key: String, value: Option<Vec<u8>>) -> Result<(), Error> {
+        let key_bytes = key.len();
+        self.bytes += key_bytes + value.as_ref().map_or(0, Vec::len);
+        if let Some(replaced) = self.changes.insert(key, value.map(Arc::from)) {
+            self.bytes -= key_bytes + replaced.map_or(0, |value| value.len());
+        }
+        check_size(self.bytes)
     }
 }
 
@@ -208,9 +282,11 @@ mod tests {
             let revision: u64 = words[1].parse().expect("a number");
             let more = event.ends_with("more");
             let json = json!({"event": words[0], "revision": revision, "key": words.get(2),
-                "value": words.get(3), "more": more});
+                "value": words.get(3), "mark": words.get(3) == Some(&"mark"), "more": more});
 
-            if let Some(update) = collector.add(Event { line: json.to_string().as_bytes() }.decode()?)? {
+            if let Some(Collected::Whole(update)) =
+                collector.add(Event { line: json.to_string().as_bytes() }.decode()?)?
+            {
                 let verb = if set.apply(update)? { "changed" } else { "same" };
                 let pair = |(key, value): (&String, &Arc<[u8]>)| format!("{key}={}", value.escape_ascii());
                 let pairs: String = set.values.iter().map(pair).collect();
@@ -236,6 +312,29 @@ mod tests {
         let third = ["reset 2 more", "put 2 b=1 more", "sync 2"];
         let expected = ["5 changed a=1b=1", "9 changed b=1", "2 same b=1"];
         assert_eq!(sets(&[&first[..], &second, &third].concat()).expect("sets"), expected);
+    }
+
+    #[test]
+    fn a_set_never_shows_a_part_of_a_large_change() {
+        let listing = ["reset 5 more", "put 2 a=1 more", "put 4 b/=mark more", "put 5 b/x=1 more", "sync 5"];
+        let changes = ["put 6 b/y=1", "delete 7 b/", "put 8 c/=mark", "put 9 a=2", "put 10 c/=key"];
+        let expected = ["7 changed a=1b/x=1b/y=1", "10 changed a=2b/x=1b/y=1c/=key"];
+        assert_eq!(sets(&[&listing[..], &changes].concat()).expect("sets"), expected);
+
+        let replaced = ["reset 9 more", "put 2 a=1 more", "sync 9"];
+        assert_eq!(sets(&[&listing[..], &replaced].concat()).expect("sets"), ["9 changed a=1"]);
+    }
+
+    #[test]
+    fn each_large_change_is_reported_once() {
+        let mut collector = Collector::default();
+        let is_reported = |(event, key): (&str, &str)| {
+            let line = json!({"event": event, "revision": 1, "key": key, "value": "", "mark": key == "a/" && event == "put"});
+            let change = Event { line: line.to_string().as_bytes() }.decode().expect("an event");
+            matches!(collector.add(change), Ok(Some(Collected::Marked(_))))
+        };
+        let events = [("put", "a/"), ("put", "a/x"), ("delete", "a/"), ("put", "a/")];
+        assert_eq!(events.map(is_reported), [true, false, false, true]);
     }
 
     #[test]

@@ -52,6 +52,8 @@ pub struct WatchChange {
     pub key: Option<String>,
     /// The key's new value. Only a `put` event has one.
     pub value: Option<Vec<u8>>,
+    /// Whether the event puts the [mark](crate::common::mark) of a large change.
+    pub is_mark: bool,
     /// More events of the same revision, or of a full listing, follow.
     pub more: bool,
 }
@@ -65,6 +67,8 @@ struct ChangeJson {
     value: Option<String>,
     value_base64: Option<String>,
     #[serde(default)]
+    mark: bool,
+    #[serde(default)]
     more: bool,
 }
 
@@ -76,9 +80,9 @@ struct MembersJson {
 
 impl Event<'_> {
     pub fn decode(self) -> Result<WatchChange, Error> {
-        let ChangeJson { event, revision, key, value, value_base64, more } = parse(self.line)?;
+        let ChangeJson { event, revision, key, value, value_base64, mark, more } = parse(self.line)?;
         let value = decode_value(value, value_base64).map_err(Error::bad_reply)?;
-        Ok(WatchChange { kind: event, revision, key, value, more })
+        Ok(WatchChange { kind: event, revision, key, value, is_mark: mark, more })
     }
 }
 

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use crate::common::limits::{
     CLIENT_CONNECTIONS_DEFAULT, HEAD_TIMEOUT_MS_DEFAULT, IDLE_TIMEOUT_MS_DEFAULT,
-    RECENT_CHANGES_BYTES_DEFAULT, REQUEST_TIMEOUT_MS_DEFAULT, SEGMENT_BYTES, VALUE_BYTES_DEFAULT,
+    LARGE_TRANSACTION_MEMORY_BYTES_MIN, RECENT_CHANGES_BYTES_DEFAULT, REQUEST_TIMEOUT_MS_DEFAULT,
+    SEGMENT_BYTES, TRANSACTION_BODY_BYTES, TRANSACTION_BODY_BYTES_MIN, VALUE_BYTES_DEFAULT,
 };
 
 /// Default of `snapshot_log_size`: the fewest bytes of log after which a snapshot is taken. For more data,
@@ -55,6 +56,15 @@ pub struct StorageSettings {
     pub segment_bytes: usize,
     /// `snapshot_log_size`: bytes of entries after the latest snapshot that trigger the next one.
     pub snapshot_log_bytes: u64,
+}
+
+impl LimitSettings {
+    /// The maximum size of a transaction's JSON, in bytes.
+    #[must_use]
+    pub fn transaction_bytes_max(&self) -> usize {
+        let is_small = self.memory_bytes_max.is_some_and(|bytes| bytes < LARGE_TRANSACTION_MEMORY_BYTES_MIN);
+        self.value_bytes_max.max(if is_small { TRANSACTION_BODY_BYTES_MIN } else { TRANSACTION_BODY_BYTES })
+    }
 }
 
 impl Default for LimitSettings {

@@ -2,6 +2,8 @@
 //!
 //! The parsers of libraries do not fit: `jiff` refuses `1.5d`, and `bytesize` reads `0.5` as 0 without an error.
 
+use crate::common::limits::{QUOTA_BYTES_MAX, TTL_MS_MAX};
+
 /// Why a text is not a valid duration or size.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum UnitError {
@@ -65,6 +67,38 @@ pub fn parse_bytes(text: &str) -> Result<u64, UnitError> {
     match unit.to_ascii_lowercase().as_str() {
         "k" | "kb" | "m" | "mb" | "g" | "gb" => Err(UnitError::AmbiguousUnit),
         _ => Err(UnitError::Malformed),
+    }
+}
+
+/// Parses the quota of a token. It needs a unit, because a bare 20 hardly means bytes. The error says what to write.
+pub(crate) fn parse_quota(text: &str) -> Result<u64, String> {
+    match parse_bytes(text) {
+        Ok(bytes @ 1..=QUOTA_BYTES_MAX) if text.contains(char::is_alphabetic) => Ok(bytes),
+        Err(error @ UnitError::AmbiguousUnit) => Err(format!("it {error}")),
+        _ => Err(format!(
+            "write a size with its unit, as in 20MiB, from 1B to {}",
+            show_bytes(QUOTA_BYTES_MAX)
+        )),
+    }
+}
+
+/// Parses the time until a token ends into milliseconds. It needs a unit, because a bare 90 hardly means seconds. The error
+/// says what to write.
+pub(crate) fn parse_token_ttl_ms(text: &str) -> Result<u64, String> {
+    match parse_duration_ms(text) {
+        Ok(ttl_ms @ 1..=TTL_MS_MAX) if text.contains(char::is_alphabetic) => Ok(ttl_ms),
+        _ => Err(format!(
+            "write a time from now with its unit, as in 90d or 12h, up to {}",
+            show_duration_ms(TTL_MS_MAX)
+        )),
+    }
+}
+
+/// A rounded size, as in `1.5MiB`.
+pub(crate) fn rough_bytes(bytes: u64) -> String {
+    match SIZES.into_iter().find(|(_, size)| bytes >= *size && *size > 1) {
+        Some((unit, size)) => format!("{}.{}{unit}", bytes / size, bytes % size * 10 / size),
+        None => format!("{bytes}B"),
     }
 }
 

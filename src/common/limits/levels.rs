@@ -6,7 +6,7 @@
 /// A program that adds a format has a higher level. Above [`LEVEL_MIN`], only `keva upgrade` raises a cluster's level,
 /// and only if all members support it. So nodes can be upgraded one at a time in any order, and can be downgraded
 /// until then.
-pub const LEVEL: u16 = 5;
+pub const LEVEL: u16 = 6;
 /// The lowest format level at which this program runs a cluster. It refuses a peer that supports less, and as leader it
 /// raises a lower level. It must be a level that the release before supports, so that nodes can go back.
 pub const LEVEL_MIN: u16 = 5;
@@ -42,3 +42,9 @@ pub const KEPT_TTL_LEVEL: u16 = 5;
 pub const RIGHTS_AGE_LEVEL: u16 = 5;
 /// The level from which a change of a token's rights can name the rights that it replaces.
 pub(crate) const CONDITIONAL_RIGHTS_LEVEL: u16 = 5;
+
+/// The level from which a full history drops the versions of its largest writer, a key keeps 55 versions, the history
+/// notes the deletions that it drops, and a write can ask for versions of keys with a time to live.
+pub const FAIR_HISTORY_LEVEL: u16 = 6;
+/// The level from which a stored token can have a quota and an end.
+pub const TOKEN_LIMITS_LEVEL: u16 = 6;

@@ -83,14 +83,26 @@ pub const VERSIONS_BYTES_DEFAULT: u64 = 8 << 20;
 pub const VERSIONS_BYTES_MAX: u64 = 256 << 20;
 /// Bytes of memory that a version needs besides its key, value and content type.
 pub const VERSION_OVERHEAD_BYTES: u64 = 320;
-/// The maximum number of versions of one key.
-pub const KEY_VERSIONS_MAX: usize = 10;
+/// Further bytes of memory for a version whose value had a time to live.
+pub const VERSION_DEADLINE_BYTES: u64 = 64;
+/// The maximum number of versions of one key. Their summaries must fit in one record of the index.
+pub const KEY_VERSIONS_MAX: usize = 55;
+/// The maximum number of versions of one key below format level 6.
+pub const KEY_VERSIONS_MAX_BELOW_LEVEL_6: usize = 10;
+/// The maximum number of keys and prefixes for which the history notes that it has dropped a deletion.
+pub const LOST_DELETIONS_MAX: usize = 256;
 /// The maximum number of tokens that a cluster stores, not counting root.
 pub const TOKENS_MAX: usize = 1_000;
 /// The maximum number of prefixes in the rights of one stored token.
 pub const TOKEN_PREFIXES_MAX: usize = 64;
 /// The maximum number of bytes in all prefixes of one stored token.
 pub const TOKEN_PREFIX_BYTES_MAX: usize = 4_096;
+/// The largest quota of a token, in bytes.
+pub const QUOTA_BYTES_MAX: u64 = 1 << 40;
+/// The bytes by which the small locks and reports of a token may exceed its quota.
+pub const QUOTA_OVERDRAFT_BYTES: u64 = 256 << 10;
+/// The time before a token's end from which the status names it, in seconds.
+pub(crate) const TOKEN_END_NOTICE_S: u64 = 7 * 24 * 3600;
 /// The maximum number of operations in a transaction (`then` and `else` together), and also of its conditions. A
 /// transaction is applied in one step.
 pub const TRANSACTION_OPERATIONS_MAX: usize = 1000;
@@ -113,9 +125,13 @@ pub const COUNTER_MAX: u64 = u64::MAX >> 1;
 
 /// Default of `max_value_size`, in bytes. Small hosts handle it without delaying other writes much.
 pub const VALUE_BYTES_DEFAULT: usize = 1 << 20;
-/// A transaction's JSON may have `max_value_size` bytes, but always at least this many. `keva restore` relies
-/// on it.
+/// A transaction's JSON may have this many bytes, or `max_value_size` if that is more. A node needs about eight times as
+/// much memory for it.
+pub const TRANSACTION_BODY_BYTES: usize = 4 << 20;
+/// The same on a node with less memory than [`LARGE_TRANSACTION_MEMORY_BYTES_MIN`].
 pub const TRANSACTION_BODY_BYTES_MIN: usize = 1 << 20;
+/// The least memory limit with which a node accepts a transaction of [`TRANSACTION_BODY_BYTES`].
+pub const LARGE_TRANSACTION_MEMORY_BYTES_MIN: u64 = 64 << 20;
 /// Default number of keys in one page of a listing.
 pub const PAGE_KEYS_DEFAULT: usize = 1000;
 /// The maximum number of keys that a client may request in one page. A page is built in one turn.

@@ -37,7 +37,7 @@ const _: () = {
     assert!(WRITES_IN_FLIGHT_BYTES_MAX < PEER_SEND_BYTES_MAX, "resending all writes must not reset a link");
 
     // Requests in flight.
-    assert!(TRANSACTION_BODY_BYTES_MIN <= VALUE_BYTES_MAX, "a transaction is stored as one entry");
+    assert!(TRANSACTION_BODY_BYTES <= VALUE_BYTES_MAX, "a transaction is stored as one entry");
     assert!(WRITES_IN_FLIGHT_BYTES_MAX >= PAYLOAD_BYTES_MAX, "the largest value must be writable");
     assert!(READ_CONTEXTS_ASKED_MAX <= READ_CONTEXTS_MAX, "a leader accepts all contexts of one node");
     assert!(FORWARDS_HELD_BYTES_MAX >= WRITES_IN_FLIGHT_BYTES_MAX, "all writes of one busy node must fit");

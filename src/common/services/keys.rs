@@ -5,7 +5,7 @@ use crate::common::services::facts::{Kind, Ping, Record, Report};
 use crate::common::util::holder_name::{is_holder_name, is_plain};
 use crate::common::util::text::decode;
 
-pub const FOLDER: &str = "_services/";
+pub const FOLDER: &str = crate::common::util::status_keys::SERVICES_FOLDER;
 /// The name of the key that pauses its service. Its value is the length of the pause, in the form of a ping.
 const PAUSE_NAME: &str = ".paused";
 /// The maximum number of keys that one request for verdicts reads.

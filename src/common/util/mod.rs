@@ -21,6 +21,7 @@ pub mod rng;
 pub(crate) mod shell;
 pub mod signals;
 pub(crate) mod socket_error;
+pub mod status_keys;
 pub(crate) mod systemd;
 pub mod text;
 pub mod time;

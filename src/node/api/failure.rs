@@ -10,6 +10,8 @@ use crate::node::replica::io::{NotApplied, Refusal};
 
 /// The code of the error for a write that needs space on a full disk.
 pub(crate) const DISK_FULL: &str = "disk-full";
+/// The code of the error for a write that would exceed the quota of its token.
+pub(crate) const OVER_QUOTA: &str = "over-quota";
 
 /// The error for a request that had no effect.
 pub(crate) fn not_applied(reason: NotApplied) -> Problem {
@@ -40,6 +42,12 @@ pub(crate) fn not_applied(reason: NotApplied) -> Problem {
                           that node more memory (keva status names it; see memory_max in keva.toml); reads, \
                           deletions and values that do not grow still work";
             Problem::new(Status::INSUFFICIENT_STORAGE, "out-of-memory", detail)
+        }
+        NotApplied::OverQuota => {
+            let detail = "this write would exceed the quota of its token, and was refused: delete keys, or ask the \
+                          administrator for a larger quota (keva whoami shows it); reads, deletions and values that do \
+                          not grow still work";
+            Problem::new(Status::INSUFFICIENT_STORAGE, OVER_QUOTA, detail)
         }
         NotApplied::Behind => behind(None),
         NotApplied::GivenUp => unavailable(

@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 use std::rc::Rc;
 
+use crate::common::token_usage::LimitStatus;
 use crate::common::util::time::LogicalTime;
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::client_rights::ClientRights;
@@ -45,11 +46,17 @@ pub trait NodeState {
     /// The tokens that the cluster stores.
     fn tokens(&self) -> &Tokens;
 
+    /// The quota and the end of the stored token with this name.
+    fn token_limits(&self, name: &str) -> LimitStatus;
+
     /// The tokens that this node accepts.
     fn access(&self) -> &Access;
 
     /// The rights that the client of this request has now.
     fn client_rights(&self, ticket: Ticket) -> Rc<ClientRights>;
+
+    /// The most bytes of the history that the client of this request can get.
+    fn history_room(&self, ticket: Ticket) -> u64;
 
     /// The whole status. It is too slow to build for each read or write.
     fn view(&self) -> NodeView<'_>;

@@ -268,7 +268,8 @@ const LF_MISSING: &str = "a CR in the chunked body is not followed by LF";
 
 fn too_large(limit: u64) -> Problem {
     let detail = format!(
-        "the body is longer than {limit} bytes, the limit for this request; for a value, that is max_value_size in keva.toml"
+        "the body is longer than {limit} bytes, the limit for this request; split a transaction, and for a value raise \
+         max_value_size in keva.toml"
     );
     Problem::new(Status::CONTENT_TOO_LARGE, "value-too-large", detail)
 }

@@ -19,7 +19,7 @@ const SHARED_WRITERS_MAX: usize = 4_096;
 
 const _: () = assert!(IDENTITY_BYTES_MAX <= u8::MAX as usize, "the writer's length has one byte");
 
-/// The writer and the time of a change. They are for people: nothing is decided by them.
+/// The writer and the time of a change. The writer also selects a quota, and a share of the history.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Attribution {
     /// The leader's wall clock, in seconds since 1970. At most [`TIME_S_MAX`].

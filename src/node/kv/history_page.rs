@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, RangeBounds as _};
 use std::sync::Arc;
 
-use crate::common::limits::KEY_VERSIONS_MAX;
 use crate::node::kv::attribution::Attribution;
 use crate::node::kv::item::Item;
 use crate::node::kv::store::{PAGE_BYTES_MAX, Store};
@@ -59,6 +58,17 @@ pub struct HistoryPage {
     /// How many changes of the requested revision are no longer kept. Set only if the query names a revision and the
     /// page is not empty.
     pub dropped: u64,
+    /// What the history lacks of the selected keys. `None` below format level 6.
+    pub lost: Option<Lost>,
+}
+
+/// Which deletions of some keys the history may lack.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Lost {
+    /// No deletion after this revision was dropped since `counted_since`. Before that, no key's last deletion after it.
+    pub deletion: Index,
+    /// The first revision of format level 6.
+    pub counted_since: Index,
 }
 
 /// A change as a client sees it.
@@ -219,7 +229,23 @@ impl Store {
         {
             page.dropped = self.versions.dropped_of(revision);
         }
+        page.lost = self.lost_in(&query.scope);
         page
+    }
+
+    /// The most bytes of the history that this token can get, or the clients without one.
+    pub(crate) fn versions_room(&self, token: Option<&str>) -> u64 {
+        self.versions.room_of(token, self.versions_budget())
+    }
+
+    fn lost_in(&self, scope: &HistoryScope) -> Option<Lost> {
+        let deletion = match scope {
+            HistoryScope::Key(key) => self.versions.lost_of_key(key),
+            HistoryScope::Prefixes(prefixes) => {
+                prefixes.iter().filter_map(|prefix| self.versions.lost_below(prefix)).max()
+            }
+        };
+        Some(Lost { deletion: deletion?, counted_since: self.versions.level_6_since()? })
     }
 
     fn keys_with_versions(&self, prefixes: &[String]) -> usize {
@@ -233,7 +259,7 @@ impl Store {
             HistoryScope::Prefixes(prefixes) => self.keys_with_versions(prefixes),
         };
         let scanned_max =
-            if keys <= SORTED_KEYS_MAX { keys * KEY_VERSIONS_MAX } else { SCANNED_VERSIONS_MAX };
+            if keys <= SORTED_KEYS_MAX { keys * self.versions.per_key_max() } else { SCANNED_VERSIONS_MAX };
         scanned_max.min(self.versions.count())
     }
 
@@ -269,7 +295,7 @@ impl Store {
         let size = match after {
             After::Deleted => None,
             After::Unchanged => current_item.as_ref().map(Item::size),
-            After::Value { bytes } => Some(bytes),
+            After::Value { bytes } | After::Expiring { bytes } => Some(bytes),
         };
         let current = current_item.map(|item| item.revision);
         let left_behind = if size.is_some() { Some(revision) } else { None };

@@ -100,19 +100,24 @@ impl Item {
         ms_left(self.expires_at, self.lease.as_deref(), now)
     }
 
-    /// The approximate memory of this item under `key`, in bytes.
-    pub(crate) fn memory_bytes(&self, key: &str) -> u64 {
-        let has_ttl = self.expires_at.is_some();
-        let mut bytes = memory_bytes(key, self.value.len(), self.content_type.as_deref(), has_ttl);
-        if self.lease.is_some() {
-            bytes += lease_memory_bytes(key);
+    /// The same item as it would be if its renewals ended `now`: it expires when the last one can have run out.
+    pub(super) fn without_lease(mut self, now: LogicalTime) -> Item {
+        if let Some(lease) = self.lease.take() {
+            self.expires_at = self.expires_at.min(Some(now.after(lease.ttl_ms)));
         }
-        bytes
+        self
     }
 
-    /// The part of [`Item::memory_bytes`] that is for the time to live and the lease.
-    pub(crate) fn ttl_memory_bytes(&self, key: &str) -> u64 {
-        self.memory_bytes(key) - memory_bytes(key, self.value.len(), self.content_type.as_deref(), false)
+    /// The approximate memory of this item under `key`, in bytes.
+    pub(crate) fn memory_bytes(&self, key: &str) -> u64 {
+        let lease_bytes = if self.lease.is_some() { lease_memory_bytes(key) } else { 0 };
+        self.written_bytes(key) + lease_bytes
+    }
+
+    /// The part of [`Item::memory_bytes`] that a write has added. A lease does not count, because no limit refuses a renewal.
+    #[must_use]
+    pub fn written_bytes(&self, key: &str) -> u64 {
+        memory_bytes(key, self.value.len(), self.content_type.as_deref(), self.expires_at.is_some())
     }
 }
 

@@ -132,7 +132,8 @@ impl Store {
 
         for (key, item) in renewed {
             let old = self.items.put(&key, &item);
-            self.views.on_change(&key, old.as_ref(), true);
+            self.scanned += self.views.on_change(&key, old.as_ref(), true);
+            self.quotas.on_change(&key, old.as_ref(), Some(&item));
             self.lease_changes.push(key);
             if let Some(lease) = old.and_then(|old| old.lease) {
                 self.replaced_leases.push(*lease);

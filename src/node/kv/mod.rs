@@ -11,7 +11,8 @@
 //! | [`session`] | why a write that is sent twice is applied only once |
 //! | [`leases`] | renewals |
 //! | [`queues`] | the writes that wait for a lock or a slot; `apply::waiting` has the rules |
-//! | [`tokens`] | the tokens that the cluster stores |
+//! | [`tokens`] | the tokens that the cluster stores; [`token_limits`] has their quotas and ends |
+//! | [`quotas`] | how much of its quota each token uses |
 //! | [`attribution`] | who has made a change, and when |
 //! | [`versions`] | replaced values, for `keva history` and `keva undo`; [`history_page`] reads them |
 //! | [`recent_changes`] | the buffer from which watches read |
@@ -34,6 +35,7 @@ mod packed;
 pub mod page;
 pub mod payload;
 pub(crate) mod queues;
+pub mod quotas;
 pub mod range;
 pub mod recent_changes;
 pub mod restore;
@@ -41,6 +43,7 @@ pub mod selection;
 pub mod session;
 mod snapshot;
 pub mod store;
+pub mod token_limits;
 pub mod tokens;
 pub mod version;
 pub mod versions;

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!  0        8             16    24     32        33           34
-//!  | origin | incarnation | seq | time | version | key length | idempotency key | attribution | command
+//!  | origin | incarnation | seq | time | version | key length | idempotency key | attribution | flags | command
 //! ```
 //!
 //! Numbers are little-endian, and the command is MessagePack. `attribution` exists from version 3 on: the
-//! length of the writer in one byte, and unless that is 0, the wall-clock time and the writer.
+//! length of the writer in one byte, and unless that is 0, the wall-clock time and the writer. `flags` is one byte from
+//! version 6 on: 1 if the write asks to be recorded, and otherwise 0.
 //!
 //! `time` is the logical time at which the leader proposed the write. While the write is being forwarded to
 //! the leader, the field may hold the client's deadline instead: see [`stamp_deadline`].
@@ -19,7 +20,7 @@ use std::ops::Range;
 
 use thiserror::Error;
 
-use crate::common::limits::levels::HISTORY_LEVEL;
+use crate::common::limits::levels::{FAIR_HISTORY_LEVEL, HISTORY_LEVEL};
 use crate::common::limits::{COUNTER_MAX, IDEMPOTENCY_KEY_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use crate::common::util::bytes::u64_at;
 use crate::common::util::pack::unpack_compact;
@@ -42,7 +43,7 @@ const IS_DEADLINE: u64 = 1 << 62;
 /// The highest version of a payload. A payload's version is the [`level`](Write::level) of its write. It
 /// covers the encoding, the validation rules, and the limits that affect outcomes. All nodes must agree on
 /// these: see `limits`.
-const VERSION: u8 = 5;
+const VERSION: u8 = 6;
 
 /// Why a payload cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -103,7 +104,8 @@ impl Payload {
         for number in [id.origin.0, id.incarnation.0, id.seq, time.0] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        let version = u8::try_from(write.level()).expect("there are few levels");
+        let level = write.level();
+        let version = u8::try_from(level).expect("there are few levels");
         out.push(version);
 
         let key = write.idempotency_key.as_deref().unwrap_or_default();
@@ -112,8 +114,11 @@ impl Payload {
         out.extend_from_slice(key.as_bytes());
         if let Some(attribution) = &write.attribution {
             attribution.encode(&mut out);
-        } else if write.level() >= HISTORY_LEVEL {
+        } else if level >= HISTORY_LEVEL {
             out.push(0);
+        }
+        if level >= FAIR_HISTORY_LEVEL {
+            out.push(write.is_recorded.into());
         }
         rmp_serde::encode::write(&mut out, &write.command).expect("encoding into memory cannot fail");
         assert!(out.len() <= PAYLOAD_BYTES_MAX, "a checked command has {} bytes: too long", out.len());
@@ -152,6 +157,7 @@ impl Payload {
         let (key, body) = rest.split_at_checked(key_len).ok_or_else(length_error)?;
         let key = std::str::from_utf8(key).map_err(|_| PayloadError::Header)?;
         let (attribution, body) = split_attribution(body, version, writers).ok_or(PayloadError::Header)?;
+        let (is_recorded, body) = split_flags(body, version).ok_or(PayloadError::Header)?;
 
         let command = match command {
             Some(command) => command,
@@ -159,7 +165,7 @@ impl Payload {
         };
 
         let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };
-        let write = Write { command, idempotency_key, attribution };
+        let write = Write { command, idempotency_key, attribution, is_recorded };
         ensure(write.level() == u16::from(version), PayloadError::Header)?;
         write.check().map_err(PayloadError::Rule)?;
         ensure(has_valid_id(id, &write), PayloadError::Header)?;
@@ -198,11 +204,22 @@ fn split_attribution<'a>(
     Some((Some(Attribution::decode(encoded, writers)?), rest))
 }
 
+/// Whether the flags with which `bytes` begin ask to record the write, and the rest. `None` if they are invalid.
+fn split_flags(bytes: &[u8], version: u8) -> Option<(bool, &[u8])> {
+    if u16::from(version) < FAIR_HISTORY_LEVEL {
+        return Some((false, bytes));
+    }
+    let (&flags, rest) = bytes.split_first()?;
+    Some((flags.try_into().ok()?, rest))
+}
+
 /// Whether the ID fits the kind of write. A client's write has a sequence number. An internal command has no
 /// sequence number, idempotency key or attribution.
 fn has_valid_id(id: WriteId, write: &Write) -> bool {
     if write.command.is_internal() {
-        return id.seq == 0 && write.idempotency_key.is_none() && write.attribution.is_none();
+        let has_client_fields =
+            write.idempotency_key.is_some() || write.attribution.is_some() || write.is_recorded;
+        return id.seq == 0 && !has_client_fields;
     }
     id.seq != 0
 }
@@ -309,11 +326,12 @@ mod tests {
     use crate::common::limits::{
         COMMAND_OVERHEAD_BYTES_MAX, CONDITION_REVISIONS_MAX, CONTENT_TYPE_BYTES_MAX, EXPIRIES_MAX,
         IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_MS_MIN, IDEMPOTENCY_RECORDS_MAX, IDEMPOTENT_OUTCOME_BYTES_MAX,
-        KEY_BYTES_MAX, KEY_VERSIONS_MAX, LEASE_HORIZON_MS, QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX,
-        RECENT_GRANTS_MAX, RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX,
-        TOKEN_PREFIXES_MAX, TOKENS_MAX, TRANSACTION_OPERATIONS_MAX, TRANSACTION_PREFIX_KEYS_MAX,
-        TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX, VERSION_OVERHEAD_BYTES,
-        VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX,
+        KEY_BYTES_MAX, KEY_VERSIONS_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6, LEASE_HORIZON_MS,
+        LOST_DELETIONS_MAX, QUEUE_WAITERS_MAX, QUEUES_BYTES_MAX, RECENT_GRANTS_MAX, RENEWED_KEYS_MAX,
+        RENEWED_PREFIX_KEYS_MAX, SLOTS_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX,
+        TRANSACTION_OPERATIONS_MAX, TRANSACTION_PREFIX_KEYS_MAX, TRANSACTION_READ_BYTES_MAX, TTL_MS_MAX,
+        VALUE_BYTES_MAX, VERSION_DEADLINE_BYTES, VERSION_OVERHEAD_BYTES, VERSIONS_BYTES_DEFAULT,
+        VERSIONS_BYTES_MAX,
     };
     use crate::node::kv::command::OPERATION_OVERHEAD_BYTES;
     use crate::node::kv::snapshot::format;
@@ -334,13 +352,14 @@ mod tests {
     /// same entry differently. Changing one requires a new payload version, and nodes that support both versions.
     #[test]
     fn these_limits_are_part_of_the_format() {
-        assert_eq!((VERSION, format::VERSION), (5, 5));
+        assert_eq!((VERSION, format::VERSION), (6, 5));
         assert_eq!(TRANSACTION_PREFIX_KEYS_MAX, 10_000);
         assert_eq!([RENEWED_KEYS_MAX, RENEWED_PREFIX_KEYS_MAX], [256, 10_000]);
         assert_eq!([QUEUE_WAITERS_MAX, RECENT_GRANTS_MAX], [1_024, 1_024]);
         assert_eq!([LEASE_HORIZON_MS, QUEUES_BYTES_MAX, SLOTS_MAX.into()], [600_000, 4_194_304, 1_000]);
         assert_eq!([VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX], [8_388_608, 268_435_456]);
-        assert_eq!((KEY_VERSIONS_MAX, VERSION_OVERHEAD_BYTES), (10, 320));
+        assert_eq!([KEY_VERSIONS_MAX_BELOW_LEVEL_6, KEY_VERSIONS_MAX, LOST_DELETIONS_MAX], [10, 55, 256]);
+        assert_eq!([VERSION_OVERHEAD_BYTES, VERSION_DEADLINE_BYTES], [320, 64]);
         assert_eq!([TOKENS_MAX, TOKEN_PREFIXES_MAX, TOKEN_PREFIX_BYTES_MAX], [1_000, 64, 4_096]);
         let lengths = [KEY_BYTES_MAX, VALUE_BYTES_MAX, CONTENT_TYPE_BYTES_MAX];
         assert_eq!(lengths, [1_024, 16_777_216, 256]);

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::vec::Drain;
 
+use crate::common::limits::levels::FAIR_HISTORY_LEVEL;
 use crate::common::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
 use crate::common::util::cache::Batch;
 use crate::common::util::time::LogicalTime;
@@ -16,6 +17,7 @@ use crate::node::kv::outcome::{Applied, WaitEnd};
 use crate::node::kv::page::Page;
 use crate::node::kv::payload::Payload;
 use crate::node::kv::queues::{QueueName, Queues};
+use crate::node::kv::quotas::Quotas;
 use crate::node::kv::range::KeyRange;
 use crate::node::kv::recent_changes::{Change, Changes};
 use crate::node::kv::session::{Sessions, WriteId};
@@ -50,6 +52,8 @@ pub struct Store {
     pub(super) sessions: Sessions,
     pub(super) idempotency: Idempotency,
     pub(super) tokens: Tokens,
+    /// The use of the tokens' quotas. It follows from the keys and the tokens, so equality ignores it.
+    pub(super) quotas: Quotas,
     pub(super) queues: Queues,
     pub(super) versions: Versions,
     /// The format level by whose rules entries are applied: see [`Store::set_level`].
@@ -69,6 +73,8 @@ pub struct Store {
     pub(super) ended_waits: Vec<(WriteId, WaitEnd)>,
     /// The attribution of the last write that was executed.
     pub(super) attribution: Option<Attribution>,
+    /// Whether the write that is being executed leaves versions of keys with a time to live.
+    pub(super) records_expiring: bool,
     pub(super) shared_writers: SharedWriters,
     /// The progress of a partly applied entry. Set while the state is not settled.
     pub(super) progress: Option<PartialEntry>,
@@ -122,17 +128,22 @@ impl Store {
         self.replaced_leases.clear();
         self.ended_waits.clear();
         self.scanned = 0;
+        self.views.begin_step();
         // A partly applied entry has begun in an earlier call.
         if self.is_settled() {
             let is_new = self.begin(id, time);
             if !is_new {
+                self.remove_ended_tokens();
                 self.applied_index = index;
                 return Some(Applied::Skipped);
             }
         }
 
         let outcome = self.execute(index, id, write, removals_max)?;
+        self.records_expiring = false;
+        self.remove_ended_tokens();
         self.advance_queues(index);
+        self.scanned += self.versions.expire(self.logical_time, index);
         // Waiters and leases take memory too.
         self.trim_versions(index, usize::MAX);
         self.versions.end_entry(index);
@@ -161,6 +172,9 @@ impl Store {
     /// before them. It is stored with that configuration, so the store's own snapshot leaves it out.
     pub fn set_level(&mut self, level: u16) {
         self.level = level;
+        if level >= FAIR_HISTORY_LEVEL {
+            self.versions.begin_level_6(self.applied_index);
+        }
     }
 
     /// Sets the size in bytes above which the changes of an entry are discarded.
@@ -491,6 +505,7 @@ impl Store {
         self.progress = Some(PartialEntry::default());
         self.abandon_snapshot();
         self.stop_counting();
+        self.quotas = Quotas::default();
         self.views.end_all_scans();
         self.views.discarded.push(std::mem::take(&mut self.items));
         self.views.discarded_versions.push(std::mem::take(&mut self.versions));

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::VERSION_OVERHEAD_BYTES;
+use crate::common::limits::{VERSION_DEADLINE_BYTES, VERSION_OVERHEAD_BYTES};
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::attribution::Attribution;
 use crate::node::kv::item::Item;
 use crate::node::raft::types::Index;
@@ -48,6 +49,11 @@ pub enum After {
         /// The length of the value.
         bytes: u32,
     },
+    /// The key has a new value with a time to live. Below format level 6, that is a [`After::Value`] too.
+    Expiring {
+        /// The length of the value.
+        bytes: u32,
+    },
 }
 
 /// What a key was before a change.
@@ -55,7 +61,8 @@ pub enum After {
 pub enum Before {
     /// The change has created the key.
     Absent,
-    /// The key had this item, from the item's revision until the change.
+    /// The key had this item, from the item's revision until the change. An item with a time to live is kept only until
+    /// that ends.
     Kept(Item),
     /// The key had an item with this revision, whose value is not kept: it had a time to live, was too large,
     /// or was forgotten.
@@ -71,6 +78,13 @@ pub(super) enum VersionKind {
     /// The latest of a series of writes that left the value unchanged. Its item has the revision and the attribution
     /// of the write before the series. It stores neither value nor content type, because the key still has those.
     Repeat,
+}
+
+impl After {
+    /// Whether a version of this `kind` may be the last trace of a key that existed before it. An expiry leaves no version.
+    pub(super) fn ends_key(self, kind: VersionKind) -> bool {
+        matches!(self, After::Deleted | After::Expiring { .. }) && kind != VersionKind::Creation
+    }
 }
 
 impl VersionKind {
@@ -115,8 +129,15 @@ impl Version {
     #[must_use]
     pub fn cost(&self) -> u64 {
         let kept_bytes = self.kept().map_or(0, Item::bytes);
+        let deadline_bytes = if self.deadline().is_some() { VERSION_DEADLINE_BYTES } else { 0 };
         // The index of the versions has a copy of the key.
-        VERSION_OVERHEAD_BYTES + (2 * self.key.len() + kept_bytes) as u64
+        VERSION_OVERHEAD_BYTES + deadline_bytes + (2 * self.key.len() + kept_bytes) as u64
+    }
+
+    /// When the replaced value would have expired, if it is kept and had a time to live.
+    #[must_use]
+    pub fn deadline(&self) -> Option<LogicalTime> {
+        self.kept()?.expires_at
     }
 
     /// The replaced item, if it is kept.

@@ -176,7 +176,8 @@ impl<S: NodeStorage> Replica<S> {
         self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);
-        let old_tokens = if traits.is_token_change { Some(self.store.tokens().clone()) } else { None };
+        let changes_tokens = traits.is_token_change || self.store.tokens().has_ended_by(payload.time);
+        let old_tokens = if changes_tokens { Some(self.store.tokens().clone()) } else { None };
         self.store.set_changes_max(self.changes_bytes_max(&traits));
         let applied = self.store.apply_some(index, payload, self.keys_per_turn);
         self.leadership.follow_leases(&self.store);
@@ -223,7 +224,7 @@ impl<S: NodeStorage> Replica<S> {
             self.raft.keep_committed(index)?;
             self.read_rights.on_change(index, &old_tokens, self.store.tokens());
             if index > self.committed_at_start {
-                log_token_change(index, traits.token_writer.as_deref(), &old_tokens, self.store.tokens());
+                log_token_change(traits.token_writer.as_deref(), &old_tokens, &self.store);
             }
         }
         Ok(Some(work))

@@ -4,6 +4,7 @@
 use std::ops::Deref;
 
 use crate::common::util::time::Millis;
+use crate::node::kv::attribution::Writer;
 use crate::node::kv::command::{Command, Condition, Ttl, Write};
 use crate::node::kv::outcome_expiry::record_bytes_max;
 use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
@@ -11,6 +12,7 @@ use crate::node::kv::queues::waiter_memory_bytes;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
 use crate::node::raft::entry::Entries;
+use crate::node::replica::needs_space::written_bytes_max;
 
 /// The size in bytes from which a payload counts as large, so that avoiding copies of it is worth the extra work.
 pub(super) const LARGE_PAYLOAD_BYTES_MIN: usize = 8 << 10;
@@ -25,6 +27,10 @@ pub(crate) struct EncodedWrite {
     pub(super) record_bytes_max: u64,
     /// The estimated work of applying the write: see [`Store::work_of`].
     pub(super) work_bytes: usize,
+    /// The name of the client's token, or else its address.
+    pub(super) writer: Option<Writer>,
+    /// An upper bound on the memory that the write adds: see [`written_bytes_max`].
+    pub(super) written_bytes_max: u64,
     /// When this node got the write, from a client or a peer.
     pub(super) arrived_at: Millis,
 }
@@ -61,6 +67,8 @@ impl EncodedWrite {
             kind,
             record_bytes_max: record_bytes_max(&write.command),
             work_bytes: store.work_of(&write.command),
+            writer: write.attribution.as_ref().map(|attribution| attribution.writer.clone()),
+            written_bytes_max: written_bytes_max(&write.command),
             arrived_at,
         }
     }

@@ -15,6 +15,7 @@ pub use crate::node::kv::recent_changes::{Change, ChangeKind, RecentChanges};
 pub(crate) use crate::node::kv::selection::Folder;
 pub use crate::node::kv::selection::{Filter, SelectedPage, Selection, Values};
 pub use crate::node::kv::store::Store;
+pub use crate::node::kv::token_limits::{LimitsChange, Setting};
 pub(crate) use crate::node::kv::tokens::{AddedToken, Tokens};
 pub use crate::node::kv::tokens::{StoredRights, StoredToken, TokenChange};
 pub use crate::node::kv::version::{Before, Position};
@@ -227,6 +228,8 @@ pub enum NotApplied {
     DiskFull,
     /// A voter has no memory for more data.
     OutOfMemory,
+    /// The write would exceed the quota of its token.
+    OverQuota,
     /// This node's disk is too full to store new entries. The other nodes still receive them.
     Behind,
     /// This node is new or has lost its data, and is waiting for the other nodes.

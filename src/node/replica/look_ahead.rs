@@ -54,7 +54,9 @@ impl<S: NodeStorage> Replica<S> {
             let entry = self.raft.storage().entry(index)?;
             if entry.kind() == EntryKind::Command {
                 let payload = decode_committed(entry)?;
-                if matches!(payload.write.command, Command::Token(_)) {
+                if matches!(payload.write.command, Command::Token(_))
+                    || self.store.tokens().has_ended_by(payload.time)
+                {
                     break;
                 }
                 self.store

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::common::util::holder_name::mount_folder;
+use crate::common::util::status_keys::is_status_key;
 use crate::node::kv::command::{
     Acquisition, Command, Condition, Operation, RenewalTarget, Requirement, Transaction, Ttl,
 };
@@ -16,6 +17,8 @@ const NUMBER_BYTES: usize = 20;
 /// The maximum number of bytes of key, value and content type of a lock that may use reserved space when the disk or
 /// the memory is full.
 const SMALL_LOCK_BYTES_MAX: usize = 1 << 10;
+/// The maximum memory of the reports that one write may add beyond its token's quota, in bytes.
+const SMALL_REPORT_BYTES_MAX: u64 = 8 << 10;
 /// The longest TTL with which a put-if-absent counts as a lock. Clients also use put-if-absent to mark a job as
 /// finished, and only the marker's much longer TTL tells the two apart.
 const PUT_LOCK_TTL_MS_MAX: u64 = 60_000;
@@ -36,6 +39,52 @@ pub(super) fn is_small_lock(command: &Command) -> bool {
         _ => return false,
     };
     bytes <= SMALL_LOCK_BYTES_MAX
+}
+
+/// Whether the command is small, and only says that something runs: a report of a service, a rollout or a job, a lock of
+/// Terraform, or a key that its client renews often, as Patroni and `keva hold` do.
+pub(super) fn is_small_report(command: &Command) -> bool {
+    let is_renewed = matches!(command, Command::Renew(renewal) if renewal.ttl_ms.is_some_and(|ms| ms <= PUT_LOCK_TTL_MS_MAX));
+    let mut has_other_key = false;
+    for_each_written_key(command, |key, value, _| has_other_key |= !is_status_key(key, value));
+    (is_renewed || !has_other_key) && written_bytes_max(command) <= SMALL_REPORT_BYTES_MAX
+}
+
+/// The most memory that the command can add, whatever the keys are when it is applied.
+pub(super) fn written_bytes_max(command: &Command) -> u64 {
+    let mut bytes = 0;
+    for_each_written_key(command, |key, value, content_type| {
+        bytes += memory_bytes(key, value.len().max(NUMBER_BYTES), content_type, true);
+    });
+    match command {
+        Command::Acquire(acquisition) => bytes.max(waiter_memory_bytes(acquisition)),
+        _ => bytes,
+    }
+}
+
+/// Calls `visit` with each key that the command may write, and with the bytes and the content type that it brings.
+pub(super) fn for_each_written_key(command: &Command, mut visit: impl FnMut(&str, &[u8], Option<&str>)) {
+    match command {
+        Command::Put { key, value, content_type, .. } => visit(key, value, content_type.as_deref()),
+        Command::Append { key, value, content_type, .. } => visit(key, value, content_type.as_deref()),
+        Command::Add { key, .. } => visit(key, &[], None),
+        Command::Acquire(lock) => visit(&lock.key, &lock.value, lock.content_type.as_deref()),
+        Command::Renew(renewal) if let RenewalTarget::Value { key, value, .. } = &renewal.target => {
+            visit(key, value, None);
+        }
+        Command::Transaction(transaction) => {
+            for operation in transaction.operations() {
+                match operation {
+                    Operation::Put { key, value, content_type, .. } => {
+                        visit(key, value, content_type.as_deref());
+                    }
+                    Operation::Add { key, .. } => visit(key, &[], None),
+                    Operation::Delete { .. } | Operation::DeletePrefix { .. } | Operation::Get { .. } => {}
+                }
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The size of the key and the value, if the transaction only writes a mount key on condition of its lock.
@@ -171,7 +220,7 @@ fn net_branch_growth(store: &Store, operations: &[Operation]) -> u64 {
         };
         after.insert(operation.name(), bytes);
     }
-    let before: u64 = after.keys().filter_map(|key| Some(store.get(key)?.memory_bytes(key))).sum();
+    let before: u64 = after.keys().filter_map(|key| Some(store.get(key)?.written_bytes(key))).sum();
     after.values().sum::<u64>().saturating_sub(before)
 }
 
@@ -203,19 +252,14 @@ fn update_ttl(ttl: Ttl) -> Ttl {
 }
 
 fn item_growth(store: &Store, key: &str, value_len: usize, content_type: Option<&str>, ttl: Ttl) -> u64 {
-    let before = store.get(key).map_or(0, |item| item.memory_bytes(key));
+    let before = store.get(key).map_or(0, |item| item.written_bytes(key));
     new_memory_bytes(store, key, value_len, content_type, ttl).saturating_sub(before)
 }
 
 /// The memory of a key after a write.
 fn new_memory_bytes(store: &Store, key: &str, value_len: usize, content_type: Option<&str>, ttl: Ttl) -> u64 {
-    let bytes = memory_bytes(key, value_len, content_type, ttl.ms().is_some());
-    if ttl == Ttl::Keep
-        && let Some(item) = store.get(key)
-    {
-        return bytes + item.ttl_memory_bytes(key);
-    }
-    bytes
+    let keeps_ttl = ttl == Ttl::Keep && store.get(key).is_some_and(|item| item.expires_at.is_some());
+    memory_bytes(key, value_len, content_type, keeps_ttl || ttl.ms().is_some())
 }
 
 /// The size of a key with this value and content type. Never 0.

@@ -14,6 +14,11 @@ impl<S: NodeStorage> Replica<S> {
         self.wall_clock_s = time_s;
     }
 
+    /// This host's clock, in seconds since 1970.
+    pub(crate) fn wall_clock_s(&self) -> u64 {
+        self.wall_clock_s
+    }
+
     /// Accepts writes that another node has forwarded. A follower drops them, because forwarding them again
     /// could create a loop. Their origin offers them again to the next leader that it learns of.
     pub(super) fn on_forward(&mut self, now: Millis, from: NodeId, payloads: Vec<Vec<u8>>) {

@@ -24,6 +24,8 @@ pub(super) enum Rejection {
     },
     /// A voter has no memory for the write.
     OutOfMemory,
+    /// The write would exceed the quota of its token.
+    OverQuota,
     /// The client has used up its share of the memory for lock queues.
     QueueFull,
     /// The disk of the leader, or those of a majority, have no space for the write.
@@ -41,6 +43,7 @@ impl Rejection {
                 reading("level")
             }
             Rejection::OutOfMemory => Some(Vec::new()),
+            Rejection::OverQuota => reading("quota"),
             Rejection::QueueFull => reading("line"),
             Rejection::DiskFull => None,
         };
@@ -57,6 +60,7 @@ impl Rejection {
             Rejection::OutcomeDropped,
             Rejection::Level { old_nodes },
             Rejection::OutOfMemory,
+            Rejection::OverQuota,
             Rejection::QueueFull,
             Rejection::DiskFull,
         ];
@@ -76,6 +80,7 @@ impl Rejection {
         match self {
             Rejection::DiskFull => Outcome::NotApplied(NotApplied::DiskFull),
             Rejection::OutOfMemory => Outcome::NotApplied(NotApplied::OutOfMemory),
+            Rejection::OverQuota => Outcome::NotApplied(NotApplied::OverQuota),
             Rejection::OutcomeDropped => Outcome::AnswerGone,
             Rejection::QueueFull => Outcome::Applied(Applied::Refused(Refusal::QueueFull)),
             Rejection::Level { old_nodes } if old_nodes.is_empty() => {
@@ -98,6 +103,7 @@ mod tests {
             (Rejection::OutcomeDropped, b"\x90\x90\x91\x81\xa3Get\x91\xa5retry"),
             (level, b"\x91\x92\xa5host2\xa6Absent\x90\x91\x81\xa3Get\x91\xa5level"),
             (Rejection::OutOfMemory, b"\x90\x90\x90"),
+            (Rejection::OverQuota, b"\x90\x90\x91\x81\xa3Get\x91\xa5quota"),
             (Rejection::QueueFull, b"\x90\x90\x91\x81\xa3Get\x91\xa4line"),
             (Rejection::DiskFull, b"\x90\x90\xc0"),
         ];

@@ -360,6 +360,7 @@ impl<S: NodeStorage> Replica<S> {
             || self.reads.has_ready(self.store.applied_index())
             || (self.is_leading() && self.leadership.has_renewal_work(self.store.applied_index()))
             || self.store.has_discarded()
+            || self.store.is_counting_quotas()
             || !self.replies.is_empty()
             || self.is_removed;
         if has_work_left {
@@ -443,6 +444,7 @@ impl<S: NodeStorage> Replica<S> {
         self.answer_ready_reads();
         self.give_up_when_behind();
         self.store.free_discarded(self.keys_per_turn);
+        self.store.count_quotas(self.keys_per_turn);
         self.end_transfers(now);
         self.advance_removals(now);
 

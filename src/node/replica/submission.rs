@@ -1,6 +1,6 @@
 //! Where the requests of clients enter the replica: each is refused at once, or queued by its kind.
 
-use crate::common::limits::levels::HISTORY_LEVEL;
+use crate::common::limits::levels::{FAIR_HISTORY_LEVEL, HISTORY_LEVEL};
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
 use crate::node::kv::command::Command;
@@ -55,6 +55,11 @@ impl<S: NodeStorage> Replica<S> {
             && self.cluster_level() < HISTORY_LEVEL
         {
             write.attribution = None;
+        }
+        if let Request::Write(write) = &mut request
+            && write.is_recorded
+        {
+            write.is_recorded = self.cluster_level() >= FAIR_HISTORY_LEVEL;
         }
 
         let queued = match request {

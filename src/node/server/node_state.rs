@@ -3,9 +3,11 @@
 use std::rc::Rc;
 
 use crate::common::limits::ADDRESS_UNKNOWN;
+use crate::common::token_usage::LimitStatus;
 use crate::common::util::time::LogicalTime;
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::client_rights::ClientRights;
+use crate::node::api::auth::limits::limit_status;
 use crate::node::api::responder::NodeState;
 use crate::node::api::status::view::{Member, NodeView};
 use crate::node::raft::members;
@@ -13,11 +15,18 @@ use crate::node::replica::io::{NodeStorage, Store, Ticket, Tokens};
 use crate::node::server::node::Node;
 
 impl<S: NodeStorage> Node<S> {
-    /// The status, with the counts of the tokens if the client of this request may see them now.
+    /// The status, with the counts and the limits of the tokens, as far as the client of this request may see them now.
     pub(super) fn view_for(&self, ticket: Ticket) -> NodeView<'_> {
         let mut view = self.view();
-        if self.client_rights(ticket).may_see_usage() {
+        let client_rights = self.client_rights(ticket);
+        let may_see_all = client_rights.may_see_usage();
+        if may_see_all {
             view.usage = Some(&self.context.access.usage);
+        }
+        for (name, _) in self.tokens().all_limits() {
+            if may_see_all || client_rights.stored_name() == Some(name) {
+                view.token_limits.push((name, self.token_limits(name)));
+            }
         }
         view
     }
@@ -48,8 +57,16 @@ impl<S: NodeStorage> NodeState for Node<S> {
         self.replica.store().tokens()
     }
 
+    fn token_limits(&self, name: &str) -> LimitStatus {
+        limit_status(self.replica.store(), name, self.time(), self.context.wall_clock_s())
+    }
+
     fn access(&self) -> &Access {
         &self.context.access
+    }
+
+    fn history_room(&self, ticket: Ticket) -> u64 {
+        self.replica.store().versions_room(self.client_rights(ticket).token_name())
     }
 
     fn client_rights(&self, ticket: Ticket) -> Rc<ClientRights> {
@@ -117,6 +134,7 @@ impl<S: NodeStorage> NodeState for Node<S> {
             aborted_listings: self.scans.aborted_listings(),
             responses: &self.context.responses,
             usage: None,
+            token_limits: Vec::new(),
             client_traffic: &self.context.traffic,
             certificate: self.context.certificate.get(),
             second: self.context.wall_clock_s(),

@@ -109,7 +109,14 @@ impl Scans {
 
         let mut piece = Vec::new();
         let cluster = replica.membership().map(|membership| membership.cluster);
-        let writer = BackupWriter::begin(replica.store(), cluster, needs_tokens, time, &mut piece);
+        let writer = BackupWriter::begin(
+            replica.store(),
+            cluster,
+            needs_tokens,
+            time,
+            replica.wall_clock_s(),
+            &mut piece,
+        );
         replica.begin_scan(ScanId::Backup, KeyRange::default());
         self.running.insert(ticket, Scan { id: ScanId::Backup, writer: Writer::Backup(writer), piece });
         Ok(())

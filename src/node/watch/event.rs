@@ -9,12 +9,14 @@
 //! ```
 //!
 //! An event has its revision as `id` only if everything up to it was sent. As a JSON line, any other event has
-//! `"more":true`. JSON escapes newlines in strings, so the data of an event is always one line.
+//! `"more":true`. JSON escapes newlines in strings, so the data of an event is always one line. Events have no
+//! content types, so the put of a [mark](crate::common::mark) has `"mark":true`.
 
 use std::collections::HashMap;
 use std::io::Write as _;
 use std::sync::Arc;
 
+use crate::common::mark::is_mark;
 use crate::node::http::json::{write_attribution, write_string, write_value};
 use crate::node::raft::types::Index;
 use crate::node::replica::io::{Attribution, Change, ChangeKind, Item};
@@ -53,7 +55,8 @@ struct KeyFields<'a> {
     key: &'a str,
     attribution: Option<&'a Attribution>,
     visibility: WriterVisibility,
-    value: Option<&'a [u8]>,
+    /// The key's new item, if the event is a put.
+    item: Option<&'a Item>,
 }
 
 const WRITE_TO_MEMORY: &str = "writing to a Vec cannot fail";
@@ -70,14 +73,14 @@ impl Format {
 
     /// The event for a change.
     pub(super) fn change(self, change: &Change, visibility: WriterVisibility, resume: Resume) -> Arc<[u8]> {
-        let (name, value) = match &change.kind {
-            ChangeKind::Put(item) => ("put", Some(&*item.value)),
+        let (name, item) = match &change.kind {
+            ChangeKind::Put(item) => ("put", Some(item)),
             ChangeKind::Delete => ("delete", None),
             ChangeKind::Expire => ("expire", None),
             ChangeKind::Forgotten | ChangeKind::Erased => unreachable!("no watcher gets a freed change"),
         };
         let fields =
-            KeyFields { key: &change.key, attribution: change.attribution.as_ref(), visibility, value };
+            KeyFields { key: &change.key, attribution: change.attribution.as_ref(), visibility, item };
         self.event(name, Some(fields), change.revision, resume)
     }
 
@@ -89,8 +92,7 @@ impl Format {
         visibility: WriterVisibility,
         resume: Resume,
     ) -> Arc<[u8]> {
-        let fields =
-            KeyFields { key, attribution: item.attribution.as_ref(), visibility, value: Some(&item.value) };
+        let fields = KeyFields { key, attribution: item.attribution.as_ref(), visibility, item: Some(item) };
         self.event("put", Some(fields), item.revision, resume)
     }
 
@@ -114,7 +116,8 @@ impl Format {
 
     fn event(self, name: &str, fields: Option<KeyFields<'_>>, revision: Index, resume: Resume) -> Arc<[u8]> {
         let key = fields.map(|fields| fields.key);
-        let value = fields.and_then(|fields| fields.value);
+        let item = fields.and_then(|fields| fields.item);
+        let value = item.map(|item| &*item.value);
         let key_len = key.map_or(0, str::len);
         let value_len = value.map_or(0, <[u8]>::len);
         let mut out = Vec::with_capacity(160 + key_len + value_len + value_len / 2);
@@ -138,6 +141,9 @@ impl Format {
         if let Some(KeyFields { attribution: Some(attribution), visibility, .. }) = fields {
             let name = if visibility == WriterVisibility::Shown { Some(&*attribution.writer) } else { None };
             write_attribution(name, attribution.time_s, &mut out);
+        }
+        if key.zip(item).is_some_and(|(key, item)| is_mark(key, item.content_type.as_deref())) {
+            out.extend_from_slice(b",\"mark\":true");
         }
         if let Some(value) = value {
             write_value(value, &mut out);

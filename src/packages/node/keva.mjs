@@ -608,6 +608,8 @@ class Watch {
   delivered = 0; // Events after `since`. The next stream repeats them in the same order.
   isListing = false;
   currentUntil = 0;
+  /** @type {Set<string>} */ marks = new Set(); // The folders that are in the middle of a large change.
+  marksDeadline = Infinity; // After this time, such a folder is an error.
 
   /**
    * @param {Session} session @param {string} path @param {RequestParameters} query @param {number} since
@@ -696,10 +698,27 @@ class Watch {
         this.currentUntil = now() + silenceMs;
       }
 
+      this.followMarks(line, stream);
       if (isChange || kind === "reset" || kind === "sync") {
         const more = line.more === true || this.isListing;
         yield { kind, key: line.key ?? "", value: decodeValue(line), revision: line.revision, more };
       }
+    }
+  }
+
+  /** @param {{event?: string, key?: string, mark?: boolean}} line @param {Attempt} stream */
+  followMarks({ event, key, mark }, stream) {
+    if (event === "reset") {
+      this.marks.clear();
+    } else if (key !== undefined && mark) {
+      this.marks.add(key);
+    } else if (key !== undefined) {
+      this.marks.delete(key);
+    } else if (this.marks.size > 0 && now() >= this.marksDeadline) {
+      const [folder] = this.marks;
+      const advice = "if the push, import, restore or undo has stopped, run it again";
+      const reason = `${folder} is in the middle of a large change; ${advice}`;
+      throw new KevaError(new Map([[stream.node, reason]]), 0, false, "unfinished-change");
     }
   }
 }
@@ -717,7 +736,7 @@ class Watch {
 
 /**
  * A local, read-only copy of the keys below a prefix, which a watch keeps up to date. Its keys do not include
- * the prefix. In an outage, it keeps their last values.
+ * the prefix. In an outage or during a large push, it keeps their last values.
  * @typedef {ReadonlyMap<string, Buffer> & Readonly<LiveMappingState>} LiveMapping
  */
 
@@ -759,8 +778,9 @@ class Follower {
       this.watch = new Watch(this.session, KEYS_PATH, { prefix: this.prefix }, 0, this.controller.signal);
       this.watch.call.isBackground = true;
       this.watch.call.trouble = this.trouble;
+      this.watch.marksDeadline = this.revision < 0 ? now() + this.session.keva.timeoutMs : Infinity;
       try {
-        await this.apply(this.watch.events());
+        await this.apply(this.watch);
       } catch (error) {
         if (!this.controller.signal.aborted) {
           this.trouble.note(/** @type {Error} */ (error));
@@ -773,16 +793,21 @@ class Follower {
     }
   }
 
-  /** @param {AsyncIterable<WatchEvent>} events */
-  async apply(events) {
-    let pending = [];
-    for await (const event of events) {
+  /** @param {Watch} watch */
+  async apply(watch) {
+    /** @type {Map<string | null, WatchEvent>} A reset, and then the last event of each key. */
+    const pending = new Map();
+    for await (const event of watch.events()) {
       if (event.kind === "reset") {
-        pending = [];
+        pending.clear();
+        pending.set(null, event);
+      } else {
+        pending.set(event.key, event);
       }
-      pending.push(event);
-      if (!event.more) {
-        this.commit(pending.splice(0));
+      if (!event.more && watch.marks.size === 0) {
+        watch.marksDeadline = Infinity;
+        this.commit([...pending.values()]);
+        pending.clear();
         this.revision = event.revision;
         this.wake();
       }
@@ -814,6 +839,10 @@ class Follower {
         items.delete(key);
       }
     }
+  }
+
+  isCurrent() {
+    return !this.controller.signal.aborted && this.watch?.marks.size === 0 && now() < this.watch.currentUntil;
   }
 
   lend() {
@@ -859,7 +888,7 @@ class Follower {
       forEach: (visit, self) => this.lend().forEach(visit, self),
       [Symbol.iterator]: () => this.lend().entries(),
       snapshot: () => new Map(this.items),
-      isCurrent: () => !this.controller.signal.aborted && now() < (this.watch?.currentUntil ?? 0),
+      isCurrent: () => this.isCurrent(),
       waitForChange: (revision) => this.waitForChange(revision),
       close: this.close,
     };
@@ -1103,7 +1132,8 @@ class Reply {
     if (status === 401) {
       return "denies"; // That node does not know the token.
     }
-    if (this.code === "taken-over" || (TRY_NEXT.includes(status) && this.code !== "answer-gone")) {
+    const isLasting = this.code === "answer-gone" || this.code === "over-quota";
+    if (this.code === "taken-over" || (TRY_NEXT.includes(status) && !isLasting)) {
       return "unavailable";
     }
     return "final"; // Every node would say the same.

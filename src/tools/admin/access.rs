@@ -10,6 +10,7 @@ use crate::common::config::ROOT;
 use crate::common::config::check::check_token_name;
 use crate::common::secrets::{AccessFile, DefaultScheme, Keyring, Token};
 use crate::tools::admin::access_certificate::check_tls;
+use crate::tools::admin::access_limits::LimitOptions;
 use crate::tools::admin::access_list::List;
 use crate::tools::admin::access_login::{Credentials, Session};
 use crate::tools::admin::access_nodes::{dropped_node_warning, fetch_nodes};
@@ -41,6 +42,13 @@ Examples:
   Give the token other rights; its client keeps its file:
     keva access change web --read app/ --read shop/ --access-file root.access
 
+  Give a team 20 MiB, or a contractor 90 days:
+    keva access change shop --quota 20MiB --access-file root.access
+    keva access add ext --write shop/ --expires 90d --access-file root.access
+
+  Show from which addresses a token was used:
+    keva access list web --access-file root.access
+
   Replace a token that was lost or stolen:
     keva access add web --replace --access-file root.access
 
@@ -67,10 +75,10 @@ pub struct Access {
 enum AccessCommand {
     /// Create a token and its access file; if the file has the token already, update the file and the rights
     Add(Add),
-    /// List the tokens, their rights, and how much each is used
+    /// List the tokens, their rights and limits, and how much each is used
     #[command(visible_alias = "ls")]
     List(List),
-    /// Replace the rights of a token, without its access file; the client keeps its token
+    /// Replace the rights, the quota or the end of a token; the other two stay, and the client keeps its file
     Change(RightsChange),
     /// Revoke a token, and end its open watches
     #[command(visible_alias = "rm")]
@@ -97,6 +105,9 @@ struct Add {
     /// Also give the rights that the service NAME needs with this command: lock, hold, once, pull or env
     #[arg(long = "for", value_name = "COMMAND", hide_possible_values = true)]
     purpose: Option<Purpose>,
+
+    #[command(flatten)]
+    limits: LimitOptions,
 
     /// Create a new token even if the name or the file has one; the name's old token stops working
     #[arg(long)]
@@ -147,6 +158,7 @@ impl Add {
         check_token_name(&self.name).map_err(Failure::usage)?;
         let path = self.path()?;
         self.rights.refuse_for_root(&self.name)?;
+        self.limits.refuse_for_root(&self.name)?;
 
         let pending = PendingFile::open(&path)?;
         // An interrupted run may have replaced the token that this run was given.
@@ -157,6 +169,7 @@ impl Add {
         }
 
         let mut session = credentials.log_in(options)?;
+        self.limits.check_level(&mut session.client)?;
         self.refuse_other_token(&path, pending.old.as_ref(), &session.tokens)?;
 
         let known = session.tokens.iter().find(|token| token.name == self.name);
@@ -207,26 +220,34 @@ impl Add {
         let known = session.tokens.iter().find(|token| token.name == self.name);
         let rights = self.new_rights(known);
         let has_file = pending.old.is_some();
+        let limits = self.limits.describe_result(known.map(|known| &known.limits));
+        let description = describe(&self.name, rights.read, rights.write) + &limits;
 
         if let Some(token) = kept {
-            let changes_rights = known.is_some_and(|known| rights.differ_from(known));
-            if changes_rights && !self.is_root() {
-                session.client.call().set_rights(&self.name, rights.read, rights.write)?;
+            let changed_rights = known.filter(|_| !self.is_root()).and_then(|known| rights.if_changed(known));
+            if changed_rights.is_some() || !self.limits.is_empty() {
+                session.client.call().change_token(
+                    &self.name,
+                    changed_rights.as_ref(),
+                    self.limits.new_limits(),
+                )?;
+                self.limits.warn_if_exceeded(&mut session.client, &self.name);
             }
 
             let has_copied_pins = credentials.secrets.is_empty() && !credentials.pins.is_empty();
-            if has_copied_pins && self.rights.is_empty() {
+            if has_copied_pins && self.rights.is_empty() && self.limits.is_empty() {
                 warn_of_copied_pins(path);
             }
             let file = AccessFile { token, pins: credentials.pins, notes: credentials.notes };
             file.write(path, has_file, credentials.scheme).map_err(Failure::failed)?;
-            return self.report(TokenChange::Kept, path, has_file, rights);
+            return self.report(TokenChange::Kept, path, has_file, &description);
         }
 
         self.create_token(&mut session.client, pending, credentials, rights)?;
+        self.limits.warn_if_exceeded(&mut session.client, &self.name);
         let is_replaced = known.is_some() && (self.replace || has_file);
         let change = if is_replaced { TokenChange::Replaced } else { TokenChange::Added };
-        self.report(change, path, has_file, rights)
+        self.report(change, path, has_file, &description)
     }
 
     fn is_root(&self) -> bool {
@@ -253,7 +274,8 @@ impl Add {
         rights: NewRights<'_>,
     ) -> Result<(), Failure> {
         let token = pending.prepare(credentials.pins, credentials.notes, credentials.scheme)?;
-        let new_token = NewToken { replaces: self.replace || self.is_root(), ..rights.given_to(&token) };
+        let replaces = self.replace || self.is_root();
+        let new_token = NewToken { replaces, ..rights.given_to(&token, self.limits.new_limits()) };
 
         match client.call().put_token(&self.name, &new_token) {
             Ok(()) => pending.commit(),
@@ -271,10 +293,9 @@ impl Add {
         change: TokenChange,
         path: &Path,
         had_file: bool,
-        rights: NewRights<'_>,
+        description: &str,
     ) -> Result<(), Failure> {
         let name = &self.name;
-        let description = describe(name, rights.read, rights.write);
         let verb = match change {
             TokenChange::Added => "added",
             TokenChange::Replaced => "replaced",

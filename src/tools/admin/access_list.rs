@@ -4,22 +4,30 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::client::access::KnownToken;
-use crate::common::token_usage::{TokenKind, UsageRow, merge_rows};
+use crate::common::token_usage::{LimitStatus, TokenKind, UsageRow, merge_rows};
 use crate::common::util::columns::aligned;
+use crate::tools::admin::access_addresses::address_table;
+use crate::tools::admin::access_limits::{describe_end, describe_quota};
 use crate::tools::admin::access_login::Session;
 use crate::tools::admin::access_rights::prefixes;
 use crate::tools::admin::access_usage::{NodeUsage, ask_all_nodes};
 use crate::tools::duration::rough_text;
 use crate::tools::failure::Failure;
+use crate::tools::mistakes::names::suggestion;
 use crate::tools::terminal::output::{print, print_json};
 use crate::tools::terminal::table::quoted;
 
 /// The arguments of `keva access list`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 pub(super) struct List {
+    /// Show only this token, and the addresses from which it was used
+    #[arg(conflicts_with = "no_usage")]
+    name: Option<String>,
+
     /// Print JSON, for programs
     #[arg(long)]
     json: bool,
@@ -31,6 +39,9 @@ pub(super) struct List {
 
 impl List {
     pub(super) fn run(&self, mut session: Session) -> Result<(), Failure> {
+        if let Some(name) = &self.name {
+            return self.show_one(session, name);
+        }
         if self.json {
             if self.no_usage {
                 return print_json(&session.json);
@@ -47,6 +58,34 @@ impl List {
         let text = format!("\n{}\n{}", usage_table(&session.tokens, &nodes), node_table(&nodes));
         print(text.as_bytes())
     }
+
+    /// Prints the token `name` and its addresses. A token that was removed has only addresses.
+    fn show_one(&self, mut session: Session, name: &str) -> Result<(), Failure> {
+        let mut nodes = ask_all_nodes(&mut session.client)?;
+        let mut usage = Vec::new();
+        for node in &mut nodes {
+            if let NodeUsage::Counting(report) = node {
+                report.usage.retain(|row| row.name.as_deref() == Some(name));
+                usage.extend(report.usage.iter().cloned());
+            }
+        }
+        let hint = suggestion(name, session.tokens.iter().map(|token| token.name.as_str()));
+        session.tokens.retain(|token| token.name == name);
+        if session.tokens.is_empty() && usage.is_empty() {
+            return Err(Failure::no(format!("there is no token {}{hint}", quoted(name))));
+        }
+
+        if self.json {
+            let list = serde_json::to_vec(&json!({"tokens": session.tokens})).expect("the tokens are JSON");
+            return print_json(&json_with_usage(&list, &nodes)?);
+        }
+        let rights = if session.tokens.is_empty() {
+            format!("the token {} was removed, or has expired\n", quoted(name))
+        } else {
+            rights_table(&session.tokens)
+        };
+        print(format!("{rights}\n{}\n{}", address_table(&merge_rows(usage)), node_table(&nodes)).as_bytes())
+    }
 }
 
 /// Adds the field `usage_by_node` to the list of tokens. The other fields stay as the node has sent them.
@@ -60,19 +99,26 @@ fn json_with_usage(list: &[u8], nodes: &[NodeUsage]) -> Result<Vec<u8>, Failure>
     Ok(json)
 }
 
-/// Formats one row with the rights of each token.
+/// Formats one row with the rights of each token. The columns for limits appear only if a token has one.
 fn rights_table(tokens: &[KnownToken]) -> String {
-    let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE"].map(String::from)];
+    let mut rows = vec![["NAME", "SOURCE", "READ", "WRITE", "QUOTA", "EXPIRES"].map(String::from)];
     for token in tokens {
         rows.push([
             quoted(&token.name),
             quoted(&token.source),
             prefixes(&token.read),
             prefixes(&token.write),
+            describe_quota(&token.limits).unwrap_or_else(|| String::from("-")),
+            describe_end(&token.limits).unwrap_or_else(|| String::from("-")),
         ]);
     }
 
-    aligned(&rows)
+    if tokens.iter().any(|token| token.limits != LimitStatus::default()) {
+        return aligned(&rows);
+    }
+    aligned(&Vec::from_iter(
+        rows.into_iter().map(|[name, source, read, write, ..]| [name, source, read, write]),
+    ))
 }
 
 /// Formats the sums of all nodes: one row for each valid token, and one for each other client that was counted.

@@ -2,10 +2,11 @@
 
 use clap::Args;
 
-use crate::client::access::{KnownToken, NewToken};
-use crate::common::config::ROOT;
+use crate::client::access::{KnownToken, NewLimits, NewToken};
 use crate::common::config::check::check_token_name;
+use crate::common::config::{ROOT, Rights};
 use crate::common::secrets::Token;
+use crate::tools::admin::access_limits::LimitOptions;
 use crate::tools::admin::access_login::Credentials;
 use crate::tools::admin::token::RightsOptions;
 use crate::tools::failure::Failure;
@@ -29,6 +30,9 @@ pub(super) struct RightsChange {
     no_keys: bool,
 
     #[command(flatten)]
+    limits: LimitOptions,
+
+    #[command(flatten)]
     force: Force,
 }
 
@@ -36,23 +40,38 @@ impl RightsChange {
     pub(super) fn run(&self, credentials: Credentials, options: &ClientOptions) -> Result<(), Failure> {
         let name = &self.name;
         check_token_name(name).map_err(Failure::usage)?;
+        self.limits.refuse_for_root(name)?;
         if name == ROOT {
             return Err(Failure::usage("root always has all rights"));
         }
-        if self.rights.is_empty() && !self.no_keys {
-            return Err(Failure::usage("give all the new rights with --read and --write, or give --no-keys"));
+        let names_rights = !self.rights.is_empty() || self.no_keys;
+        if !names_rights && self.limits.is_empty() {
+            return Err(Failure::usage(
+                "give all the new rights with --read and --write, or give --no-keys, --quota or --expires",
+            ));
         }
 
         let mut session = credentials.log_in(options)?;
         let known = stored_token(&session.tokens, name)?;
-        let rights = NewRights { read: &self.rights.read, write: &self.rights.write };
-        let description = describe(name, rights.read, rights.write);
-        if !rights.differ_from(known) {
+        let rights = if names_rights {
+            NewRights { read: &self.rights.read, write: &self.rights.write }
+        } else {
+            NewRights { read: &known.read, write: &known.write }
+        };
+        let description =
+            describe(name, rights.read, rights.write) + &self.limits.describe_result(Some(&known.limits));
+        if !rights.differ_from(known) && self.limits.is_empty() {
             return print_line(format!("kept the token {name}, which {description}"));
         }
 
         self.force.refuse(rights.suspicions(Some(known)))?;
-        session.client.call().set_rights(name, rights.read, rights.write)?;
+        self.limits.check_level(&mut session.client)?;
+        session.client.call().change_token(
+            name,
+            rights.if_changed(known).as_ref(),
+            self.limits.new_limits(),
+        )?;
+        self.limits.warn_if_exceeded(&mut session.client, name);
         print_line(format!("changed the token {name}, which {description}"))
     }
 }
@@ -70,7 +89,12 @@ fn stored_token<'a>(tokens: &'a [KnownToken], name: &str) -> Result<&'a KnownTok
     }
 
     let meant = suggestion(name, tokens.iter().map(|token| token.name.as_str()));
-    Err(Failure::no(format!("there is no token {name}{meant}")))
+    let advice = if meant.is_empty() {
+        "; if it has expired, add it again with its rights and limits"
+    } else {
+        &meant
+    };
+    Err(Failure::no(format!("there is no token {name}{advice}")))
 }
 
 /// The rights that a command gives a token.
@@ -81,8 +105,23 @@ pub(super) struct NewRights<'a> {
 }
 
 impl<'a> NewRights<'a> {
-    pub(super) fn given_to(self, token: &Token) -> NewToken<'a> {
-        NewToken { sha256: token.hash().to_string(), read: self.read, write: self.write, replaces: false }
+    pub(super) fn given_to(self, token: &Token, limits: NewLimits) -> NewToken<'a> {
+        NewToken {
+            sha256: token.hash().to_string(),
+            read: self.read,
+            write: self.write,
+            limits,
+            replaces: false,
+        }
+    }
+
+    /// These rights, unless the token has them already.
+    pub(super) fn if_changed(self, known: &KnownToken) -> Option<Rights> {
+        if self.differ_from(known) {
+            Some(Rights { read: self.read.to_vec(), write: self.write.to_vec() })
+        } else {
+            None
+        }
     }
 
     pub(super) fn differ_from(self, known: &KnownToken) -> bool {

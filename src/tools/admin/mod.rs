@@ -1,7 +1,9 @@
 //! The commands for the operator: a first node, status, members, upgrades, tokens and a benchmark.
 
 pub(crate) mod access;
+mod access_addresses;
 mod access_certificate;
+mod access_limits;
 mod access_list;
 mod access_login;
 mod access_nodes;
@@ -19,3 +21,4 @@ mod status_check;
 mod status_wait;
 pub(crate) mod token;
 pub(crate) mod upgrade;
+pub(crate) mod whoami;

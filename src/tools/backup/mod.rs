@@ -22,6 +22,8 @@ use clap::Args;
 use rustix::fs::{Access, access};
 
 use crate::client::Client;
+use crate::client::transaction::Operation;
+use crate::common::mark;
 use crate::common::util::entropy::random_name;
 use crate::common::util::files::{has_name, replace, sync, with_suffix};
 use crate::tools::backup::directory::{Pruned, TEMP_NAME, is_first, next_path, prune};
@@ -359,6 +361,12 @@ fn copy<R: BufRead>(
                  the node more memory (memory_max)"
             ))
         })?;
+        if mark::may_be_in(&line)
+            && let Ok(put) = Operation::parse_put(line.clone())
+            && put.is_mark()
+        {
+            warn(&mark::describe_copy("backup", &put.key));
+        }
         if is_terminal {
             line = escape_json(&line);
         }

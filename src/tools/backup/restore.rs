@@ -11,6 +11,7 @@ use crate::client::listing::Probe;
 use crate::client::transaction::{Operation, PutFields};
 use crate::common::limits::VERSIONS_BYTES_DEFAULT;
 use crate::common::limits::revisions::leap_from;
+use crate::common::mark;
 use crate::tools::backup::directory::newest_intact;
 use crate::tools::backup::restore_input::{Input, is_standard_input};
 use crate::tools::backup::restore_revisions::{GAP_MAX, advance_revision};
@@ -20,6 +21,7 @@ use crate::tools::backup::restore_tokens::SavedTokens;
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::{EarlierCluster, Founded, SavedKey, StoppedNodes};
 use crate::tools::bulk::in_use::{Folders, InUse, probe, skipped_tool_keys};
+use crate::tools::bulk::marks::{FolderKeys, Marker};
 use crate::tools::bulk::origin::Origin;
 use crate::tools::bulk::plan::Planner;
 use crate::tools::bulk::report::RestoredPings;
@@ -119,6 +121,8 @@ struct Contents {
     folders: Folders,
     /// Why the selection may be a mistake.
     suspicion: Option<String>,
+    /// The folders that the selection touches, and that were in the middle of a large change.
+    marked: Vec<String>,
 }
 
 impl Contents {
@@ -152,6 +156,9 @@ impl Restore {
             // A token may lack the right to see the status, and can still restore its keys.
             result => result.ok(),
         };
+        if self.tokens && saved.have_limits() {
+            client.call().check_limits_level()?;
+        }
         let history_keep = self.history_to_set(&mut client, view.as_ref(), &contents)?;
         let running = view.and_then(|view| view.cluster);
         let is_own_past = contents.is_from(running.as_deref()) && reached >= contents.revision;
@@ -159,7 +166,11 @@ impl Restore {
             self.check_without_merge(&mut client, is_own_past, has_keys)?;
         }
 
+        let prefix = self.selection.beginning();
+        let marker = Marker::new(prefix, self.selection.checksum(contents.revision));
+        let folders = FolderKeys::read_for(&mut client, prefix, &contents.folders)?;
         let mut suspicions = Vec::from_iter(contents.guarded.suspicion(&mut client)?);
+        suspicions.extend(marker.suspicion(&folders, |_| false));
         let may_set_history = history_keep.is_some() && client.call().may_administer()?;
         if history_keep.is_some() && !may_set_history {
             suspicions.push(String::from(
@@ -178,7 +189,6 @@ impl Restore {
         self.continue_revisions(&client, running.as_deref(), reached, &contents)?;
 
         let task = Task::Restore { own_revision: if is_own_past { contents.revision } else { 0 } };
-        let prefix = self.selection.beginning();
         // Raising the revision may have taken seconds, in which programs may have begun to use a new cluster.
         let in_use = InUse::find(&mut client, prefix, &contents.folders)
             .map_err(|reason| task.interrupted_by(&reason))?;
@@ -191,7 +201,8 @@ impl Restore {
         records.map_err(|reason| task.interrupted_by(&reason))?;
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
-        let report = plan_and_write_lines(&mut client, planner, self.key_lines(&contents.services))?;
+        let report =
+            plan_and_write_lines(&mut client, planner, self.key_lines(&contents.services), marker, folders)?;
 
         if self.tokens && self.dry_run {
             saved.report_dry_run();
@@ -276,10 +287,17 @@ impl Restore {
         let mut services = SavedServices::default();
         let mut guarded = GuardedKeys::default();
         let mut folders = Folders::none();
+        let mut marked = Vec::new();
         let mut check = SelectionCheck::new(&self.selection);
         while let Some(line) = snapshot.next_key().map_err(|reason| self.refusal(reason))? {
-            check.add(&line.key);
             let is_selected = self.selection.contains(&line.key);
+            if line.is_mark() {
+                if is_selected || self.selection.beginning().starts_with(&line.key) {
+                    marked.push(line.key);
+                }
+                continue;
+            }
+            check.add(&line.key);
             services.add(&line, is_selected);
             if !is_selected {
                 continue;
@@ -297,6 +315,7 @@ impl Restore {
             guarded,
             folders,
             suspicion: check.suspicion(),
+            marked,
         };
         snapshot.check_end().map_err(|reason| self.refusal(reason))?;
         Ok(contents)
@@ -309,6 +328,10 @@ impl Restore {
         suspicions.extend(others);
         self.force.refuse(suspicions)?;
 
+        // No refusal, because this may be the only backup.
+        for folder in &contents.marked {
+            warn(&format!("{}; afterwards, repeat that change", mark::describe_copy("backup", folder)));
+        }
         if self.alternatives.is_some() {
             warn(&format!("restoring {}", self.file.display()));
         }
@@ -368,6 +391,7 @@ impl Restore {
         loop {
             let Some(line) = snapshot.next_key()? else { return Ok(None) };
             if self.selection.contains(&line.key)
+                && !line.is_mark()
                 && let Some(line) = services.restored(line)
             {
                 return Ok(Some(line));

@@ -21,6 +21,12 @@ pub(super) struct Selection {
 }
 
 impl Selection {
+    /// A checksum by which a repeat of this restore finds its own mark. `revision` is that of the backup.
+    pub(super) fn checksum(&self, revision: u64) -> u32 {
+        let input = (revision, &self.prefix, &self.key);
+        crc32c::crc32c(&serde_json::to_vec(&input).expect("numbers and texts are JSON"))
+    }
+
     /// The text with which all selected keys begin.
     pub(super) fn beginning(&self) -> &str {
         self.key.as_deref().or(self.prefix.as_deref()).unwrap_or_default()

@@ -108,7 +108,7 @@ impl SavedServices {
             if writes.is_empty() {
                 return Ok(false);
             }
-            if if_condition_met(client.call().write_all_or_none(&writes))?.is_some() {
+            if if_condition_met(client.call().write_all_or_none(&writes, None))?.is_some() {
                 return Ok(true);
             }
         }

@@ -3,10 +3,11 @@
 
 use std::io::BufRead;
 
+use jiff::Timestamp;
 use serde::Deserialize;
 
 use crate::client::Client;
-use crate::client::access::NewToken;
+use crate::client::access::{Limit, NewLimits, NewToken};
 use crate::common::config::{ROOT, check_identity};
 use crate::tools::backup::snapshot_file::SnapshotFile;
 use crate::tools::backup::stopped_node::SavedToken;
@@ -18,6 +19,12 @@ use crate::tools::terminal::output::warn;
 pub(crate) struct SavedTokens {
     #[serde(default)]
     pub(crate) tokens: Vec<SavedToken>,
+    /// The tokens with a quota or an end. Reading moves them to `tokens`.
+    #[serde(default)]
+    limited_tokens: Vec<SavedToken>,
+    /// The names of the tokens that are past their end. `tokens` lacks them.
+    #[serde(skip)]
+    expired: Vec<String>,
 }
 
 impl SavedTokens {
@@ -25,21 +32,33 @@ impl SavedTokens {
     pub(crate) fn read(mut file: SnapshotFile<impl BufRead>) -> Result<SavedTokens, String> {
         let mut line = Vec::new();
         file.read_line(&mut line)?;
-        let saved: SavedTokens = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
+        let mut saved: SavedTokens = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
+        saved.tokens.append(&mut saved.limited_tokens);
+        saved.tokens.sort_by(|one, other| one.name.cmp(&other.name));
 
         for token in &saved.tokens {
             if let Err(problem) = check_identity(&token.name) {
                 return Err(format!("it has a token with an invalid name: {problem}"));
             }
         }
+        let now = Timestamp::now();
+        let expired = saved.tokens.extract_if(.., |token| token.expires.is_some_and(|end| end <= now));
+        saved.expired = expired.map(|token| token.name).collect();
         Ok(saved)
+    }
+
+    /// Whether a token has a quota or an end.
+    pub(crate) fn have_limits(&self) -> bool {
+        self.tokens.iter().any(|token| token.quota.is_some() || token.expires.is_some())
     }
 
     /// Stores the tokens in a running cluster. Root comes last, because storing it may revoke the client's own token.
     pub(crate) fn store(&self, client: &mut Client) -> Result<(), Failure> {
         let (root, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|token| token.name == ROOT);
-        for SavedToken { name, sha256, read, write } in others.into_iter().chain(root) {
-            let token = NewToken { sha256: sha256.clone(), read, write, replaces: true };
+        for saved in others.into_iter().chain(root) {
+            let SavedToken { name, sha256, read, write, quota, .. } = saved;
+            let limits = NewLimits { quota: quota.map(Limit::Set), ttl_ms: saved.ttl_ms().map(Limit::Set) };
+            let token = NewToken { sha256: sha256.clone(), read, write, limits, replaces: true };
             client.call().put_token(name, &token).map_err(|reason| {
                 Failure::caused_by(reason.clone(), format!(
                     "the keys were restored, but not the token {name}: {reason}; fix that, then run the same \
@@ -55,8 +74,18 @@ impl SavedTokens {
         names.join(", ")
     }
 
+    fn report_expired(&self) {
+        if !self.expired.is_empty() {
+            warn(&format!(
+                "these tokens of the backup have expired, and are left out: {}",
+                self.expired.join(", ")
+            ));
+        }
+    }
+
     /// Tells the user which tokens a real run would restore.
     pub(crate) fn report_dry_run(&self) {
+        self.report_expired();
         if !self.tokens.is_empty() {
             warn(&format!("dry run: would make these tokens valid again as in the backup: {}", self.names()));
         }
@@ -64,6 +93,7 @@ impl SavedTokens {
 
     /// Tells the user which tokens are valid again.
     pub(crate) fn report_restored(&self) {
+        self.report_expired();
         if !self.tokens.is_empty() {
             warn(&format!(
                 "these tokens are valid again as in the backup: {}. If you have removed or replaced one \

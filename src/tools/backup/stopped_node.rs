@@ -4,6 +4,10 @@
 use std::io::Read;
 use std::path::Path;
 
+use jiff::Timestamp;
+use serde::{Deserialize, Deserializer};
+
+use crate::common::limits::TTL_MS_MAX;
 use crate::tools::failure::Failure;
 
 /// Reads and creates working directories.
@@ -63,7 +67,7 @@ pub struct SavedKey {
 }
 
 /// A token of a backup.
-#[derive(Clone, Debug, serde::Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 pub struct SavedToken {
     /// The token's name.
     pub name: String,
@@ -73,6 +77,23 @@ pub struct SavedToken {
     pub read: Vec<String>,
     /// The prefixes that the token may read and write.
     pub write: Vec<String>,
+    /// The token's quota, in bytes.
+    pub quota: Option<u64>,
+    /// When the token ends.
+    #[serde(default, deserialize_with = "date")]
+    pub expires: Option<Timestamp>,
+}
+
+impl SavedToken {
+    /// The time from now until the token ends, in milliseconds. It is at least 1, and at most the longest time to live.
+    pub(crate) fn ttl_ms(&self) -> Option<u64> {
+        let left_ms = self.expires?.as_millisecond() - Timestamp::now().as_millisecond();
+        Some(left_ms.max(1).unsigned_abs().min(TTL_MS_MAX))
+    }
+}
+
+fn date<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Timestamp>, D::Error> {
+    String::deserialize(deserializer)?.parse().map(Some).map_err(serde::de::Error::custom)
 }
 
 /// A new single-node cluster that has not been started yet.

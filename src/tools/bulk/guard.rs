@@ -1,66 +1,40 @@
 //! The conditions under which a plan is written as one transaction.
 //!
 //! The transaction must fail if anything has changed that the plan relies on. That includes the equal keys, or two
-//! pushes would leave a mixture. With `--delete`, it also includes that no key was added.
+//! pushes would leave a mixture. It includes that no large change has begun, and with `--delete` that no key was added.
+//! A plan whose conditions do not fit gets a mark instead.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::client::transaction::{Condition, PrefixState};
+use crate::client::batch::fit_one_transaction;
+use crate::client::transaction::{Condition, Operation, PrefixState};
 use crate::tools::bulk::plan::{Decision, Plan};
 
-/// What a transaction requires to be unchanged, from the most to the least.
-///
-/// A stronger guard also fails for changes that do not matter to the plan, such as a heartbeat below the prefix. So a
-/// weaker one takes its place if it fails repeatedly while the plan stays the same.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Guard {
-    /// All keys with the prefix. It takes one condition, however many keys there are.
-    Prefix,
-    /// The keys of the plan, and the number of keys with the prefix. Other keys may be rewritten.
-    KeysAndCount,
-    /// The keys of the plan.
-    Keys,
-    /// The keys that are written or deleted.
-    ChangedKeys,
+/// One condition for each key of the plan, if all fit beside the operations. They do not notice a new key.
+pub(super) fn on_keys(plan: &Plan<'_>, operations: &[Operation]) -> Option<Vec<Value>> {
+    let relied_on = plan.steps.iter().filter(|step| !matches!(step.decision, Decision::Skip(_)));
+    let keys = relied_on.map(|step| step.found.to_json(&step.key));
+    let absent = absent_keys(plan).into_iter().map(|key| Condition::Absent.to_json(key));
+    fit_one_transaction(keys.chain(absent), operations)
 }
 
-impl Guard {
-    pub(super) fn weaker(self) -> Guard {
-        match self {
-            Guard::Prefix => Guard::KeysAndCount,
-            Guard::KeysAndCount => Guard::Keys,
-            Guard::Keys | Guard::ChangedKeys => Guard::ChangedKeys,
-        }
-    }
+/// The condition that `prefix` is still in this `state`, and those for the keys outside it, if all fit beside the
+/// operations. They also fail for changes that do not matter to the plan, such as a heartbeat.
+pub(super) fn on_prefix(
+    plan: &Plan<'_>,
+    operations: &[Operation],
+    prefix: &str,
+    state: PrefixState,
+) -> Option<Vec<Value>> {
+    let outside = absent_keys(plan).into_iter().filter(|key| !key.starts_with(prefix));
+    let absent = outside.map(|key| Condition::Absent.to_json(key));
+    fit_one_transaction([state.to_json(prefix)].into_iter().chain(absent), operations)
+}
 
-    /// Whether this guard has a condition on the prefix.
-    pub(super) fn names_prefix(self) -> bool {
-        matches!(self, Guard::Prefix | Guard::KeysAndCount)
-    }
-
-    /// The conditions for the plan, the most important first, because not all may fit into the transaction. `state` is
-    /// that of `prefix` before the plan was made.
-    pub(super) fn conditions<'a>(
-        self,
-        plan: &'a Plan<'a>,
-        prefix: &str,
-        state: Option<PrefixState>,
-    ) -> Box<dyn Iterator<Item = Value> + 'a> {
-        let locks: BTreeSet<&str> = plan.changes().filter_map(|step| step.lock.as_deref()).collect();
-        let locks = locks.into_iter().map(|lock| Condition::Absent.to_json(lock));
-        let changed = plan.changes().map(|step| step.found.to_json(&step.key));
-        let equal = plan.steps.iter().filter(|step| step.decision == Decision::Equal);
-        let equal = equal.map(|step| step.found.to_json(&step.key));
-
-        match (self, state) {
-            (Guard::Prefix, Some(state)) => Box::new([state.to_json(prefix)].into_iter().chain(locks)),
-            (Guard::KeysAndCount, Some(state)) => {
-                Box::new(locks.chain(changed).chain([state.count_to_json(prefix)]).chain(equal))
-            }
-            (Guard::ChangedKeys, _) => Box::new(locks.chain(changed)),
-            _ => Box::new(locks.chain(changed).chain(equal)),
-        }
-    }
+/// The locks and marks that must not appear.
+fn absent_keys<'a>(plan: &'a Plan<'_>) -> BTreeSet<&'a str> {
+    let locks = plan.changes().filter_map(|step| step.lock.as_deref());
+    locks.chain(plan.folders.unused()).collect()
 }

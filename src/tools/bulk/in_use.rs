@@ -104,6 +104,7 @@ impl Folders {
 }
 
 /// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
+#[derive(Default)]
 pub(crate) struct InUse {
     /// The directories in which a tool such as Patroni has a running member, each with the reason to skip its keys.
     /// Each directory ends with a slash.
@@ -135,6 +136,11 @@ impl InUse {
             }
         }
         Ok(InUse { live_directories })
+    }
+
+    /// Adds what is in use below another prefix.
+    pub(crate) fn extend(&mut self, other: InUse) {
+        self.live_directories.extend(other.live_directories);
     }
 
     /// A directory in which a tool such as Patroni has a running member.
@@ -305,7 +311,7 @@ pub(crate) fn skipped_tool_keys() -> String {
 }
 
 /// Each beginning of `key` that ends with a slash, the shortest first.
-fn directories_of(key: &str) -> impl Iterator<Item = &str> {
+pub(super) fn directories_of(key: &str) -> impl Iterator<Item = &str> {
     key.match_indices('/').map(move |(slash, _)| &key[..=slash])
 }
 

@@ -1,25 +1,29 @@
 //! What the commands share that write many keys: `push`, `import`, `restore` and `undo`.
 //!
-//! The first three compare their keys with the cluster, decide about each key, write those that differ, and report.
+//! Each compares its keys with the cluster, decides about each key, writes those that differ, and reports.
 //!
 //! | file | what it holds |
 //! |---|---|
 //! | `usage` | whether a client holds a key |
 //! | `origin` | whether a key is a user's data, or one of Keva's own |
 //! | `in_use` | the keys that must not be written, such as the locks of tools |
-//! | `task` | the rules in which `push`, `import` and `restore` differ |
+//! | `task` | the rules in which the commands differ |
 //! | `existing` | reads the cluster's keys, and compares their values |
 //! | `plan` | decides about each key |
 //! | `report` | the preview, the warnings and the summary |
 //! | `pipeline` | keeps several batches in flight |
 //! | `guard` | the conditions that make one transaction atomic |
-//! | `commit` | writes the plan of a `push` or an `import`, and plans again after a conflict |
+//! | `marks` | the keys that make several transactions look like one |
+//! | `batches` | divides a large plan into transactions |
+//! | `commit` | writes the plan of a `push`, an `import` or an `undo`, and plans again after a conflict |
 //! | `stream` | plans and writes a `restore` batch by batch, because a backup need not fit in memory |
 
+pub(super) mod batches;
 pub(super) mod commit;
 pub(super) mod existing;
 mod guard;
 pub(super) mod in_use;
+pub(super) mod marks;
 pub(super) mod origin;
 mod pipeline;
 pub(super) mod plan;

@@ -3,6 +3,8 @@
 //! Running wrappers, such as `keva lock --service`, write their keys again within seconds, so those keys never show
 //! that a cluster still has its data.
 
+use std::convert::Infallible;
+
 use crate::client::transaction::Operation;
 use crate::common::rollout::{self, Trial};
 use crate::common::services::{FOLDER, Fact};
@@ -48,6 +50,12 @@ impl Origin {
             has_ttl && (rollout::is_report_key(key) || rollout::is_record_key(key))
         };
         Ok(if is_of_rollout { Origin::Rollout } else { Origin::User })
+    }
+
+    /// Like [`Origin::of`], for a key whose value is known.
+    pub(crate) fn of_value(key: &str, has_ttl: bool, value: &[u8]) -> Origin {
+        let Ok(origin) = Origin::of(key, has_ttl, || Ok::<_, Infallible>(value.to_vec()));
+        origin
     }
 
     /// Determines what has written the key in a line of a backup. A value that cannot be decoded counts as a user's.

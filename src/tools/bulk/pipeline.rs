@@ -20,6 +20,8 @@ use crate::tools::process::worker::start_scoped;
 
 /// The maximum number of batches in flight. Each needs a connection.
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
+/// The maximum number of bytes in flight, unless a single batch has more.
+const BYTES_IN_FLIGHT_MAX: usize = BATCHES_IN_FLIGHT_MAX * BATCH_BYTES;
 /// Open files that the command needs besides the connections of its batches.
 const OTHER_FILES_MAX: u64 = 16;
 /// The time after which a batch counts as slow, so that fewer are sent at once. A short `--timeout` lowers this limit.
@@ -28,8 +30,8 @@ const QUICK_MAX: Duration = Duration::from_secs(1);
 /// The work for one thread.
 pub(super) struct Batch<J> {
     pub(super) job: J,
-    /// The size of the batch's first value. A large value is alone in its batch.
-    pub(super) value_bytes: usize,
+    /// The size of the batch's request.
+    pub(super) bytes: usize,
     /// Whether all earlier batches must have succeeded before this one begins.
     pub(super) must_wait: bool,
 }
@@ -100,19 +102,19 @@ struct Pipeline<'scope, 'env, J, R> {
     work: &'env (dyn Fn(&mut Client, J) -> R + Sync),
     take: &'scope mut dyn FnMut(R) -> Result<(), Failure>,
     idle_clients: Vec<&'env mut Client>,
-    /// The threads of the batches in flight, the oldest first.
-    in_flight: VecDeque<ScopedJoinHandle<'scope, FinishedBatch<'env, R>>>,
+    /// The threads of the batches in flight, the oldest first, each with the size of its batch.
+    in_flight: VecDeque<(ScopedJoinHandle<'scope, FinishedBatch<'env, R>>, usize)>,
     window: Window,
 }
 
 impl<'env, J: Send + 'env, R: Send + 'env> Pipeline<'_, 'env, J, R> {
     /// Starts a batch as soon as there is room for it.
     fn send(&mut self, batch: Batch<J>) -> Result<(), Failure> {
-        // Several large values at once would need too much memory, here and on the nodes.
-        if batch.must_wait || batch.value_bytes > BATCH_BYTES {
+        if batch.must_wait {
             self.receive_all()?;
         }
-        while self.in_flight.len() >= self.window.size || self.idle_clients.is_empty() {
+        let bytes = batch.bytes;
+        while !self.has_room_for(bytes) {
             self.receive_oldest()?;
         }
 
@@ -123,8 +125,15 @@ impl<'env, J: Send + 'env, R: Send + 'env> Pipeline<'_, 'env, J, R> {
             let result = work(client, batch.job);
             FinishedBatch { client, result, took: begun.elapsed() }
         })?;
-        self.in_flight.push_back(thread);
+        self.in_flight.push_back((thread, bytes));
         Ok(())
+    }
+
+    fn has_room_for(&self, bytes: usize) -> bool {
+        // Several large batches at once would need too much memory, here and on the nodes.
+        let bytes_in_flight: usize = self.in_flight.iter().map(|(_, bytes)| bytes).sum();
+        let fits = self.in_flight.is_empty() || bytes_in_flight + bytes <= BYTES_IN_FLIGHT_MAX;
+        fits && self.in_flight.len() < self.window.size && !self.idle_clients.is_empty()
     }
 
     /// Waits for all batches in flight. Returns the first failure.
@@ -138,7 +147,7 @@ impl<'env, J: Send + 'env, R: Send + 'env> Pipeline<'_, 'env, J, R> {
     }
 
     fn receive_oldest(&mut self) -> Result<(), Failure> {
-        let oldest = self.in_flight.pop_front().expect("a batch is in flight");
+        let (oldest, _) = self.in_flight.pop_front().expect("a batch is in flight");
         let FinishedBatch { client, result, took } = oldest.join().expect("a panic aborts the process");
         self.idle_clients.push(client);
         self.window.on_batch(took);
@@ -155,7 +164,7 @@ mod tests {
     type TestPipeline<'scope, 'env> = Pipeline<'scope, 'env, bool, bool>;
 
     fn batch(succeeds: bool) -> Batch<bool> {
-        Batch { job: succeeds, value_bytes: 1, must_wait: false }
+        Batch { job: succeeds, bytes: 1, must_wait: false }
     }
 
     /// Runs a test with a pipeline whose window stays at its maximum size. Returns the results that were taken.
@@ -204,7 +213,7 @@ mod tests {
 
             assert_eq!(in_flight_after(Batch { must_wait: true, ..batch(true) }), 1);
             assert_eq!(in_flight_after(batch(true)), 2);
-            assert_eq!(in_flight_after(Batch { value_bytes: BATCH_BYTES + 1, ..batch(true) }), 1);
+            assert_eq!(in_flight_after(Batch { bytes: BYTES_IN_FLIGHT_MAX, ..batch(true) }), 1);
         });
     }
 

@@ -1,17 +1,22 @@
-//! Decides what a push, an import or a restore does with each key.
+//! Decides what a push, an import, a restore or an undo does with each key.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use crate::client::Client;
 use crate::client::transaction::{Condition, Operation};
+use crate::common::limits::VERSION_OVERHEAD_BYTES;
 use crate::tools::bulk::existing::{Comparison, Existing, ExistingKeys, Reach, Wanted};
-use crate::tools::bulk::in_use::{InUse, LockState, Skip, guarding_lock, lock_reason, lock_state};
+use crate::tools::bulk::in_use::{
+    InUse, LockState, Skip, directories_of, guarding_lock, lock_reason, lock_state,
+};
+use crate::tools::bulk::marks::FolderKeys;
 use crate::tools::bulk::origin::Origin;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::bulk::usage::Usage;
 use crate::tools::failure::Failure;
+use crate::tools::terminal::diff;
+use crate::tools::terminal::output::has_colours;
 use crate::tools::terminal::table::{NameList, quoted};
 
 /// What happens to a key.
@@ -67,12 +72,42 @@ pub(crate) struct Plan<'a> {
     /// One step for each wanted key in their order, and then one for each key to delete.
     pub(crate) steps: Vec<Step<'a>>,
     pub(crate) existing: ExistingKeys,
+    /// The keys that are or could be the marks of its folders. A batch of a restore has none.
+    pub(super) folders: FolderKeys,
+    /// Describes the unfinished change of another command that this plan would disturb.
+    pub(crate) unfinished: Option<String>,
+    /// A lock that guards a changed key, and that the client may not read.
+    pub(crate) hidden_lock: Option<String>,
 }
 
 impl<'a> Plan<'a> {
     /// The steps that write or delete a key.
     pub(crate) fn changes(&self) -> impl Iterator<Item = &Step<'a>> {
         self.steps.iter().filter(|step| step.decision.is_change())
+    }
+
+    /// The lines that the key of a step would lose and gain, if the plan was made for [`Mode::Diff`].
+    pub(crate) fn diff(&self, step: &Step<'_>) -> String {
+        let existing = self.existing.keys.get(&*step.key);
+        if existing.is_some_and(|existing| existing.has_wanted_value) {
+            return String::from(
+                "(the value is the same; the time to live or the content type may differ)\n",
+            );
+        }
+        let old = existing.and_then(|existing| existing.old_value.as_deref()).unwrap_or_default();
+        let new = step.wanted.map(|wanted| wanted.value).unwrap_or_default();
+        diff::compare(old, new, has_colours())
+    }
+
+    /// Whether one of the plan's folders has the mark of a large change.
+    pub(crate) fn has_marks(&self) -> bool {
+        self.folders.has_marks()
+    }
+
+    /// About how many bytes the history needs for the changes.
+    pub(super) fn history_bytes(&self) -> u64 {
+        let old_bytes = |step: &Step<'_>| self.existing.keys.get(&*step.key).map_or(0, |old| old.size);
+        self.changes().map(|step| VERSION_OVERHEAD_BYTES + 2 * step.key.len() as u64 + old_bytes(step)).sum()
     }
 
     /// Describes the mistake if no wanted key exists, and `--delete` would empty a folder below `prefix`. The prefix is
@@ -111,7 +146,7 @@ impl<'a> Plan<'a> {
 pub(crate) struct Planner<'a> {
     pub(crate) task: Task,
     pub(crate) mode: Mode,
-    /// All keys begin with this prefix, and the client may read it.
+    /// All keys begin with this prefix, and the client may read it, unless the reach names other prefixes.
     pub(crate) prefix: &'a str,
     /// The keys of tools that are not even created. `None` for a push without `--delete`, and for a
     /// restore into a cluster without keys.
@@ -125,12 +160,17 @@ impl Planner<'_> {
         client: &mut Client,
         wanted: &'a [Wanted<'a>],
         reach: Reach<'_>,
+        earlier: ExistingKeys,
     ) -> Result<Plan<'a>, Failure> {
-        let mut locks: BTreeSet<String> =
-            wanted.iter().filter_map(|wanted| guarding_lock(wanted.key)).collect();
-        locks.retain(|lock| lock.starts_with(self.prefix));
-        let comparison = Comparison::new(wanted, reach, self.task, self.mode);
-        let existing = comparison.read(client, self.prefix, &locks)?;
+        let named = || wanted.iter().map(|wanted| wanted.key).chain(reach.unwanted().iter().copied());
+        let locks: BTreeSet<String> = named().filter_map(guarding_lock).collect();
+        let mut folders = BTreeSet::new();
+        if !matches!(self.task, Task::Restore { .. }) && !matches!(reach, Reach::Nothing) {
+            folders.extend(named().chain([self.prefix]).flat_map(directories_of));
+        }
+        let others = folders.iter().copied().chain(locks.iter().map(String::as_str)).collect();
+        let comparison = Comparison::new(wanted, reach, self.task, self.mode).after(earlier);
+        let existing = comparison.read(client, self.prefix, &others)?;
 
         let mut steps = Vec::with_capacity(wanted.len());
         for wanted in wanted {
@@ -139,18 +179,33 @@ impl Planner<'_> {
             let decision = self.decide_write(wanted, existing);
             steps.push(Step { key: wanted.key.into(), wanted: Some(wanted), decision, found, lock: None });
         }
-        if matches!(reach, Reach::FolderWithDeletion(_)) {
-            steps.extend(self.deletions(wanted, &existing, reach));
+        if matches!(reach, Reach::FolderWithDeletion(_) | Reach::NamedKeys { .. }) {
+            let deletions = self.deletions(wanted, &existing, reach);
+            steps.extend(deletions);
         }
 
-        let mut plan = Plan { steps, existing };
+        let prefixes = reach.prefixes(self.prefix);
+        let is_listed = |key: &str| prefixes.iter().any(|prefix| key.starts_with(prefix));
+        // The input has no key in a folder that is only deleted.
+        folders.extend(steps[wanted.len()..].iter().flat_map(|step| directories_of(&step.key)));
+        // A command that takes over the mark of its folder also takes those of the subfolders.
+        let is_marked = existing.marks.contains_key(self.prefix);
+        folders.extend(
+            existing.marks.keys().map(String::as_str).filter(|mark| is_marked || reach.deletes(mark)),
+        );
+        let mut folders = FolderKeys::read(client, &folders, &existing, is_listed)?;
+        for wanted in wanted.iter().filter(|wanted| wanted.key.ends_with('/')) {
+            folders.reserve(wanted.key);
+        }
+
+        let mut plan = Plan { steps, existing, folders, unfinished: None, hidden_lock: None };
         if !matches!(reach, Reach::Nothing) {
-            self.respect_locks(client, &mut plan)?;
+            respect_locks(client, &mut plan, is_listed)?;
         }
         Ok(plan)
     }
 
-    /// The steps for the existing keys that are not wanted.
+    /// The steps for the existing keys that are not wanted, and for the named ones that are gone already.
     fn deletions<'a>(self, wanted: &[Wanted<'_>], found: &ExistingKeys, reach: Reach<'_>) -> Vec<Step<'a>> {
         let wanted_keys: BTreeSet<&str> = wanted.iter().map(|wanted| wanted.key).collect();
         let mut steps = Vec::new();
@@ -161,6 +216,18 @@ impl Planner<'_> {
                     wanted: None,
                     decision: self.decide_deletion(key, existing),
                     found: Condition::Revision(existing.revision),
+                    lock: None,
+                });
+            }
+        }
+        for key in reach.unwanted() {
+            if !found.keys.contains_key(*key) && !found.marks.contains_key(*key) {
+                let key = key.to_string().into();
+                steps.push(Step {
+                    key,
+                    wanted: None,
+                    decision: Decision::Equal,
+                    found: Condition::Absent,
                     lock: None,
                 });
             }
@@ -209,6 +276,7 @@ impl Planner<'_> {
         }
         match self.task {
             Task::Push => true,
+            Task::Undo => wanted.ttl.is_some() == existing.has_ttl && !existing.has_other_type,
             Task::Restore { own_revision } if existing.revision <= own_revision => true,
             Task::Import { .. } | Task::Restore { .. } => {
                 let has_equal_ttl =
@@ -232,40 +300,43 @@ impl Planner<'_> {
         if !matches!(self.task, Task::Restore { .. }) {
             return Origin::User;
         }
-        let read_value = || Ok::<_, Infallible>(wanted.value.to_vec());
-        let Ok(origin) = Origin::of(wanted.key, wanted.ttl.is_some(), read_value);
-        origin
+        Origin::of_value(wanted.key, wanted.ttl.is_some(), wanted.value)
     }
+}
 
-    /// Skips each change that a held lock guards. For a free lock, notes in the step that it must stay free.
-    fn respect_locks(self, client: &mut Client, plan: &mut Plan<'_>) -> Result<(), Failure> {
-        // A lock that the plan itself creates would fail the conditions of later batches.
-        let created_locks = plan.changes().filter(|step| lock_reason(&step.key).is_some());
-        let created_locks: BTreeSet<String> = created_locks.map(|step| step.key.to_string()).collect();
-        let mut outside_states = BTreeMap::new();
+/// Skips each change that a held lock guards. For a free lock, notes in the step that it must stay free.
+fn respect_locks(
+    client: &mut Client,
+    plan: &mut Plan<'_>,
+    is_listed: impl Fn(&str) -> bool,
+) -> Result<(), Failure> {
+    // A lock that the plan itself creates would fail the conditions of later batches.
+    let created_locks = plan.changes().filter(|step| lock_reason(&step.key).is_some());
+    let created_locks: BTreeSet<String> = created_locks.map(|step| step.key.to_string()).collect();
+    let mut outside_states = BTreeMap::new();
 
-        for step in &mut plan.steps {
-            if !step.decision.is_change() {
-                continue;
-            }
-            let Some(lock) = guarding_lock(&step.key) else { continue };
-            let state = if plan.existing.keys.contains_key(&lock) {
-                LockState::Held
-            } else if lock.starts_with(self.prefix) {
-                LockState::Free
-            } else if let Some(state) = outside_states.get(&lock) {
-                *state
-            } else {
-                let state = lock_state(client, &lock)?;
-                outside_states.insert(lock.clone(), state);
-                state
-            };
-            match state {
-                LockState::Held => step.decision = Decision::Skip(Skip::Guarded { lock }),
-                LockState::Free if !created_locks.contains(&lock) => step.lock = Some(lock),
-                LockState::Free | LockState::Hidden => {}
-            }
+    for step in &mut plan.steps {
+        if !step.decision.is_change() {
+            continue;
         }
-        Ok(())
+        let Some(lock) = guarding_lock(&step.key) else { continue };
+        let state = if plan.existing.keys.contains_key(&lock) {
+            LockState::Held
+        } else if is_listed(&lock) {
+            LockState::Free
+        } else if let Some(state) = outside_states.get(&lock) {
+            *state
+        } else {
+            let state = lock_state(client, &lock)?;
+            outside_states.insert(lock.clone(), state);
+            state
+        };
+        match state {
+            LockState::Held => step.decision = Decision::Skip(Skip::Guarded { lock }),
+            LockState::Free if !created_locks.contains(&lock) => step.lock = Some(lock),
+            LockState::Free => {}
+            LockState::Hidden => plan.hidden_lock = Some(lock),
+        }
     }
+    Ok(())
 }

@@ -6,15 +6,17 @@
 use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, stdout};
 
-use crate::tools::bulk::existing::ExistingKeys;
+use crate::client::Client;
+use crate::client::history::Scope;
+use crate::tools::bulk::commit::{Committed, Ending, Span};
 use crate::tools::bulk::in_use::Skip;
 use crate::tools::bulk::origin::Origin;
-use crate::tools::bulk::plan::{Decision, Planner, Step};
+use crate::tools::bulk::plan::{Decision, Plan, Planner, Step};
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
+use crate::tools::next_command;
 use crate::tools::terminal::changes::{Action, ChangeCounts};
-use crate::tools::terminal::diff;
-use crate::tools::terminal::output::{has_colours, print, print_line, warn};
+use crate::tools::terminal::output::{print, print_line, warn};
 use crate::tools::terminal::table::{counted, quoted};
 
 /// The maximum number of warnings that name skipped keys. The same limit applies separately to restored pings.
@@ -47,20 +49,10 @@ impl KeyReport {
         }
     }
 
-    pub(super) fn of(step: &Step<'_>, found: &ExistingKeys, planner: Planner<'_>) -> KeyReport {
+    pub(super) fn of(step: &Step<'_>, plan: &Plan<'_>, planner: Planner<'_>) -> KeyReport {
         let mut report = KeyReport::without_diff(step, planner);
-        if planner.mode != Mode::Diff || !step.decision.is_change() {
-            return report;
-        }
-
-        let existing = found.keys.get(&*step.key);
-        if existing.is_some_and(|existing| existing.has_wanted_value) {
-            report.diff =
-                String::from("(the value is the same; the time to live or the content type may differ)\n");
-        } else {
-            let old = existing.and_then(|existing| existing.old_value.as_deref()).unwrap_or_default();
-            let new = step.wanted.map(|wanted| wanted.value).unwrap_or_default();
-            report.diff = diff::compare(old, new, has_colours());
+        if planner.mode == Mode::Diff && step.decision.is_change() {
+            report.diff = plan.diff(step);
         }
         report
     }
@@ -120,7 +112,7 @@ pub(crate) struct Report {
     /// The number of skipped keys that the user has asked to change.
     missed: u64,
     /// The revision of the last write, if it is known.
-    pub(super) revision: Option<u64>,
+    revision: Option<u64>,
     warnings: u64,
     /// The number of keys with a time to live that were created in a cluster that is in use.
     revived: u64,
@@ -150,6 +142,50 @@ impl Report {
             records: 0,
             named_directories: BTreeSet::new(),
         }
+    }
+
+    /// Prints what a push or an import has done to each key. If it was interrupted, only warns of the written keys that
+    /// need attention, and fails.
+    pub(crate) fn of(
+        client: &mut Client,
+        Committed { plan, ending }: Committed<'_>,
+        planner: Planner<'_>,
+    ) -> Result<Report, Failure> {
+        let mut report = Report::new(planner);
+        let span = match ending {
+            Ending::Complete { revision, span } => {
+                report.revision = revision;
+                span
+            }
+            Ending::Interrupted { written, failure } if written.is_empty() => return Err(failure),
+            Ending::Interrupted { written, mut failure } => {
+                for position in &written {
+                    report.count(&KeyReport::without_diff(&plan.steps[*position], planner));
+                }
+                report.warn_of_totals();
+                failure.reason +=
+                    &format!("; {} of {} changes were written", written.len(), plan.changes().count());
+                return Err(planner.task.interrupted_by(&failure));
+            }
+        };
+
+        for step in &plan.steps {
+            report.add(&KeyReport::of(step, &plan, planner))?;
+        }
+        report.warn_of_totals();
+        if let Span::Several { revision_before: Some(revision) } = span
+            && !planner.prefix.is_empty()
+        {
+            let scope = Scope::Prefix(planner.prefix);
+            let room = client.call().newest_change(scope).ok().and_then(|history| history.extent.room);
+            let way_back = if room.is_some_and(|room| plan.history_bytes() > room) {
+                String::from("it exceeds the history, so keva undo cannot take all of it back")
+            } else {
+                format!("to take all of it back: {}", next_command::undo_to(revision, scope))
+            };
+            warn(&format!("the {} took several revisions; {way_back}", planner.task.name()));
+        }
+        Ok(report)
     }
 
     /// Prints the line and the diff of one key, if it has any, and counts the key.

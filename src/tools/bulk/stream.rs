@@ -2,15 +2,17 @@
 //!
 //! A restore overwrites a key even if another client has just changed it, because it must also finish beside clients
 //! that write all the time. Only locks, pings and the records of services are written under a condition.
+//! Several batches are written under the [mark](super::marks) of the restored folder.
 
 use std::collections::BTreeSet;
 
 use crate::client::Client;
-use crate::client::batch::{Batcher, Outcome, Size, Write};
+use crate::client::batch::{Batcher, Fence, Outcome, Size, Write};
 use crate::client::transaction::{Condition, Operation, PutFields};
 use crate::common::util::holder_name::is_held_value;
-use crate::tools::bulk::existing::{Reach, Wanted};
+use crate::tools::bulk::existing::{ExistingKeys, Reach, Wanted};
 use crate::tools::bulk::in_use::Skip;
+use crate::tools::bulk::marks::{Claim, FolderKeys, Marker};
 use crate::tools::bulk::pipeline::{Batch, run_batches};
 use crate::tools::bulk::plan::{Decision, Planner, Step};
 use crate::tools::bulk::report::{KeyReport, Report};
@@ -18,26 +20,83 @@ use crate::tools::bulk::usage::Usage;
 use crate::tools::duration;
 use crate::tools::failure::Failure;
 
-/// Writes the lines of a backup that differ from the cluster's keys, or shows them in a dry run.
+/// What has become of one batch, even if it has failed.
+#[derive(Default)]
+struct Done {
+    /// The keys whose outcome is known.
+    keys: Vec<KeyReport>,
+    /// Whether further keys may have been written.
+    is_in_doubt: bool,
+}
+
+/// Writes the lines of a backup that differ from the cluster's keys, or shows them in a dry run. `folders` are those
+/// for which `marker` was asked for its suspicion.
 pub(crate) fn plan_and_write_lines(
     client: &mut Client,
     planner: Planner<'_>,
     lines: impl Iterator<Item = Result<Operation, Failure>>,
+    mut marker: Marker,
+    mut folders: FolderKeys,
 ) -> Result<Report, Failure> {
+    client.ask_for_records();
+    let mut batches = into_batches(lines).peekable();
+    let first = batches.next().transpose()?;
+    if !planner.mode.is_dry_run() && (batches.peek().is_some() || marker.is_involved(&folders)) {
+        // A key with the name of the folder is the first of a backup.
+        for line in first.iter().flat_map(|batch| &batch.job) {
+            folders.reserve(&line.key);
+        }
+        take_marks(client, planner, &mut marker, &folders)?;
+    }
+
     let mut report = Report::new(planner);
+    let fence = marker.fence();
     let work = |client: &mut Client, lines| {
-        let mut done = Vec::new();
-        let result = restore_batch(client, planner, lines, &mut done);
+        let mut done = Done::default();
+        let result = restore_batch(client, planner, lines, fence.as_ref(), &mut done);
         (done, result)
     };
-    run_batches(client, into_batches(lines), &work, |(done, result)| {
-        for key in &done {
+    let mut is_in_doubt = false;
+    let mut is_refused = false;
+    let result = run_batches(client, first.map(Ok).into_iter().chain(batches), &work, |(done, result)| {
+        is_in_doubt |= done.is_in_doubt;
+        for key in &done.keys {
             report.add(key)?;
         }
-        result.map_err(|reason| planner.task.interrupted_by(&reason))
-    })?;
+        is_refused |= result.is_err();
+        result
+    });
+    match result {
+        Ok(()) => {}
+        Err(failure) if !is_refused => return Err(failure),
+        Err(failure) if is_in_doubt || report.has_written() => {
+            return Err(planner.task.interrupted_by(&marker.explain(failure)));
+        }
+        Err(failure) => {
+            marker.abandon(client);
+            return Err(planner.task.interrupted_by(&failure));
+        }
+    }
+    marker.release(client).map_err(|failure| planner.task.interrupted_by(&failure))?;
     report.warn_of_totals();
     Ok(report)
+}
+
+fn take_marks(
+    client: &mut Client,
+    planner: Planner<'_>,
+    marker: &mut Marker,
+    folders: &FolderKeys,
+) -> Result<(), Failure> {
+    if marker.claim(client, folders, &BTreeSet::new())? == Claim::Incomplete {
+        let reason = Failure::not_served("another command has begun to change the same folders");
+        return Err(planner.task.interrupted_by(&reason));
+    }
+    // A cluster without keys has no reader that could lose its state.
+    if planner.in_use.is_some() {
+        marker.warn_if_unmarked(folders);
+    }
+    Ok(())
 }
 
 /// Groups the lines into batches, in their order.
@@ -64,16 +123,18 @@ fn into_batches(
         let keys = batch.iter().map(|line| &line.key);
         let may_have_duplicate = *keys.clone().min()? <= highest_key;
         highest_key = keys.max()?.max(&highest_key).clone();
-        Some(Ok(Batch { value_bytes: batch[0].json().len(), must_wait: may_have_duplicate, job: batch }))
+        let bytes = batch.iter().map(|line| line.json().len()).sum();
+        Some(Ok(Batch { bytes, must_wait: may_have_duplicate, job: batch }))
     })
 }
 
-/// Plans and writes one batch. Each key whose outcome is known is added to `done`, even if the batch fails later.
+/// Plans and writes one batch.
 fn restore_batch(
     client: &mut Client,
     planner: Planner<'_>,
     lines: Vec<Operation>,
-    done: &mut Vec<KeyReport>,
+    fence: Option<&Fence>,
+    done: &mut Done,
 ) -> Result<(), Failure> {
     let lines = last_of_each_key(lines);
     let mut puts = Vec::new();
@@ -87,12 +148,12 @@ fn restore_batch(
     }
 
     let reach = if planner.in_use.is_some() { Reach::WantedKeys } else { Reach::Nothing };
-    let plan = planner.plan(client, &wanted, reach)?;
+    let plan = planner.plan(client, &wanted, reach, ExistingKeys::default())?;
     let mut writes = Vec::new();
     let mut written_steps = Vec::new();
     for (step, operation) in plan.steps.iter().zip(lines) {
         if planner.mode.is_dry_run() || !step.decision.is_change() {
-            done.push(KeyReport::of(step, &plan.existing, planner));
+            done.keys.push(KeyReport::of(step, &plan, planner));
         } else {
             writes.push(Write { operation, condition: condition(planner, step), lock: step.lock.clone() });
             written_steps.push(step);
@@ -100,7 +161,7 @@ fn restore_batch(
     }
 
     let mut outcomes = Vec::new();
-    let result = client.call().write_batch(&writes, &mut outcomes);
+    let result = client.call().write_batch(&writes, fence, &mut outcomes);
     for (step, outcome) in written_steps.into_iter().zip(outcomes) {
         let mut key = KeyReport::without_diff(step, planner);
         match outcome {
@@ -113,8 +174,9 @@ fn restore_batch(
                 key.decision = Decision::Skip(Skip::of_newer(key.origin).unwrap_or(reason));
             }
         }
-        done.push(key);
+        done.keys.push(key);
     }
+    done.is_in_doubt = result.as_ref().is_err_and(|error| !error.had_no_effect());
     Ok(result?)
 }
 

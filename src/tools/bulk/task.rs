@@ -1,4 +1,4 @@
-//! The rules in which `keva push`, `keva import` and `keva restore` differ.
+//! The rules in which `keva push`, `import`, `restore` and `undo` differ.
 
 use crate::tools::failure::Failure;
 
@@ -7,7 +7,6 @@ use crate::tools::failure::Failure;
 pub(crate) enum Task {
     Push,
     Import {
-        may_overwrite: bool,
         /// Whether any key had a time to live in the export, and so may be a lock.
         has_exported_ttl: bool,
         /// Whether the file says which content type each key has.
@@ -18,6 +17,7 @@ pub(crate) enum Task {
         /// still as in the backup.
         own_revision: u64,
     },
+    Undo,
 }
 
 /// Whether a command writes, or only shows what it would write.
@@ -51,6 +51,7 @@ impl Task {
             Task::Push => "push",
             Task::Import { .. } => "import",
             Task::Restore { .. } => "restore",
+            Task::Undo => "undo",
         }
     }
 
@@ -66,11 +67,8 @@ impl Task {
             Task::Push => false,
             Task::Import { has_content_types, .. } => has_content_types,
             Task::Restore { own_revision } => revision > own_revision,
+            Task::Undo => true,
         }
-    }
-
-    pub(super) fn may_overwrite(self) -> bool {
-        !matches!(self, Task::Import { may_overwrite: false, .. })
     }
 
     /// The error for a run that has stopped after it may have written some keys. It says how to continue.
@@ -79,6 +77,7 @@ impl Task {
             Task::Push => ("pushed", "again"),
             Task::Import { .. } => ("imported", "with --overwrite"),
             Task::Restore { .. } => ("restored", "with --merge"),
+            Task::Undo => ("undone", "again"),
         };
         Failure::caused_by(
             reason.clone(),

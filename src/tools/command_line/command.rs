@@ -15,6 +15,7 @@ use crate::tools::admin::status::Status;
 use crate::tools::admin::token::ClusterFiles;
 use crate::tools::admin::token::TokenArguments;
 use crate::tools::admin::upgrade::Upgrade;
+use crate::tools::admin::whoami::Whoami;
 use crate::tools::backup::Backup;
 use crate::tools::backup::restore::Restore;
 use crate::tools::deliver::env::Env;
@@ -167,6 +168,8 @@ Examples (they take effect in new shells):
     Upgrade(WithOptions<Upgrade>),
     /// Add, list, change and remove the tokens of clients
     Access(Access),
+    /// Show the name of your token, its rights, its quota, when it expires, and its cluster
+    Whoami(WithOptions<Whoami>),
     /// Save all keys and values of the cluster, or of a stopped node, to a file
     Backup(WithOptions<Backup>),
     /// Restore a backup into a running cluster, or create a new cluster from it

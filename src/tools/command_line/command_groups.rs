@@ -7,7 +7,10 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "rename", "history", "undo", "renew", "txn"]),
     ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),
     ("Services", &["service", "services", "drain", "undrain"]),
-    ("Run a cluster", &["status", "access", "backup", "restore", "secret", "init", "remove", "upgrade"]),
+    (
+        "Run a cluster",
+        &["status", "access", "whoami", "backup", "restore", "secret", "init", "remove", "upgrade"],
+    ),
     ("Check and repair", &["check-config", "check", "recover", "bench"]),
     ("Credentials without a running cluster", &["token", "ca"]),
     ("Documentation", &["help", "manual", "completions"]),

@@ -11,6 +11,7 @@ use crate::tools::admin::remove::Remove;
 use crate::tools::admin::status::Status;
 use crate::tools::admin::token::write_secret;
 use crate::tools::admin::upgrade::Upgrade;
+use crate::tools::admin::whoami::Whoami;
 use crate::tools::backup::Backup;
 use crate::tools::backup::restore::Restore;
 use crate::tools::backup::stopped_node::StoppedNodes;
@@ -93,6 +94,7 @@ impl Command {
             Command::Init(arguments) => arguments.run(stopped),
             Command::Remove(arguments) => arguments.run(Remove::run),
             Command::Upgrade(arguments) => arguments.run(|_, client| Upgrade::run(client)),
+            Command::Whoami(arguments) => arguments.run(Whoami::run),
             Command::Access(arguments) => arguments.options.run(|| arguments.run()),
             Command::Backup(arguments) => match &arguments.command.working_directory {
                 Some(directory) => {

@@ -35,7 +35,7 @@ pub(super) struct Fallback<'a> {
 /// The result of the first read: the current keys, or what was found during an outage.
 pub(super) enum FirstRead {
     Current(KeySet),
-    /// No majority answers. `stale` has the newest usable keys from a single node. It can be `None` only if the host
+    /// No majority answers, or a large change does not end. `stale` has the newest usable keys from a single node. It can be `None` only if the host
     /// has its own values.
     Outage {
         stale: Option<KeySet>,
@@ -50,6 +50,8 @@ struct Findings {
     /// The current keys are arriving. A long listing on a slow link is no outage.
     is_receiving: bool,
     last_error: Option<String>,
+    /// Says that the current keys are in the middle of a large change, if they were.
+    unfinished: Option<String>,
     /// The results of the stale reads, at most one for each node.
     stale: Vec<KeySet>,
     denial: Option<Error>,
@@ -178,6 +180,9 @@ impl Fallback<'_> {
 
 impl Findings {
     fn cause(&self) -> String {
+        if let Some(message) = &self.unfinished {
+            return message.clone();
+        }
         match &self.last_error {
             Some(error) => format!("no majority of the nodes answers ({error})"),
             None => String::from("no majority of the nodes answers"),
@@ -205,6 +210,10 @@ impl Observer for SharedFindings {
     fn on_wait(&self, _: Duration, _: Option<Duration>) -> Box<dyn WaitObserver> {
         self.update(|findings| findings.is_receiving = false);
         Box::new(self.clone())
+    }
+
+    fn on_mark(&self, message: &str) {
+        self.lock().unfinished = Some(message.to_owned());
     }
 }
 

@@ -5,31 +5,29 @@ use std::collections::BTreeSet;
 use clap::Args;
 
 use crate::client::Client;
-use crate::client::history::Scope;
-use crate::common::util::shell::shell_word;
-use crate::tools::bulk::commit::plan_and_write;
+use crate::tools::bulk::commit::commit;
 use crate::tools::bulk::existing::{Reach, Wanted};
 use crate::tools::bulk::in_use::{Folders, InUse, Skip};
+use crate::tools::bulk::marks::checksum;
 use crate::tools::bulk::plan::{Decision, Plan, Planner};
+use crate::tools::bulk::report::Report;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::deliver::file_names::{check_folders, check_names};
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::push_files::{FileSelection, Files};
 use crate::tools::deliver::rollout::suggest_rollout;
 use crate::tools::failure::Failure;
-use crate::tools::history::next_command;
 use crate::tools::mistakes::dry_run::WriteCheck;
 use crate::tools::mistakes::files::CredentialFinder;
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::spelling::{literal_arguments, mistaken_prefix};
-use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::quoted;
 
 /// The arguments of `keva push`.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
 #[command(after_help = "\
-Each file becomes one key. Only keys that differ are written. Up to 1,000 changes with 1 MiB are one \
-transaction, so other clients see all of them or none, and two pushes do not mix; keva warns if a push is larger. Nothing is written if \
+Each file becomes one key. Only keys that differ are written. keva pull and keva env see all changes or none, \
+and two pushes do not mix. If a large push stops halfway, they keep their last state until you run it again. Nothing is written if \
 the directory has no files, has a symbolic link without --follow-links, or has another access file or a \
 node's data. keva leaves out .git, the cluster's secret and the access file in use. Even with --force, it \
 neither changes nor deletes a key that a client holds or renews: it writes the other keys, and exits with 1.
@@ -79,18 +77,16 @@ impl Push {
         let planner = Planner { task: Task::Push, mode, prefix, in_use: in_use.as_ref() };
 
         let mut has_warned = false;
-        let report = plan_and_write(&mut client, planner, &wanted, reach, |client, plan, transactions| {
+        let committed = commit(&mut client, planner, &wanted, reach, checksum(&wanted), |client, plan| {
             self.check_plan(client, &files, plan)?;
             if !has_warned {
                 files.warn_of_readers(&plan.existing);
                 has_warned = true;
             }
-            if transactions > 1 {
-                warn_of_parts(transactions, prefix, plan.existing.revision);
-            }
             Ok(())
         })?;
 
+        let report = Report::of(&mut client, committed, planner)?;
         let has_written = report.has_written();
         let result = report.conclude();
         if has_written {
@@ -105,6 +101,7 @@ impl Push {
         let mut suspicions = self.selection.mistyped_patterns(files, &plan.existing);
         suspicions.extend(plan.lost_folders(&self.selection.prefix.0));
         suspicions.extend(missed_changes(plan));
+        suspicions.extend(plan.unfinished.clone());
         self.force.refuse(suspicions)?;
         if self.dry_run { WriteCheck::of_plan(client, plan) } else { Ok(()) }
     }
@@ -142,14 +139,4 @@ fn missed_changes(plan: &Plan<'_>) -> Vec<String> {
         }
     }
     suspicions
-}
-
-fn warn_of_parts(count: usize, prefix: &str, revision_before: u64) {
-    warn(&format!(
-        "the push does not fit into one transaction: it takes {count} revisions, and other clients can see it half \
-         done. Hosts with --rollout wait for all of it if you push under keva lock {}. To take all of it back: \
-         {}",
-        shell_word(&format!("rollout/{prefix}turn")),
-        next_command::undo_to(revision_before, Scope::Prefix(prefix))
-    ));
 }

@@ -48,7 +48,7 @@ impl HistoryChange {
     /// Whether an undo is worth suggesting, as far as the change itself shows.
     pub(super) fn can_be_undone(&self) -> bool {
         let has_previous = matches!(self.previous, Previous::Absent | Previous::Kept(_));
-        self.latest && has_previous && lock_reason(&self.key).is_none()
+        self.latest && has_previous && !self.has_replaced_mark() && lock_reason(&self.key).is_none()
     }
 }
 
@@ -66,7 +66,7 @@ pub(super) fn describe_query(query: &Query<'_>) -> String {
     }
 }
 
-pub(super) const TTL_NOTE: &str = "keys with a time to live, such as locks, have no history: see the logs of their holders, or keva services";
+pub(super) const TTL_NOTE: &str = "locks and most other keys with a time to live leave no history: see the logs of their holders, or keva services";
 
 /// The error for a query that has found nothing.
 pub(super) fn nothing_found(query: &Query<'_>) -> Failure {

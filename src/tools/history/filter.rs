@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::Client;
 use crate::client::history::{Query, Scope};
-use crate::common::limits::KEY_VERSIONS_MAX;
+use crate::common::limits::{KEY_VERSIONS_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6};
 use crate::common::util::time_text::time_text;
 use crate::tools::failure::Failure;
 use crate::tools::history::changes::describe_query;
@@ -80,19 +80,23 @@ impl<'a> Filter<'a> {
         if !self.has_seen_older {
             gaps.extend(missing_reach(client, since_s));
         }
-        gaps.extend(self.busy_keys());
+        gaps.extend(self.busy_keys(client));
         gaps
     }
 
-    fn busy_keys(&self) -> Option<String> {
-        let mut busy = self.counts.iter().filter(|(_, count)| **count >= KEY_VERSIONS_MAX);
+    fn busy_keys(&self, client: &mut Client) -> Option<String> {
+        self.counts.values().find(|count| **count >= KEY_VERSIONS_MAX_BELOW_LEVEL_6)?;
+        let has_level_6 =
+            client.call().newest_change(Scope::All).is_ok_and(|newest| newest.extent.lost.is_some());
+        let versions_max = if has_level_6 { KEY_VERSIONS_MAX } else { KEY_VERSIONS_MAX_BELOW_LEVEL_6 };
+        let mut busy = self.counts.iter().filter(|(_, count)| **count >= versions_max);
         let (first, _) = busy.next()?;
         let others = match busy.count() {
             0 => String::new(),
             count => format!(" and {}", counted(count as u64, "other key")),
         };
         Some(format!(
-            "the history keeps only the last {KEY_VERSIONS_MAX} changes of a key, so it may lack earlier ones \
+            "the history keeps only the last {versions_max} changes of a key, so it may lack earlier ones \
              of {}{others}",
             quoted(first)
         ))

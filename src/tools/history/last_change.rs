@@ -4,8 +4,8 @@ use crate::client::Client;
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
 use crate::tools::failure::Failure;
 use crate::tools::history::changes::nothing_found;
-use crate::tools::history::next_command;
-use crate::tools::history::undo_plan::{Selection, is_same_value};
+use crate::tools::history::undo_plan::{Merged, Selection, is_same_value};
+use crate::tools::next_command;
 use crate::tools::terminal::table::quoted;
 
 /// Selects the last write that has changed the key's value. Later writes of the same value are merged with it into one
@@ -13,7 +13,9 @@ use crate::tools::terminal::table::quoted;
 pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failure> {
     let query = Query { scope: Scope::Key(key), revision: None, limit: None, with_values: true };
     let mut changes = client.call().history(&query)?.changes.into_iter();
-    let Some(mut merged) = changes.next() else { return Err(nothing_found(&query)) };
+    let Some(last) = changes.next() else { return Err(nothing_found(&query)) };
+    let mut whole = Merged::of(last);
+    let merged = &mut whole.change;
     let mut subject = merged.describe_write();
     let mut revision = merged.revision;
 
@@ -42,7 +44,7 @@ pub(super) fn select(client: &mut Client, key: &str) -> Result<Selection, Failur
     }
 
     let command = next_command::undo_to(revision - 1, query.scope);
-    Ok(Selection { changes: vec![merged], subject, command, gap: None })
+    Ok(Selection { changes: [(key.to_owned(), whole)].into(), subject, command, gap: None, read_at: None })
 }
 
 /// The error if the history does not say what `revision` has replaced. `older` is the newest change before it.

@@ -16,8 +16,9 @@ use crate::tools::failure::Failure;
 use crate::tools::history::change_diff::Differ;
 use crate::tools::history::changes::{TTL_NOTE, nothing_found, scope_of, warn_of_dropped};
 use crate::tools::history::filter::Filter;
+use crate::tools::history::large_change;
 use crate::tools::history::moment::Moment;
-use crate::tools::history::next_command;
+use crate::tools::next_command;
 use crate::tools::terminal::output::{has_colours, print, print_json, print_line, warn};
 use crate::tools::terminal::table::{UNKNOWN, counted, quoted};
 
@@ -179,9 +180,9 @@ fn each_page<C: ChangeForm>(
     take: impl FnMut(&mut Call<'_>, Vec<C>) -> Result<(), Failure>,
 ) -> Result<u64, Failure> {
     if !filter.is_set() {
-        return client.call().each_history_page(query, take);
+        return Ok(client.call().each_history_page(query, take)?.dropped);
     }
-    client.call().each_selected_page(query, Some(&mut |change: &C| change.passes(filter)), take)
+    Ok(client.call().each_selected_page(query, Some(&mut |change: &C| change.passes(filter)), take)?.dropped)
 }
 
 fn print_json_lines(
@@ -228,6 +229,10 @@ fn print_table(client: &mut Client, query: &Query<'_>, filter: &mut Filter<'_>) 
     let mut text = aligned(&rows);
 
     let suggestions = match query.scope {
+        Scope::Key(_) if large_change::is_of_mark(client, &changes[0])? => {
+            let command = large_change::way_back(client, &changes[0])?;
+            Vec::from_iter(command.map(|command| [String::from("to take the large change back:"), command]))
+        }
         Scope::Key(_) => suggest_for_key(&changes[0]),
         Scope::Prefix(_) | Scope::All => suggest_for_writes(&changes, query.scope),
     };

@@ -2,9 +2,12 @@
 //! time only if the clocks agree with each other and with the revisions.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use jiff::civil::{Date, DateTime, Time};
+use jiff::tz::TimeZone;
 
 use crate::client::Client;
 use crate::client::history::{HistoryChange, Previous, Query, Scope};
@@ -13,6 +16,7 @@ use crate::common::config::host_and_port;
 use crate::common::util::time_text::time_text;
 use crate::tools::duration::{duration, rough_text};
 use crate::tools::failure::Failure;
+use crate::tools::time_zone::local_zone;
 
 /// How far two clocks may differ, in seconds.
 const CLOCK_DIFFERENCE_S_MAX: u64 = 5;
@@ -29,6 +33,11 @@ pub(crate) enum Moment {
 
 impl Moment {
     pub(super) fn parse(text: &str) -> Result<Moment, String> {
+        Moment::parse_at(text, Timestamp::now(), &local_zone())
+    }
+
+    /// Parses a time. One without a zone is in `zone`.
+    fn parse_at(text: &str, now: Timestamp, zone: &TimeZone) -> Result<Moment, String> {
         // Read as a revision, 10 for 10m would take back nearly all that was ever written.
         if text.trim().parse::<f64>().is_ok() {
             return Err(format!(
@@ -38,12 +47,10 @@ impl Moment {
         if let Ok(time) = text.parse() {
             return Ok(Moment::At(time));
         }
-        duration(text).map(Moment::Ago).map_err(|_| {
-            String::from(
-                "write how long ago, as in 90s, 10m or 2h, or a time with its zone, as in \
-                 2026-12-26T08:00:00Z or 2026-12-26T09:00+01:00",
-            )
-        })
+        if let Ok(time) = duration(text) {
+            return Ok(Moment::Ago(time));
+        }
+        local_time(text, zone.to_datetime(now).date(), zone).map(Moment::At)
     }
 
     /// Parses the time of `keva history --since`. A bare number gets its own error, because `--since` takes a revision
@@ -90,12 +97,51 @@ impl Moment {
             return Err(in_the_future(time_s, now_s));
         }
 
-        let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX };
-        boundary.add_changes(changes);
+        let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX, within_second: None };
+        boundary.add_own_changes(changes);
         boundary.add_other_writes(client, scope)?;
         boundary.add_replaced_values(client, changes)?;
+        // A relative time names no certain second anyway.
+        if let (Moment::At(_), Some(revisions)) = (self, &boundary.within_second) {
+            return Err(Failure::no(format!(
+                "these keys were written within the second {}, and writes are dated in whole seconds; give revision {} \
+                 for the state before that second, or {} for the state after it (to undo: --to-rev)",
+                time_text(time_s),
+                revisions.start() - 1,
+                revisions.end()
+            )));
+        }
         boundary.revision()
     }
+}
+
+/// Parses a day, which stands for its beginning, or a time without a zone. A time without a day is one of today.
+fn local_time(text: &str, today: Date, zone: &TimeZone) -> Result<Timestamp, String> {
+    let day = match text {
+        "today" => Some(today),
+        "yesterday" => today.yesterday().ok(),
+        _ => text.parse::<Date>().ok().filter(|_| text.len() == "2026-12-26".len()),
+    };
+    if let Some(day) = day {
+        return zone.to_timestamp(day.into()).map_err(|error| error.to_string());
+    }
+
+    let time = text.parse::<DateTime>().or_else(|_| text.parse::<Time>().map(|time| today.to_datetime(time)));
+    let Some(time) = time.ok().filter(|_| is_plain_time(text)) else {
+        return Err(String::from(
+            "write how long ago, as in 90s, 10m or 2h, a day, as in yesterday or 2026-12-26, or a time, as in 09:00, \
+             2026-12-26T09:00 or 2026-12-26T08:00:00Z",
+        ));
+    };
+    zone.to_ambiguous_timestamp(time).unambiguous().map_err(|_| {
+        String::from("the clocks change at that time, so it occurs twice or never; add its offset, as in 2026-10-25T02:30+02:00")
+    })
+}
+
+/// Whether the text has hours and minutes, and nothing but digits after them. The parsers would ignore a zone there.
+fn is_plain_time(text: &str) -> bool {
+    text.split_once(':')
+        .is_some_and(|(_, rest)| rest.bytes().all(|byte| byte.is_ascii_digit() || b":.,".contains(&byte)))
 }
 
 fn in_the_future(time_s: u64, now_s: u64) -> Failure {
@@ -153,6 +199,8 @@ struct Boundary {
     /// The highest revision that is dated no later than `time_s`, or 0 if none is known.
     last_before: u64,
     first_after: u64,
+    /// The first and the last revision at which a selected key was written in the second `time_s`.
+    within_second: Option<RangeInclusive<u64>>,
 }
 
 impl Boundary {
@@ -165,9 +213,18 @@ impl Boundary {
         }
     }
 
-    fn add_changes(&mut self, changes: &[HistoryChange]) {
+    /// Like [`Boundary::add`], for a write to one of the selected keys.
+    fn add_own(&mut self, revision: u64, written: Option<&str>) {
+        self.add(revision, written);
+        if written.and_then(parse_time_s) == Some(self.time_s) {
+            let known = self.within_second.take().unwrap_or(revision..=revision);
+            self.within_second = Some(revision.min(*known.start())..=revision.max(*known.end()));
+        }
+    }
+
+    fn add_own_changes(&mut self, changes: &[HistoryChange]) {
         for change in changes {
-            self.add(change.revision, change.written.as_deref());
+            self.add_own(change.revision, change.written.as_deref());
         }
     }
 
@@ -176,14 +233,16 @@ impl Boundary {
     fn add_other_writes(&mut self, client: &mut Client, scope: Scope<'_>) -> Result<(), Failure> {
         let query = Query { scope: Scope::All, revision: None, limit: None, with_values: false };
         client.call().each_history_page::<_, Failure>(&query, |_, page: Vec<HistoryChange>| {
-            self.add_changes(&page);
+            for change in page {
+                self.add(change.revision, change.written.as_deref());
+            }
             Ok(())
         })?;
 
         let Scope::Prefix(prefix) = scope else { return Ok(()) };
         client.call().each_key(Listing::of(prefix), |listed| {
             if listed.ttl.is_none() {
-                self.add(listed.revision, listed.written.as_deref());
+                self.add_own(listed.revision, listed.written.as_deref());
             }
             Ok(())
         })
@@ -202,14 +261,14 @@ impl Boundary {
         for (revision, key) in keys_by_revision.into_iter().rev() {
             if self.last_before < revision && revision < self.first_after {
                 let query = Query { scope: Scope::Key(key), revision: None, limit: None, with_values: false };
-                self.add_changes(&client.call().history(&query)?.changes);
+                self.add_own_changes(&client.call().history(&query)?.changes);
             }
         }
         Ok(())
     }
 
     fn revision(&self) -> Result<u64, Failure> {
-        let Boundary { time_s, last_before, first_after } = *self;
+        let Boundary { time_s, last_before, first_after, .. } = *self;
         let time = time_text(time_s);
         if last_before == 0 {
             return Err(Failure::no(format!("the history knows of no write up to {time}; {USE_REVISION}")));
@@ -229,9 +288,41 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_time_without_a_zone_is_local() {
+        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("it is valid");
+        let now = "2026-10-26T00:30+01:00".parse::<Timestamp>().expect("it is valid");
+        for (text, expected) in [
+            ("today", "2026-10-25T23:00:00Z"),
+            ("yesterday", "2026-10-24T22:00:00Z"),
+            ("2026-07-01", "2026-06-30T22:00:00Z"),
+            ("2026-07-01 09:00", "2026-07-01T07:00:00Z"),
+            ("2026-01-01T09:00:30", "2026-01-01T08:00:30Z"),
+            ("00:10", "2026-10-25T23:10:00Z"),
+            ("2026-01-01T09:00-05:00", "2026-01-01T14:00:00Z"),
+        ] {
+            assert_eq!(
+                Moment::parse_at(text, now, &zone),
+                Ok(Moment::At(expected.parse().expect("it is valid"))),
+                "{text}"
+            );
+        }
+        for (text, reason) in [
+            ("2026-10-25T02:30", "twice or never"),
+            ("2026-03-29T02:30", "twice or never"),
+            ("2026-02-30", "a day"),
+            ("2026-07-01T09", "a day"),
+            ("09:00+05:00", "a day"),
+            ("2026-07-01T09:00[Asia/Tokyo]", "a day"),
+        ] {
+            assert!(Moment::parse_at(text, now, &zone).is_err_and(|error| error.contains(reason)), "{text}");
+        }
+    }
+
+    #[test]
     fn a_time_counts_only_if_it_divides_the_revisions() {
         let revision_at = |time_s| {
-            let mut boundary = Boundary { time_s, last_before: 0, first_after: u64::MAX };
+            let mut boundary =
+                Boundary { time_s, last_before: 0, first_after: u64::MAX, within_second: None };
             for (revision, written_s) in [(1, 10), (2, 10), (3, 30), (4, 20), (5, 40)] {
                 boundary.add(revision, Some(&time_text(written_s)));
             }

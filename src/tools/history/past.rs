@@ -1,27 +1,28 @@
 //! `keva get --at`: a key or a folder as it was at a revision or a time.
 //!
-//! A result needs a proof: a present value that is old enough, or a replaced one that the history has kept. Keys with a
-//! time to live have no history, so a past folder has only the permanent keys.
+//! A result needs a proof: a present value that is old enough, or a replaced one that the history has kept. Most changes
+//! of keys with a time to live leave no history, so a past folder has only the permanent keys.
 
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::client::history::{HistoryChange, OldValue, Previous, Query, Scope};
+use crate::client::history::{OldValue, Previous, Query, Scope};
 use crate::client::keys::Item;
 use crate::client::listing::{Listing, ValuedKey};
 use crate::client::value_json::ValueFields;
 use crate::client::{Client, Refusal};
 use crate::common::limits::PAGE_KEYS_MAX;
+use crate::common::mark::is_mark;
 use crate::tools::failure::Failure;
-use crate::tools::history::rewind::{Rewound, Target, reaches_back, rewind};
+use crate::tools::history::rewind::{Rewound, Target, is_covered, rewind, within_large_change};
 use crate::tools::terminal::table::{NameList, quoted};
 
 /// The permanent keys of a prefix at a revision.
 pub(crate) struct PastFolder {
     pub(crate) revision: u64,
     pub(crate) keys: Vec<PastKey>,
-    /// The keys that have a time to live now, and may have existed at the revision.
+    /// The keys that had a time to live at the revision, or have one now and may have existed then.
     pub(crate) left_out: NameList,
 }
 
@@ -70,12 +71,13 @@ fn missing_value(client: &mut Client, key: &str, revision: u64) -> Result<Failur
 
 /// Whether the history proves that a key without a kept value did not exist at `revision`.
 fn was_absent(client: &mut Client, key: &str, revision: u64) -> Result<bool, Failure> {
-    if !client.call().has_changes(Scope::Key(key))? {
-        return reaches_back(client, &[], revision);
+    let newest = client.call().newest_change(Scope::Key(key))?;
+    if newest.changes.is_empty() {
+        return is_covered(client, &newest, revision);
     }
     let Rewound { is_covered, changes, .. } = rewind(client, Scope::Key(key), Target::Revision(revision))?;
     match changes.get(key) {
-        Some(change) => Ok(matches!(change.previous, Previous::Absent)),
+        Some(merged) => Ok(matches!(merged.change.previous, Previous::Absent)),
         None => Ok(is_covered),
     }
 }
@@ -85,7 +87,7 @@ fn was_absent(client: &mut Client, key: &str, revision: u64) -> Result<bool, Fai
 pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Result<PastFolder, Failure> {
     // The keys come first. The history then has each change that the listing has seen.
     let PresentKeys { permanent, expiring } = present_keys(client, prefix)?;
-    let Rewound { revision, is_covered, mut changes } = rewind(client, Scope::Prefix(prefix), target)?;
+    let Rewound { revision, is_covered, mut changes, .. } = rewind(client, Scope::Prefix(prefix), target)?;
     if !is_covered {
         return Err(Failure::failed(format!(
             "the history does not reach back to revision {revision}, so keys may be missing; keva status shows how \
@@ -103,16 +105,20 @@ pub(crate) fn folder_at(client: &mut Client, prefix: &str, target: Target) -> Re
     let mut keys = BTreeMap::new();
     for key in permanent {
         if key.revision <= revision {
+            if is_mark(&key.key, key.content_type.as_deref()) {
+                return Err(within_large_change(&key.key, revision));
+            }
             changes.remove(&key.key);
             keys.insert(key.key.clone(), key);
         } else if !changes.contains_key(&key.key) {
             return Err(not_kept(&key.key, revision));
         }
     }
-    for (key, HistoryChange { previous, .. }) in changes {
-        match previous {
+    for (key, merged) in changes {
+        match merged.change.previous {
             Previous::Absent => {}
-            Previous::Kept(OldValue { revision, size, content_type, bytes: Some(bytes) }) => {
+            Previous::Kept(OldValue { ttl: Some(_), .. }) => left_out.add(&key),
+            Previous::Kept(OldValue { revision, size, content_type, bytes: Some(bytes), .. }) => {
                 let value = ValueFields::of(bytes);
                 keys.insert(key.clone(), PastKey { key, revision, size, content_type, value });
             }

@@ -6,50 +6,53 @@ use clap::{ArgGroup, Args, value_parser};
 
 use crate::client::Client;
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
+use crate::client::scan::common_prefix;
 use crate::common::util::columns::aligned;
 use crate::common::util::shell::shell_word;
+use crate::tools::bulk::commit::{Ending, Span};
 use crate::tools::bulk::in_use::skipped_tool_keys;
+use crate::tools::bulk::plan::Plan;
+use crate::tools::bulk::task::Mode;
 use crate::tools::failure::Failure;
 use crate::tools::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::tools::history::moment::Moment;
 use crate::tools::history::rewind::{self, Target};
-use crate::tools::history::undo_plan::{Guard, Selection, Step, StepState, has_value, plan, plan_merged};
-use crate::tools::history::undo_report::{Counts, describe, explain};
-use crate::tools::history::undo_writer::write_all;
-use crate::tools::history::{last_change, next_command, undo_file};
+use crate::tools::history::undo_plan::{Merged, Selection, Step, StepState, has_value, old_value};
+use crate::tools::history::undo_report::{Counts, WAS_HELD, describe, explain};
+use crate::tools::history::{large_change, last_change, undo_file};
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::slash::PrefixReach;
 use crate::tools::mistakes::spelling::mistaken_prefix;
+use crate::tools::next_command;
 use crate::tools::terminal::output::print;
-use crate::tools::terminal::table::{counted, quoted};
-
-/// The maximum number of its own revisions that an undo lists in the command for taking it back.
-const REVISIONS_NAMED_MAX: usize = 20;
+use crate::tools::terminal::table::{NameList, counted, quoted};
 
 fn after_help() -> String {
     let tool_keys = skipped_tool_keys();
     format!(
         "\
-An undo writes the old values again, with their content types, and deletes the keys that the write created. \
-It is a write like any other, so a second keva undo KEY takes back the first. With --rev or --to-rev, a \
-second run only does what is left to do. The undone value stays in the history: for a secret, \
+An undo writes the old values again, with their content types and what is left of their time to live, and deletes the \
+keys that the write created. It is a write like any other, so a second keva undo KEY takes back the first. With --rev or \
+--to-rev, a second run only does what is left to do. The undone value stays in the history: for a secret, \
 see keva help history.
 
+If the history lacks a value, the undo writes nothing. With --force, it takes back the other keys.
+
 It leaves alone, and names:
-  - keys that were changed again, and keys whose old value is no longer kept, or was gone before your token got its right
-  - keys that have a time to live now, {tool_keys}
+  - keys that were changed again
+  - locks, keys that may be locks because they have got a time to live, {tool_keys}
   - a state of Terraform whose lock is held
 
 Examples:
   keva undo app/db
   keva history --prefix app/     (shows the revision of a deletion by prefix)
   keva undo --rev 345 --dry-run
-  keva undo --prefix app/ --to 10m --dry-run
+  keva undo --prefix app/ --to 10m --dry-run --diff
 
 Exit codes (the same with --dry-run):
-  0  all selected keys that you may write are as they were before the write
-  1  a key was left alone, the history lacks some or all of the write, or the command failed
-  2  invalid usage, or a suspected mistake; nothing was changed"
+  0  all selected keys that you may write are as they were before the write, apart from locks
+  1  a key was left alone, the history lacks all of the write, or the command failed
+  2  invalid usage, a suspected mistake, or the history lacks a part of the write; nothing was changed"
     )
 }
 
@@ -70,7 +73,8 @@ pub struct Undo {
     #[arg(long, conflicts_with_all = ["writes", "prefix"])]
     last_change: bool,
 
-    /// Undo all writes after this time: 10m for ten minutes ago, or 2026-12-26T08:00:00Z
+    /// Undo all writes after this time: 10m for ten minutes ago, yesterday, 2026-12-26, 08:00, or
+    /// 2026-12-26T08:00:00Z; a day means its beginning
     #[arg(long, value_name = "TIME", value_parser = Moment::parse, allow_hyphen_values = true)]
     to: Option<Moment>,
 
@@ -86,6 +90,10 @@ pub struct Undo {
     #[arg(long)]
     dry_run: bool,
 
+    /// With --dry-run, also show the lines that each key would lose and gain
+    #[arg(long, requires = "dry_run")]
+    diff: bool,
+
     #[command(flatten)]
     force: Force,
 }
@@ -95,43 +103,51 @@ impl Undo {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         let scope = scope_of(self.key.as_deref(), self.prefix.as_deref());
         let target = self.to.map(Target::Time).or(self.to_rev.map(Target::Revision));
-        let Selection { changes, subject, command, gap } = match (target, scope) {
+        let mut selection = match (target, scope) {
             (Some(target), _) => rewind::select(&mut client, scope, target)?,
             (None, Scope::Key(key)) if self.last_change => last_change::select(&mut client, key)?,
             (None, _) => self.select_write(&mut client, scope)?,
         };
 
-        let is_one_write = target.is_none() && !self.last_change;
-        let mut steps =
-            if is_one_write { plan(&mut client, changes)? } else { plan_merged(&mut client, changes)? };
-        if !self.force.is_given() {
-            self.force.refuse(self.suspicions(&mut client, &steps)?)?;
+        if target.is_none() || self.key.is_some() {
+            leave_out_marks(&mut client, &mut selection)?;
         }
-        if let [step] = &steps[..]
-            && let StepState::LeftAlone(obstacle) = &step.state
-        {
-            return Err(Failure::no(format!(
-                "cannot undo {subject} of {}: {}",
-                quoted(&step.change.key),
-                explain(step, obstacle)
-            )));
-        }
-        let remarks = if is_one_write { self.remarks(&mut client, &steps[0].change)? } else { String::new() };
 
-        let mut revisions = Vec::new();
-        let written = if self.dry_run { Ok(()) } else { write_all(&mut client, &mut steps, &mut revisions) };
+        let is_one_write = target.is_none() && !self.last_change;
+        let mut remarks = String::new();
+        let mode = Mode::of(self.dry_run, self.diff);
+        let (steps, ending) = selection.commit(&mut client, mode, |client, steps, plan| {
+            if !self.force.is_given() {
+                self.force.refuse(self.suspicions(client, &selection, steps, plan)?)?;
+            }
+            refuse_only_key(&selection.subject, steps)?;
+            if is_one_write && let Some(step) = steps.first() {
+                remarks = self.remarks(client, step.change)?;
+            }
+            Ok(())
+        })?;
 
         // A closed output must not hide a failure.
-        let report = describe(&subject, &steps, self.dry_run) + &remarks + &next_commands(scope, &revisions);
+        let report = describe(&selection.subject, &steps, self.dry_run)
+            + &remarks
+            + &next_commands(scope, &steps, &ending);
         let printed = print(report.as_bytes());
-        if let Err(failure) = written {
+        if let Ending::Interrupted { failure, .. } = ending {
+            let force = if self.force.is_given() { " --force" } else { "" };
+            let command = selection.command.replacen("keva undo", &format!("keva undo{force}"), 1);
             return Err(unfinished(&mut client, scope, &steps, &command, &failure));
         }
-        check_complete(&Counts::of(&steps, self.dry_run), gap)?;
+        check_complete(&Counts::of(&steps, self.dry_run), selection.gap.as_deref())?;
         printed
     }
 
-    fn suspicions(&self, client: &mut Client, steps: &[Step]) -> Result<Vec<String>, Failure> {
+    fn suspicions(
+        &self,
+        client: &mut Client,
+        selection: &Selection,
+        steps: &[Step<'_>],
+        plan: &Plan<'_>,
+    ) -> Result<Vec<String>, Failure> {
         let mut suspicions = Vec::new();
         if let Some(prefix) = &self.prefix {
             suspicions.extend(mistaken_prefix(prefix));
@@ -143,16 +159,25 @@ impl Undo {
             suspicions.extend(reach.suspicion("leave out --prefix"));
         }
 
-        for step in steps {
-            if let Guard::Hidden(lock) = &step.guard
-                && step.is_pending()
-            {
-                suspicions.push(format!(
+        suspicions.extend(plan.unfinished.clone());
+        if let (Some(prefix), Some(read_at)) = (&self.prefix, selection.read_at)
+            && (plan.has_marks() || selection.changes.keys().any(|key| key.ends_with('/')))
+            && large_change::has_continued(client, prefix, read_at)?
+        {
+            suspicions.push(format!(
+                "a large change of {} has gone on while this undo read the history; run the undo again",
+                quoted(prefix)
+            ));
+        }
+        // The end of a mark changes what readers get, even if no key is written.
+        if steps.iter().any(Step::is_pending) || plan.has_marks() {
+            suspicions.extend(missing_values(selection, steps));
+            suspicions.extend(plan.hidden_lock.as_deref().map(|lock| {
+                format!(
                     "this token may not read {}, so the undo cannot see whether it is held; use a token that may",
                     quoted(lock)
-                ));
-                break;
-            }
+                )
+            }));
         }
         Ok(suspicions)
     }
@@ -162,18 +187,20 @@ impl Undo {
     fn select_write(&self, client: &mut Client, scope: Scope<'_>) -> Result<Selection, Failure> {
         let limit = if self.key.is_some() { Some(1) } else { None };
         let query = Query { scope, revision: self.rev, limit, with_values: true };
-        let Changes { changes, dropped } = client.call().history(&query)?;
+        let Changes { changes, extent } = client.call().history(&query)?;
         let Some(first) = changes.first() else { return Err(nothing_found(&query)) };
 
         let mut gap = None;
         // If the change of a single key was found, the dropped ones are of other keys.
-        if dropped > 0 && self.key.is_none() {
-            warn_of_dropped(first.revision, dropped);
-            gap = Some(format!("{} no longer in the history", counted(dropped, "change")));
+        if extent.dropped > 0 && self.key.is_none() {
+            warn_of_dropped(first.revision, extent.dropped);
+            gap = Some(format!("{} no longer in the history", counted(extent.dropped, "change")));
         }
         let subject = first.describe_write();
         let command = next_command::undo(first.revision, scope);
-        Ok(Selection { changes, subject, command, gap })
+
+        let changes = changes.into_iter().map(|change| (change.key.clone(), Merged::of(change))).collect();
+        Ok(Selection { changes, subject, command, gap, read_at: None })
     }
 
     /// Notes for a user who has given a key but no revision: the write to undo has changed nothing, was itself an undo,
@@ -206,6 +233,29 @@ impl Undo {
     }
 }
 
+/// Removes the changes of marks from an undo that does not take back all writes of their folder. Fails if nothing else
+/// is selected.
+fn leave_out_marks(client: &mut Client, selection: &mut Selection) -> Result<(), Failure> {
+    let mut marks = Vec::new();
+    for (key, merged) in std::mem::take(&mut selection.changes) {
+        if large_change::is_of_mark(client, &merged.change)? {
+            marks.push(merged.change);
+        } else {
+            selection.changes.insert(key, merged);
+        }
+    }
+
+    let Some(mark) = marks.first().filter(|_| selection.changes.is_empty()) else { return Ok(()) };
+    let advice = match large_change::way_back(client, mark)? {
+        Some(command) => format!("to take that change back: {command}"),
+        None => String::from("the history no longer shows where that change began"),
+    };
+    Err(Failure::no(format!(
+        "{} has only changed the mark of a large change; {advice}",
+        mark.describe_write()
+    )))
+}
+
 /// Whether the key's last change has written the same value again.
 fn has_kept_value(client: &mut Client, change: &HistoryChange) -> Result<bool, Failure> {
     let Previous::Kept(old) = &change.previous else { return Ok(false) };
@@ -228,21 +278,55 @@ fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>,
     Ok(if is_same_change && is_as_before { Some(earlier.revision) } else { None })
 }
 
-/// Suggests the commands that take back an undo which has written these `revisions`, or find an older value.
-fn next_commands(scope: Scope<'_>, revisions: &[Option<u64>]) -> String {
-    let is_complete = revisions.iter().all(Option::is_some);
-    let revisions: Vec<u64> = revisions.iter().flatten().copied().collect();
-    let command = match revisions.as_slice() {
-        _ if !is_complete => String::from("keva undo --rev, for each of its writes in keva history"),
-        [] => return String::new(),
-        [revision] => next_command::undo(*revision, scope),
-        [first, .., last] if revisions.len() > REVISIONS_NAMED_MAX => {
-            format!("keva undo --rev, for each of its {} writes from {first} to {last}", revisions.len())
+/// Fails if the undo has a single key, and cannot write it.
+fn refuse_only_key(subject: &str, steps: &[Step<'_>]) -> Result<(), Failure> {
+    let [step] = steps else { return Ok(()) };
+    let reason = match &step.state {
+        StepState::LeftAlone(obstacle) => explain(step, obstacle),
+        StepState::WasHeld => WAS_HELD.to_owned(),
+        StepState::Pending | StepState::Written | StepState::AlreadyUndone => return Ok(()),
+    };
+    Err(Failure::no(format!("cannot undo {subject} of {}: {reason}", quoted(&step.change.key))))
+}
+
+/// Describes what the history lacks for a complete undo. The rest alone would leave a mixture, or after a rename delete the
+/// only copy of a value.
+fn missing_values(selection: &Selection, steps: &[Step<'_>]) -> Option<String> {
+    let mut keys = NameList::default();
+    for step in steps.iter().filter(|step| step.lacks_value()) {
+        keys.add(&step.change.key);
+    }
+    let lacking = keys.describe("key").map(|keys| format!("the history lacks the earlier value of {keys}"));
+    let causes: Vec<String> = lacking.into_iter().chain(selection.gap.clone()).collect();
+    if causes.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the undo would not be complete: {}; --dry-run --force shows each key, and a backup may have the rest",
+        causes.join(", and ")
+    ))
+}
+
+/// Suggests the commands that take back a complete undo, or find an older value.
+fn next_commands(scope: Scope<'_>, steps: &[Step<'_>], ending: &Ending) -> String {
+    let mut written = steps.iter().filter(|step| matches!(step.state, StepState::Written));
+    let (Ending::Complete { revision, span }, Some(first)) = (ending, written.next()) else {
+        return String::new();
+    };
+    let last = written.next_back().unwrap_or(first);
+    let prefix = common_prefix(&first.change.key, &last.change.key);
+    let folder = prefix.trim_end_matches(|character| character != '/');
+    let command = match (*span, *revision, scope) {
+        (Span::AtMostOne, Some(revision), _) => next_command::undo(revision, scope),
+        (Span::Several { revision_before: Some(before) }, _, Scope::All) if !folder.is_empty() => {
+            next_command::undo_to(before, Scope::Prefix(folder))
         }
-        _ => {
-            let numbers: Vec<String> = revisions.iter().map(u64::to_string).collect();
-            format!("for rev in {}; do keva undo --rev $rev; done", numbers.join(" "))
+        (Span::Several { revision_before: Some(before) }, _, Scope::Key(_) | Scope::Prefix(_)) => {
+            next_command::undo_to(before, scope)
         }
+        // The folder was half changed before, so there is no whole state to return to.
+        (Span::Several { revision_before: None }, ..) => return String::new(),
+        _ => String::from("keva undo --rev, for each of its writes in keva history"),
     };
 
     let mut rows = vec![[String::from("to take this undo back:"), command]];
@@ -252,12 +336,12 @@ fn next_commands(scope: Scope<'_>, revisions: &[Option<u64>]) -> String {
     format!("\n{}", aligned(&rows))
 }
 
-fn check_complete(counts: &Counts, gap: Option<String>) -> Result<(), Failure> {
+fn check_complete(counts: &Counts, gap: Option<&str>) -> Result<(), Failure> {
     let mut missing = Vec::new();
     if counts.left_alone > 0 {
         missing.push(format!("{} left alone", counted(counts.left_alone, "key")));
     }
-    missing.extend(gap);
+    missing.extend(gap.map(String::from));
 
     if missing.is_empty() {
         return Ok(());
@@ -271,11 +355,11 @@ fn check_complete(counts: &Counts, gap: Option<String>) -> Result<(), Failure> {
 fn unfinished(
     client: &mut Client,
     scope: Scope<'_>,
-    steps: &[Step],
+    steps: &[Step<'_>],
     command: &str,
     failure: &Failure,
 ) -> Failure {
-    let revision = steps[0].change.revision;
+    let revision = steps.iter().map(|step| step.change.revision).max().unwrap_or_default();
     let Counts { restored, deleted, pending, .. } = Counts::of(steps, false);
     let written = restored + deleted;
     let stopped = format!(
@@ -283,8 +367,8 @@ fn unfinished(
         counted(written + pending, "key")
     );
 
-    let unwritten: Vec<&Step> =
-        steps.iter().filter(|step| step.is_pending() && step.old_value().is_some()).collect();
+    let unwritten: Vec<&Step<'_>> =
+        steps.iter().filter(|step| step.is_pending() && old_value(step.change).is_some()).collect();
     let mut advice = format!("When the cluster accepts writes again, continue with: {command}");
     if !are_still_kept(client, scope, &unwritten) {
         advice += "\n";
@@ -295,7 +379,7 @@ fn unfinished(
 
 /// Creates a backup file with the old values that a failed undo has not restored, and returns advice on using it.
 /// `deletions` is the number of keys still to be deleted, which a backup cannot express.
-fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
+fn save_rest(revision: u64, steps: &[&Step<'_>], deletions: u64) -> String {
     let mut caveat = String::new();
     if deletions > 0 {
         caveat = format!(", and does not delete the {} that the write created", counted(deletions, "key"));
@@ -305,7 +389,7 @@ fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
         Ok(path) => format!(
             "The history may no longer have the other old values, so they are saved in a file; delete it \
              afterwards. Use it only if the undo cannot continue, because a restore overwrites newer \
-             values{caveat}. The last resort is: keva restore --merge {}",
+             values{caveat}. The last resort is: keva restore --merge --force {}",
             shell_word(&path.to_string_lossy())
         ),
         Err(error) => {
@@ -315,7 +399,7 @@ fn save_rest(revision: u64, steps: &[&Step], deletions: u64) -> String {
 }
 
 /// Whether the cluster confirms that its history has the old values of these steps.
-fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step]) -> bool {
+fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step<'_>]) -> bool {
     if steps.is_empty() {
         return true;
     }
@@ -323,7 +407,7 @@ fn are_still_kept(client: &mut Client, scope: Scope<'_>, steps: &[&Step]) -> boo
     let query = Query { scope, revision: None, limit: None, with_values: false };
     let Ok(Changes { changes, .. }) = client.call().history(&query) else { return false };
     let kept: BTreeSet<(&str, u64)> = changes.iter().filter_map(replaced_value).collect();
-    steps.iter().filter_map(|step| replaced_value(&step.change)).all(|value| kept.contains(&value))
+    steps.iter().filter_map(|step| replaced_value(step.change)).all(|value| kept.contains(&value))
 }
 
 /// The key and the revision of the value that a change has replaced, if that is kept.

@@ -6,18 +6,20 @@
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 
+use crate::client::transaction::Operation;
 use crate::common::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION};
 use crate::common::util::files::sync;
-use crate::tools::history::undo_plan::Step;
-use crate::tools::history::undo_writer::operation;
+use crate::tools::history::undo_plan::{Step, old_value};
 
 /// Writes the old values of these steps as a backup that only this user can read, and returns its path.
-pub(super) fn save(revision: u64, steps: &[&Step]) -> io::Result<PathBuf> {
+pub(super) fn save(revision: u64, steps: &[&Step<'_>]) -> io::Result<PathBuf> {
     let keys = steps.len();
     let mut text =
         format!("{BACKUP_BEGINNING}{BACKUP_FORMAT_VERSION},\"revision\":{revision},\"keys\":{keys}}}\n");
     for step in steps {
-        text += &String::from_utf8_lossy(operation(step).json());
+        let (old, value) = old_value(step.change).expect("the caller passes only steps with a value");
+        let put = Operation::put(&step.change.key, value, old.content_type.as_deref(), old.ttl);
+        text += &String::from_utf8_lossy(put.json());
         text.push('\n');
     }
     let checksum = crc32c::crc32c(text.as_bytes());

@@ -25,10 +25,13 @@ use crate::client::keys::Put;
 use crate::client::transaction::Condition;
 use crate::client::{Client, Refusal};
 use crate::common::config::units::show_bytes;
-use crate::tools::bulk::commit::plan_and_write;
+use crate::common::mark;
+use crate::tools::bulk::commit::commit;
 use crate::tools::bulk::existing::Reach;
 use crate::tools::bulk::in_use::{Folders, InUse, Skip, probe, skipped_tool_keys};
+use crate::tools::bulk::marks::checksum;
 use crate::tools::bulk::plan::{Decision, Plan, Planner};
+use crate::tools::bulk::report::Report;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
 use crate::tools::import::entry::{Completeness, Entry};
@@ -53,7 +56,7 @@ Examples:
   etcdctl get --prefix /app/ -w json | keva import - --strip-prefix /
   keva get --prefix app/ | keva import - --strip-prefix app/ --prefix staging/
 
-Only keys that differ are written. Up to 1,000 changes with 1 MiB are one transaction. \
+Only keys that differ are written. keva pull and keva env see all changes or none. \
 The whole file is checked before the first write. A value that may be misread, such as one with $NAME, needs \
 --force. Even with --overwrite, these are skipped and named, and the exit code is 1: \
 {tool_keys}, and existing keys that a client holds or renews. Other keys with a time to live are \
@@ -118,20 +121,20 @@ impl Import {
         }
 
         let task = Task::Import {
-            may_overwrite: self.overwrite,
             has_exported_ttl: keys.has_exported_ttl,
             has_content_types: keys.has_content_types,
         };
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
-        let report = plan_and_write(&mut client, planner, &keys.wanted(), reach, |client, plan, _| {
+        let wanted = keys.wanted();
+        let committed = commit(&mut client, planner, &wanted, reach, checksum(&wanted), |client, plan| {
             self.check_plan(client, plan, &suspicions)?;
             for notice in notices.drain(..) {
                 warn(&notice);
             }
             Ok(())
         })?;
-        report.conclude()
+        Report::of(&mut client, committed, planner)?.conclude()
     }
 
     /// Reads the file, and refuses it unless all its keys can be imported.
@@ -139,7 +142,11 @@ impl Import {
         if self.delete {
             deletion::check_prefix(self.naming.prefix()).map_err(Failure::usage)?;
         }
-        let (entries, completeness) = self.read_entries(suspicions)?;
+        let (mut entries, completeness) = self.read_entries(suspicions)?;
+        for entry in entries.extract_if(.., |entry| mark::is_mark(&entry.key, entry.content_type.as_deref()))
+        {
+            suspicions.push(mark::describe_copy("export", &entry.key));
+        }
         self.refuse_empty(&entries)?;
         if self.delete {
             let is_regular_file = !self.is_standard_input() && self.file.is_file();
@@ -224,6 +231,7 @@ impl Import {
         }
 
         let mut suspicions = suspicions.to_vec();
+        suspicions.extend(plan.unfinished.clone());
         suspicions.extend(plan.lost_folders(self.naming.prefix()));
         suspicions.extend(plan.steps.iter().find_map(|step| match &step.decision {
             Decision::Skip(Skip::Guarded { lock }) => Some(locked_state(lock)),

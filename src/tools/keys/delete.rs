@@ -3,9 +3,10 @@
 use clap::Args;
 
 use crate::client::Client;
-use crate::client::history::Scope;
-use crate::client::keys::Versions;
+use crate::client::history::{Changes, Query, Scope};
+use crate::client::keys::{Deleted, Versions};
 use crate::client::listing::Listing;
+use crate::common::limits::VERSION_OVERHEAD_BYTES;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::dry_run::WriteCheck;
 use crate::tools::mistakes::force::Force;
@@ -48,6 +49,7 @@ pub struct Delete {
 impl Delete {
     /// Deletes one key or all keys with a prefix.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        client.ask_for_records();
         match (&self.key, &self.prefix) {
             (Some(key), _) => self.delete_key(&mut client, key),
             (None, Some(prefix)) => self.delete_prefix(&mut client, prefix),
@@ -89,7 +91,12 @@ impl Delete {
         let is_unknown = self.forgets_unknown_name(client, Scope::Prefix(prefix))?;
         if self.dry_run {
             self.show_prefix(client, prefix)?;
-        } else if let Some(count) = client.call().delete_prefix(prefix, self.versions())? {
+        } else if let Some(Deleted { count, revision }) =
+            client.call().delete_prefix(prefix, self.versions())?
+        {
+            if count > 0 && !self.forget {
+                warn_if_dropped(client, prefix, count, revision);
+            }
             print_line(count)?;
         } else {
             warn("the keys were deleted, but the cluster no longer knows how many");
@@ -129,16 +136,47 @@ impl Delete {
     /// Prints the keys that the deletion of a prefix would remove, for `--dry-run`.
     fn show_prefix(&self, client: &mut Client, prefix: &str) -> Result<(), Failure> {
         check_right(client, prefix)?;
+        let history = client.call().newest_change(Scope::Prefix(prefix));
+        let room =
+            history.ok().and_then(|history| history.extent.room).filter(|room| *room > 0 && !self.forget);
         let mut count = 0;
+        let mut cost = 0;
+        let mut kept = 0;
         client.call().each_key(Listing::of(prefix), |listed| {
             count += 1;
+            cost += VERSION_OVERHEAD_BYTES + 2 * listed.key.len() as u64 + listed.size;
+            if room.is_none_or(|room| cost <= room) {
+                kept += 1;
+            }
             print_line(format!("to delete  {}", quoted(&listed.key)))
         })?;
+        if kept < count {
+            warn(&format!(
+                "this deletion exceeds the history, so keva undo could bring back only about {kept} of the {count} keys; \
+                 make a backup first"
+            ));
+        }
         print_total(count)
     }
 
     fn versions(&self) -> Versions {
         if self.forget { Versions::Forget } else { Versions::Keep }
+    }
+}
+
+/// Warns if the history has only a part of the deletion of `count` keys at `revision`. The keys are deleted, so a failure
+/// to find that out is none of the command.
+fn warn_if_dropped(client: &mut Client, prefix: &str, count: u64, revision: u64) {
+    let query =
+        Query { scope: Scope::Prefix(prefix), revision: Some(revision), limit: Some(1), with_values: false };
+    if let Ok(Changes { extent, .. }) = client.call().history(&query)
+        && extent.dropped > 0
+    {
+        warn(&format!(
+            "this deletion has exceeded the history, so keva undo --rev {revision} --force can bring back at most {} of \
+             the {count} keys",
+            count.saturating_sub(extent.dropped)
+        ));
     }
 }
 

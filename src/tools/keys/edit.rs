@@ -66,6 +66,7 @@ impl Edit {
     /// Changes a value with compare-and-swap. After a conflict, a command runs again, but an editor does not.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         self.force.refuse(unfinished_key(&self.key))?;
+        client.ask_for_records();
         if self.command.is_empty() {
             self.edit_with_editor(&mut client, signals)
         } else {

@@ -7,8 +7,10 @@ use clap::Args;
 use serde_json::json;
 
 use crate::client::Client;
-use crate::client::listing::{ListedKey, Listing};
+use crate::client::listing::{ListedKey, Listing, ValuedKey};
+use crate::client::scan::Targets;
 use crate::common::config::pattern_hint;
+use crate::common::mark;
 use crate::common::util::text::for_terminal;
 use crate::tools::duration::duration;
 use crate::tools::failure::Failure;
@@ -51,8 +53,8 @@ pub struct Get {
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "stale")]
     wait: Option<Duration>,
 
-    /// Print the key or the prefix as it was at this revision or time: 12, 10m for ten minutes ago, or
-    /// 2026-12-26T08:00:00Z
+    /// Print the key or the prefix as it was at this revision or time: 12, 10m for ten minutes ago, yesterday,
+    /// 2026-12-26, 08:00, or 2026-12-26T08:00:00Z; a day means its beginning
     #[arg(long, value_name = "WHEN", value_parser = Target::parse, conflicts_with_all = ["default", "wait"])]
     at: Option<Target>,
 
@@ -97,9 +99,15 @@ impl Get {
             self.print_past(folder_at(client, prefix, target)?, &mut lines)?
         } else {
             let listing = Listing { with_values: true, is_stale: self.stale, ..Listing::of(prefix) };
+            if self.with_count && !self.stale {
+                outwait_marks(client, prefix)?;
+            }
             print_listing(client, listing, &mut lines)?
         };
         if self.with_count {
+            if let Some(folder) = &lines.marked {
+                return Err(Failure::not_served(format!("discard the output: {}", mark::describe(folder))));
+            }
             // This line proves that no key with the prefix was cut off or filtered out.
             let closing = json!({"count": lines.count, "prefix": prefix, "revision": revision});
             print_json(format!("{closing}\n").as_bytes())?;
@@ -115,7 +123,7 @@ impl Get {
             && let Some(keys) = &left_out
         {
             self.force.refuse([format!(
-                "the export would lack {keys} with a time to live, because such keys have no history, and keva import \
+                "the export would lack {keys} with a time to live, because the history may lack their changes, and keva import \
                  --delete would delete them; to take changes back, use keva undo --to"
             )])?;
         }
@@ -129,7 +137,7 @@ impl Get {
         print_json(&out)?;
 
         if let Some(keys) = left_out {
-            let problem = format!("left out {keys} with a time to live: such keys have no history");
+            let problem = format!("left out {keys} with a time to live: the history may lack their changes");
             if !self.force.is_given() {
                 return Err(Failure::failed(format!("{problem}; add --force to accept that")));
             }
@@ -139,14 +147,39 @@ impl Get {
     }
 }
 
+/// Waits until no folder with this prefix is in the middle of a large change.
+fn outwait_marks(client: &mut Client, prefix: &str) -> Result<(), Failure> {
+    let mut candidates = Vec::new();
+    client.call().scan_keys(prefix, Targets::All, |page| {
+        candidates.extend(page.into_iter().filter(|listed| listed.size == 0 && listed.key.ends_with('/')));
+    })?;
+
+    let mut call = client.call();
+    let mut deadline = call.mark_deadline();
+    for ListedKey { key, .. } in candidates {
+        if call.get(&key)?.is_some_and(|item| mark::is_mark(&key, item.content_type.as_deref())) {
+            call.outwait_mark(&key, &mut deadline)?;
+        }
+    }
+    Ok(())
+}
+
 /// The output format that prints each key as a line of JSON.
 #[derive(Default)]
 struct JsonLines {
     count: u64,
+    /// A folder whose mark was among the keys.
+    marked: Option<String>,
 }
 
 impl Format for JsonLines {
-    fn key(&mut self, _: &ListedKey, json: &str, out: &mut Vec<u8>) {
+    fn key(&mut self, listed: &ListedKey, json: &str, out: &mut Vec<u8>) {
+        if listed.key.ends_with('/')
+            && let Ok(ValuedKey { key, content_type, .. }) = serde_json::from_str(json)
+            && mark::is_mark(&key, content_type.as_deref())
+        {
+            self.marked = Some(key);
+        }
         self.count += 1;
         out.extend_from_slice(json.as_bytes());
         out.push(b'\n');

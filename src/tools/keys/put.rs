@@ -89,6 +89,9 @@ pub struct Put {
 impl Put {
     /// Sets a value, appends to it, or adds a number to it.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
+        if self.ttl.is_none() {
+            client.ask_for_records();
+        }
         let value = match self.add {
             Some(number) => {
                 self.force.refuse(self.mistaken_key())?;

@@ -13,6 +13,7 @@ use crate::client::transaction::{Condition, Operation, PrefixState};
 use crate::client::{Client, Error, Refusal};
 use crate::common::content_type::guessed_content_type;
 use crate::common::limits::{TRANSACTION_OPERATIONS_MAX, VALUE_BYTES_MAX};
+use crate::common::mark;
 use crate::common::util::shell::shell_word;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
@@ -52,16 +53,15 @@ struct Move {
     conditions: Vec<Value>,
     /// The deletion of the old keys, and then a put for each new one.
     operations: Vec<Operation>,
-    /// Whether a key has a time to live. The history does not record such keys, so `keva undo` would not move them back.
-    has_ttl: bool,
 }
 
 impl Rename {
     /// Renames a key or a folder.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.check_names()?;
+        client.ask_for_records();
         for _ in 0..ATTEMPTS_MAX {
-            let Move { conditions, operations, has_ttl } =
+            let Move { conditions, operations } =
                 if self.is_folder() { self.plan_folder(&mut client)? } else { self.plan_key(&mut client)? };
             // The conditions also keep a lock from being taken after this look.
             if !self.force.is_given() {
@@ -69,7 +69,7 @@ impl Rename {
             }
 
             match client.call().write_transaction(conditions, &operations) {
-                Ok(revision) => return self.report(operations.len() - 1, revision.filter(|_| !has_ttl)),
+                Ok(revision) => return self.report(operations.len() - 1, revision),
                 Err(error) if error.is_refused(Refusal::ConditionFailed) => {}
                 Err(error) => return Err(self.explain(error)),
             }
@@ -99,13 +99,6 @@ impl Rename {
         if self.old == self.new {
             return Err(Failure::usage("both names are the same; check your variables"));
         }
-        if self.is_folder() && self.old.starts_with(&self.new) {
-            return Err(Failure::usage(format!(
-                "{} contains {}, and the new folder must have no keys; rename the folder to a free name first",
-                quoted(&self.new),
-                quoted(&self.old)
-            )));
-        }
         Ok(())
     }
 
@@ -129,18 +122,15 @@ impl Rename {
         Ok(Move {
             conditions: vec![Condition::Revision(item.revision).to_json(old), Condition::Absent.to_json(new)],
             operations: vec![Operation::delete(old), Operation::put(new, &item.value, content_type, ttl)],
-            has_ttl: ttl.is_some(),
         })
     }
 
     fn plan_folder(&self, client: &mut Client) -> Result<Move, Failure> {
         let (old, new) = (&self.old, &self.new);
-        let is_taken = client.call().probe(new)?.has_keys;
+        let is_taken = self.is_folder_taken(client)?;
         let mut operations = vec![Operation::delete_prefix(old)];
         let mut bytes = 0;
-        let mut has_ttl = false;
         let revision = client.call().each_valued_key(Listing::of(old), |listed| {
-            has_ttl |= listed.ttl.is_some();
             let put = self.put_of(listed)?;
             bytes += put.json().len();
             if operations.len() > KEYS_MAX || bytes > VALUE_BYTES_MAX {
@@ -155,21 +145,38 @@ impl Rename {
             return Err(Failure::no(format!("there is no key in {}{}", quoted(old), pattern_advice(old))));
         }
         if is_taken {
+            let which =
+                if old.starts_with(new) { format!(" outside {}", quoted(old)) } else { String::new() };
             return Err(Failure::no(format!(
-                "{} has keys; delete them first, or choose another name",
+                "{} has keys{which}; delete those first, or choose another name",
                 quoted(new)
             )));
         }
-        let empty = PrefixState { revision, count: 0 };
+        // A folder that moves up is all that its new folder has.
+        let new_state = PrefixState { revision, count: if old.starts_with(new) { count } else { 0 } };
         Ok(Move {
-            conditions: vec![PrefixState { revision, count }.to_json(old), empty.to_json(new)],
+            conditions: vec![PrefixState { revision, count }.to_json(old), new_state.to_json(new)],
             operations,
-            has_ttl,
         })
+    }
+
+    /// Whether the new folder has keys, apart from those that move up into it.
+    fn is_folder_taken(&self, client: &mut Client) -> Result<bool, Failure> {
+        if !self.old.starts_with(&self.new) {
+            return Ok(client.call().probe(&self.new)?.has_keys);
+        }
+        // `0` is the character after the slash.
+        let after_old = format!("{}0", &self.old[..self.old.len() - 1]);
+        let before = Listing { end: Some(self.old.clone()), ..Listing::limited(&self.new, 1) };
+        let after = Listing { start: Some(after_old), ..Listing::limited(&self.new, 1) };
+        Ok(!client.call().first_page(before)?.is_empty() || !client.call().first_page(after)?.is_empty())
     }
 
     /// The put of a folder's key under its new name.
     fn put_of(&self, listed: ValuedKey) -> Result<Operation, Failure> {
+        if mark::is_mark(&listed.key, listed.content_type.as_deref()) {
+            return Err(Failure::not_served(format!("nothing was renamed: {}", mark::describe(&listed.key))));
+        }
         let key = listed.key.replacen(&self.old, &self.new, 1);
         let value = listed.value.decode().map_err(Failure::failed)?;
         let ttl = listed.ttl.map(|seconds| Duration::from_secs(seconds).max(TTL_MIN));
@@ -197,7 +204,7 @@ impl Rename {
 
     /// The failure for a refused transaction, in the terms of this command.
     fn explain(&self, error: Error) -> Failure {
-        if error.is_refused(Refusal::ValueTooLarge) || error.is_refused(Refusal::TooLarge) {
+        if error.is_too_large() {
             return self.too_large();
         }
         error.into()
@@ -205,24 +212,24 @@ impl Rename {
 
     fn too_large(&self) -> Failure {
         Failure::not_served(format!(
-            "nothing was renamed, because {} does not fit one transaction: that has at most {KEYS_MAX} keys, and 1 MiB \
+            "nothing was renamed, because {} does not fit one transaction: that has at most {KEYS_MAX} keys, and 4 MiB \
              or max_value_size. Rename it in parts, or stop its writers and copy it: see keva help import",
             quoted(&self.old)
         ))
     }
 
-    /// Prints the result, and how to take it back. `revision` is the one that `keva undo` can do that with.
+    /// Prints the result, and the opposite rename. Unlike `keva undo`, that needs no history.
     fn report(&self, count: usize, revision: Option<u64>) -> Result<(), Failure> {
         let keys = counted(count as u64, "key");
-        print_line(match revision {
-            Some(revision) => {
-                format!("renamed {keys} at revision {revision}; to undo: keva undo --rev {revision}")
-            }
-            None => format!(
-                "renamed {keys}; to undo: keva rename {} {}",
-                shell_word(&self.new),
-                shell_word(&self.old)
-            ),
-        })
+        let when = revision.map_or(String::new(), |revision| format!(" at revision {revision}"));
+        let force = if self.force.is_given() { " --force" } else { "" };
+        let is_odd =
+            self.old.starts_with('-') || self.new.starts_with('-') || mistaken_prefix(&self.old).is_some();
+        let separator = if is_odd { " --" } else { "" };
+        print_line(format!(
+            "renamed {keys}{when}; to undo: keva rename{force}{separator} {} {}",
+            shell_word(&self.new),
+            shell_word(&self.old)
+        ))
     }
 }

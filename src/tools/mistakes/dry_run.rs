@@ -2,7 +2,7 @@
 
 use crate::client::Client;
 use crate::common::config::Rights;
-use crate::tools::bulk::commit::too_large;
+use crate::tools::bulk::batches::too_large;
 use crate::tools::bulk::plan::Plan;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::warn;
@@ -18,11 +18,8 @@ pub(crate) struct WriteCheck {
 
 impl WriteCheck {
     pub(crate) fn new(client: &mut Client) -> WriteCheck {
-        let rights = match client.call().writable_prefixes() {
-            Ok(write) => Rights { read: Vec::new(), write },
-            // The real run would report this failure; it proves nothing about the rights.
-            Err(_) => Rights::all(),
-        };
+        // The real run would report a failure; it proves nothing about the rights.
+        let rights = client.call().rights().unwrap_or_else(|_| Rights::all());
         WriteCheck { rights, first_forbidden: None, largest_key: String::new(), largest_bytes: 0 }
     }
 

@@ -22,6 +22,7 @@ use crate::node::kv::payload::Payload;
 use crate::node::kv::range::KeyRange;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
+use crate::node::kv::token_limits::{LimitsChange, Setting};
 use crate::node::kv::tokens::{StoredToken, TokenChange};
 use crate::node::kv::views::ScanId;
 use crate::node::raft::entry::EntryKind;
@@ -263,8 +264,7 @@ fn state_of(
         apply(&mut state, command.into())?;
     }
 
-    let time_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let attribution = Attribution { writer: RESTORER.into(), time_s };
+    let attribution = Attribution { writer: RESTORER.into(), time_s: wall_clock_s() };
     for key in keys {
         let write = Write { attribution: Some(attribution.clone()), ..put_key(key?).into() };
         apply(&mut state, write)?;
@@ -272,13 +272,19 @@ fn state_of(
     Ok(state)
 }
 
+fn wall_clock_s() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+}
+
 fn put_token(saved: SavedToken) -> Result<Command, Failure> {
-    let SavedToken { name, sha256, read, write } = saved;
+    let setting = |limit: Option<u64>| limit.map_or(Setting::Keep, Setting::Set);
+    let limits = LimitsChange { quota: setting(saved.quota), ttl_ms: setting(saved.ttl_ms()) };
+    let SavedToken { name, sha256, read, write, .. } = saved;
     let Some(hash) = TokenHash::parse(&sha256) else {
         return Err(Failure::usage("the file has a token with an invalid hash"));
     };
     let token = StoredToken { name, sha256: hash.0, read, write };
-    Ok(Command::Token(Box::new(TokenChange::Put { token, replace: true })))
+    Ok(Command::Token(Box::new(TokenChange::put(token, true, limits))))
 }
 
 fn put_key(saved: SavedKey) -> Command {
@@ -318,7 +324,14 @@ impl Snapshot {
     fn begin(mut store: Store, cluster: Option<ClusterId>, needs_tokens: bool) -> Snapshot {
         let mut piece = Vec::new();
         store.begin_scan(ScanId::Backup, KeyRange::default());
-        let writer = BackupWriter::begin(&store, cluster, needs_tokens, store.logical_time(), &mut piece);
+        let writer = BackupWriter::begin(
+            &store,
+            cluster,
+            needs_tokens,
+            store.logical_time(),
+            wall_clock_s(),
+            &mut piece,
+        );
 
         let mut snapshot = Snapshot { store, writer, piece, read: 0, is_whole: false };
         snapshot.advance();

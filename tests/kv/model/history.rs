@@ -246,10 +246,18 @@ fn the_runs_reach_every_rule() {
         Rule::Forgotten,
         Rule::RepeatTakenOver,
         Rule::OldestRepeat,
+        Rule::OlderWriterSpared,
+        Rule::MoreThanTenOfOneKey,
+        Rule::DeletionLost,
+        Rule::ExpiringValueKept,
+        Rule::RenewedValueKept,
+        Rule::DeadlineOfValue,
+        Rule::DeadlineOfDeletion,
+        Rule::LockHandedOver,
     ]);
     let mut runner = TestRunner::deterministic();
     let cases = case();
-    for _ in 0..100 {
+    for _ in 0..400 {
         let reached = run(cases.new_tree(&mut runner).expect("no case is rejected").current());
         missing.retain(|rule| !reached.contains(rule));
         if missing.is_empty() {

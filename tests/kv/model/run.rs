@@ -37,7 +37,7 @@ pub(super) enum Step {
     Leave(usize, bool),
     Writer(Option<String>),
     RemovalsMax(usize),
-    /// The cluster reaches format level 4, and then 5.
+    /// The cluster reaches format level 4, then 5, and then 6.
     Upgrade,
     Pass,
     Begin,
@@ -55,9 +55,9 @@ pub(super) fn step() -> impl Strategy<Value = Step> {
         1 => (0..9usize, any::<bool>()).prop_map(|(pick, is_current)| Step::ExpireLease(pick, is_current)),
         2 => (0..3usize, any::<bool>()).prop_map(|(pick, waits)| Step::Retry(pick, waits)),
         2 => (0..3usize, any::<bool>()).prop_map(|(pick, is_gone)| Step::Leave(pick, is_gone)),
-        2 => prop::option::weighted(0.75, "[a-c]{1,2}").prop_map(Step::Writer),
+        2 => prop::option::weighted(0.75, "[a-c]{1,2}|10\\.0\\.0\\.[12]|::1").prop_map(Step::Writer),
         1 => (1..9usize).prop_map(Step::RemovalsMax),
-        1 => Just(Step::Upgrade),
+        2 => Just(Step::Upgrade),
         1 => Just(Step::Pass),
         2 => Just(Step::Begin),
         6 => (1..200usize).prop_map(Step::Write),
@@ -156,7 +156,7 @@ impl Run {
             Step::Writer(writer) => self.writer = writer,
             Step::RemovalsMax(count) => self.removals_max = count,
             Step::Upgrade => {
-                self.model.versions.level = (self.model.versions.level + 1).clamp(4, 5);
+                self.model.versions.upgrade(self.store.applied_index().0);
                 self.store.set_level(self.model.versions.level);
             }
             Step::Pass => self.store.apply_empty(index),
@@ -184,6 +184,7 @@ impl Run {
             // Several writes of a writer may have the same time.
             write.attribution =
                 self.writer.clone().map(|writer| Attribution { writer: writer.into(), time_s: n / 3 });
+            write.is_recorded = self.model.versions.level >= 6 && n % 4 < 2;
         }
         // A leader's clock may be behind the log by a little.
         let time = self.time.saturating_sub(n % 3);
@@ -264,7 +265,8 @@ impl Run {
         // A slice exceeds its budget by one piece at most: an item, a record, a version, the header with the
         // sessions and sections, or the trailer.
         let lines = 152 * self.most_line_records;
-        let history = 40 + 16 * self.most_versions;
+        let losses = 40 + 24 * self.model.versions.lost.len();
+        let history = 40 + 16 * self.most_versions + losses;
         let header = HEADER_BYTES + 3 * (SESSION_BYTES + 64 + 32) + lines + history;
         let piece = header.max(largest_part(self.longest_value));
         assert!(bytes.len() - before < budget.saturating_add(piece + 8), "{budget}: {piece}");

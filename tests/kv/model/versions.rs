@@ -1,6 +1,6 @@
 //! The model's rules for versions. It has one list, and sums all costs again for each decision.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keva::node::kv::attribution::Attribution;
 use keva::node::kv::store::Store;
@@ -44,6 +44,8 @@ pub(super) struct Record {
     /// For a repeat: without the value and the content type.
     pub(super) old: Old,
     pub(super) is_repeat: bool,
+    /// From level 6: the new value has a time to live.
+    is_expiring: bool,
 }
 
 impl Record {
@@ -54,11 +56,12 @@ impl Record {
             number: version.position.number,
             attribution: Attribution::clone(&version.attribution),
             size: match version.after {
-                After::Value { bytes } => Some(bytes),
+                After::Value { bytes } | After::Expiring { bytes } => Some(bytes),
                 After::Deleted | After::Unchanged => None,
             },
             old: Old::of(&version.before),
             is_repeat: version.is_repeat(),
+            is_expiring: matches!(version.after, After::Expiring { .. }),
         }
     }
 
@@ -66,10 +69,18 @@ impl Record {
         self.old == Old::Absent
     }
 
+    fn deadline(&self) -> Option<u64> {
+        let Old::Kept(key) = &self.old else { return None };
+        key.end
+    }
+
     fn cost(&self) -> u64 {
         let mut bytes = 320 + 2 * self.name.len();
         if let Old::Kept(key) = &self.old {
             bytes += key.value.len() + key.content_type.as_ref().map_or(0, String::len);
+        }
+        if self.deadline().is_some() {
+            bytes += 64;
         }
         bytes as u64
     }
@@ -89,6 +100,14 @@ pub(super) enum Rule {
     Forgotten,
     RepeatTakenOver,
     OldestRepeat,
+    OlderWriterSpared,
+    MoreThanTenOfOneKey,
+    DeletionLost,
+    ExpiringValueKept,
+    RenewedValueKept,
+    DeadlineOfValue,
+    DeadlineOfDeletion,
+    LockHandedOver,
 }
 
 pub(super) struct Versions {
@@ -99,6 +118,12 @@ pub(super) struct Versions {
     pub(super) keep_bytes: u64,
     pub(super) limits: VersionLimits,
     pub(super) level: u16,
+    /// The first revision of level 6, and the revision up to which any key may have lost a deletion before it.
+    level_6: Option<(u64, u64)>,
+    /// For each key, the newest deletion that was dropped at level 6.
+    pub(super) lost: BTreeMap<String, u64>,
+    /// Whether the write that is being executed leaves versions of expiring keys.
+    pub(super) records_expiring: bool,
     pub(super) reached: BTreeSet<Rule>,
 }
 
@@ -110,12 +135,72 @@ impl Default for Versions {
             keep_bytes: 8 << 20,
             limits: VersionLimits::default(),
             level: 3,
+            level_6: None,
+            lost: BTreeMap::new(),
+            records_expiring: false,
             reached: BTreeSet::new(),
         }
     }
 }
 
 impl Versions {
+    /// Raises the level for the entries after `applied`.
+    pub(super) fn upgrade(&mut self, applied: u64) {
+        self.level = (self.level + 1).clamp(4, 6);
+        if self.level == 6 {
+            let oldest = self.records.first().map_or(applied, |oldest| oldest.revision);
+            self.level_6.get_or_insert((applied + 1, oldest));
+        }
+    }
+
+    /// The writer that pays for a version. All addresses are one writer, together with all writers below level 6.
+    fn payer<'a>(&self, record: &'a Record) -> &'a str {
+        let has_own = self.level_6.is_some_and(|(since, _)| since <= record.revision);
+        if has_own && !record.attribution.writer.contains(['.', ':']) {
+            &record.attribution.writer
+        } else {
+            ""
+        }
+    }
+
+    fn cost_of(&self, payer: &str) -> u64 {
+        self.cost(&self.places(|record| self.payer(record) == payer && !record.is_repeat))
+    }
+
+    /// The cost and the name of the writer with the most bytes.
+    fn largest_payer(&self) -> Option<(u64, &str)> {
+        let payers: BTreeSet<&str> = self.records.iter().map(|record| self.payer(record)).collect();
+        payers.into_iter().map(|payer| (self.cost_of(payer), payer)).max()
+    }
+
+    fn note_loss(&mut self, record: &Record) {
+        if record.is_repeat {
+            return;
+        }
+        self.dropped.push(record.revision);
+        if self.level >= 6 && !record.is_creation() && (record.size.is_none() || record.is_expiring) {
+            let newest = self.lost.entry(record.name.clone()).or_default();
+            *newest = record.revision.max(*newest);
+            self.reached.insert(Rule::DeletionLost);
+        }
+    }
+
+    /// Removes the values that would have expired, and the records of their deletions.
+    pub(super) fn expire(&mut self, time: u64) {
+        self.records.retain_mut(|record| {
+            if record.deadline().is_none_or(|deadline| deadline > time) {
+                return true;
+            }
+            record.old.drop_value();
+            self.reached.insert(if record.size.is_some() {
+                Rule::DeadlineOfValue
+            } else {
+                Rule::DeadlineOfDeletion
+            });
+            record.size.is_some()
+        });
+    }
+
     pub(super) fn dropped_of(&self, revision: u64) -> u64 {
         if self.records.iter().all(|record| record.revision != revision) {
             return 0;
@@ -157,25 +242,29 @@ impl Versions {
 
     /// The place of the version that goes next.
     fn victim(&self, budget: u64) -> (usize, Rule) {
-        let creations = self.places(Record::is_creation);
-        if self.cost(&creations) > budget / 8 {
+        let (bytes, payer) = self.largest_payer().expect("the history is full");
+        let share = bytes.min(budget) / 8;
+        let is_own = |place: &usize| self.payer(&self.records[*place]) == payer;
+        let own = |places: Vec<usize>| -> Vec<usize> { places.into_iter().filter(is_own).collect() };
+
+        let creations = own(self.places(Record::is_creation));
+        if self.cost(&creations) > share {
             return (creations[0], Rule::OldestCreation);
         }
 
         let names: BTreeSet<&str> = self.records.iter().map(|record| record.name.as_str()).collect();
-        let earlier: Vec<Vec<usize>> = names.into_iter().map(|name| self.earlier(name)).collect();
-        if self.cost(&earlier.concat()) > budget / 8 {
+        let earlier: Vec<Vec<usize>> = names.into_iter().map(|name| own(self.earlier(name))).collect();
+        if self.cost(&earlier.concat()) > share {
             let busiest = earlier.iter().max_by_key(|places| (self.cost(places), places.first().copied()));
             return (busiest.expect("they have a cost")[0], Rule::BusiestKey);
         }
-        (0, Rule::OldestOfAll)
+        let oldest = own(self.places(|_| true))[0];
+        (oldest, if oldest == 0 { Rule::OldestOfAll } else { Rule::OlderWriterSpared })
     }
 
     fn evict(&mut self, place: usize, rule: Rule) {
         let record = self.records.remove(place);
-        if !record.is_repeat {
-            self.dropped.push(record.revision);
-        }
+        self.note_loss(&record);
         self.reached.insert(rule);
     }
 
@@ -189,8 +278,10 @@ impl Versions {
         self.records.push(record);
 
         let places = self.places(|record| record.name == name && !record.is_repeat);
-        if places.len() > 10 {
+        if places.len() > if self.level >= 6 { 55 } else { 10 } {
             self.evict(places[0], Rule::TooManyOfOneKey);
+        } else if places.len() > 10 {
+            self.reached.insert(Rule::MoreThanTenOfOneKey);
         }
     }
 }
@@ -261,7 +352,10 @@ impl Model {
 
     /// Records that the key, which was `old`, has changed.
     fn record(&mut self, revision: u64, name: &str, mut old: Option<Key>, keeps_value: bool) {
-        let has_only_own = self.versions.records.first().is_some_and(|oldest| oldest.revision == revision);
+        // The key's repeat counts as an older version of its writer.
+        let older = self.versions.records.iter().filter(|record| record.revision < revision);
+        let payers_of_older: BTreeSet<String> =
+            older.map(|record| self.versions.payer(record).into()).collect();
         if let Some(old) = &mut old
             && let Some(first) = self.versions.take_repeat(name)
         {
@@ -281,6 +375,7 @@ impl Model {
             size,
             old: Old::Absent,
             is_repeat: false,
+            is_expiring: self.versions.level >= 6 && new.is_some_and(|new| new.end.is_some()),
         };
         if let (Some(old), Some(new)) = (&old, new)
             && self.versions.level >= 4
@@ -290,19 +385,11 @@ impl Model {
             return self.record_repeat(record, old.clone());
         }
 
-        let is_permanent = |key: &Key| key.end.is_none();
-        let of_this_entry = self.versions.places(|record| record.name == name && record.revision == revision);
-        if let [place] = of_this_entry[..] {
-            record.old = self.versions.records.remove(place).old;
-            self.versions.reached.insert(Rule::GrantAfterDeletion);
-        } else if new.is_some_and(is_permanent) || old.as_ref().is_some_and(is_permanent) {
-            record.old = match old {
-                None => Old::Absent,
-                Some(old) if keeps_value && is_permanent(&old) => Old::Kept(old),
-                Some(old) => Old::NotKept(old.revision),
-            };
-        } else {
-            return;
+        let is_new_permanent = new.is_some_and(|new| new.end.is_none());
+        let Some(old) = self.old_of(&record, old, is_new_permanent) else { return };
+        record.old = old;
+        if !keeps_value {
+            record.old.drop_value();
         }
 
         if matches!(record.old, Old::Kept(_)) && record.cost() > self.budget() {
@@ -310,12 +397,48 @@ impl Model {
             self.versions.reached.insert(Rule::TooLargeToKeep);
         }
 
+        let payer = self.versions.payer(&record);
+        let own_cost = self.versions.cost_of(payer) + record.cost();
+        let is_largest = self.versions.largest_payer().is_none_or(|(cost, _)| cost <= own_cost);
+        let has_only_own = is_largest && !payers_of_older.contains(payer);
         if has_only_own && self.versions.total_cost() + record.cost() > self.budget() {
-            self.versions.dropped.push(revision);
+            self.versions.note_loss(&record);
             self.versions.reached.insert(Rule::RestOfOneWrite);
             return;
         }
         self.versions.push(record);
+    }
+
+    /// What the record of a change says of the key before it. `None` if the change leaves no record.
+    fn old_of(&mut self, record: &Record, old: Option<Key>, is_new_permanent: bool) -> Option<Old> {
+        let versions = &mut self.versions;
+        if let [place] =
+            versions.places(|same| same.name == record.name && same.revision == record.revision)[..]
+        {
+            let mut deletion = versions.records.remove(place);
+            versions.reached.insert(Rule::GrantAfterDeletion);
+            if deletion.deadline().is_none() {
+                return Some(deletion.old);
+            }
+            versions.reached.insert(Rule::LockHandedOver);
+            deletion.old.drop_value();
+            return if is_new_permanent { Some(deletion.old) } else { None };
+        }
+
+        match old {
+            Some(old) if old.end.is_none() => Some(Old::Kept(old)),
+            Some(mut old) if versions.records_expiring => {
+                versions.reached.insert(Rule::ExpiringValueKept);
+                if let Some((ttl_ms, _)) = old.lease.take() {
+                    old.end = old.end.min(Some(self.time + ttl_ms));
+                    versions.reached.insert(Rule::RenewedValueKept);
+                }
+                Some(Old::Kept(old))
+            }
+            None if versions.records_expiring || is_new_permanent => Some(Old::Absent),
+            Some(old) if is_new_permanent => Some(Old::NotKept(old.revision)),
+            _ => None,
+        }
     }
 
     fn record_repeat(&mut self, record: Record, first: Key) {
@@ -357,6 +480,16 @@ impl Model {
         let repeat_bytes = expected.cost(&expected.repeats());
         assert_eq!(store.total_memory_bytes(), self.memory_bytes() + expected.total_cost() + repeat_bytes);
         assert_eq!((versions.keep_bytes(), versions.limits()), (expected.keep_bytes, expected.limits));
+
+        assert_eq!(
+            versions.next_deadline().map(|end| end.0),
+            expected.records.iter().filter_map(Record::deadline).min()
+        );
+        for name in expected.lost.keys().chain(self.keys.keys()) {
+            let own = expected.lost.get(name).copied().unwrap_or(0);
+            let lost = expected.level_6.map(|(_, earlier)| Index(own.max(earlier)));
+            assert_eq!(versions.lost_of_key(name), lost, "{name}");
+        }
 
         for revision in BTreeSet::from_iter(expected.dropped.iter().copied()) {
             assert_eq!(versions.dropped_of(Index(revision)), expected.dropped_of(revision), "of {revision}");

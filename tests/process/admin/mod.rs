@@ -5,6 +5,8 @@ pub(crate) mod access;
 #[cfg(feature = "tls")]
 pub(crate) mod access_files;
 #[cfg(feature = "tls")]
+mod access_limits;
+#[cfg(feature = "tls")]
 pub(crate) mod access_nodes;
 #[cfg(feature = "tls")]
 mod access_usage;

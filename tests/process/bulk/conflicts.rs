@@ -16,6 +16,15 @@ fn after_one_write(caller: &Caller, target: &'static str, value: &'static str) -
     })
 }
 
+/// A caller after whose mark and first batch another client writes a key.
+fn after_the_first_batch(caller: &Caller, target: &'static str, value: &'static str) -> Caller {
+    beside(caller, move |node, number| {
+        if number >= 2 {
+            put(node, target, value);
+        }
+    })
+}
+
 /// A caller before each of whose transactions another client acts.
 fn beside(caller: &Caller, act: impl Fn(SocketAddr, usize) + Send + Sync + 'static) -> Caller {
     let node = caller.node;
@@ -137,17 +146,17 @@ fn a_large_push_ignores_changes_of_keys_that_it_does_not_write() {
     let (_cluster, caller) = start(&[("p/same", "1")]);
     create_many_files(&caller, 1001, "mine");
     create_files(&caller, &[("same", "1")]);
-    let output = succeed(&beside(&caller, |node, _| put(node, "p/same", "2")), "push in p/ --delete");
+    let output = succeed(&after_the_first_batch(&caller, "p/same", "2"), "push in p/ --delete");
     assert!(output.contains("1002 keys: 1001 created, 1 unchanged;"), "{output}");
 }
 
 #[test]
 fn a_large_push_stops_at_a_changed_key_and_deletes_nothing() {
     let (_cluster, caller) = start(&[("p/old", "1")]);
-    create_many_files(&caller, 2000, "mine");
-    let (code, _, errors) = run(&after_one_write(&caller, "p/01500", "theirs"), "push in p/ --delete");
-    let reason = "another client has changed p/01500 meanwhile; 1000 of 2001 changes were written";
-    assert!(code == 1 && errors.contains(reason), "{errors}");
+    create_many_files(&caller, 1998, "mine");
+    let (code, _, errors) = run(&after_the_first_batch(&caller, "p/01500", "theirs"), "push in p/ --delete");
+    assert!(code == 1 && errors.contains("another client has changed p/01500 meanwhile"), "{errors}");
+    assert!(errors.contains("999 of 1999 changes were written"), "{errors}");
     assert_eq!([values(&caller, "p/01500"), values(&caller, "p/old")], ["=theirs", "=1"]);
 }
 
@@ -155,8 +164,8 @@ fn a_large_push_stops_at_a_changed_key_and_deletes_nothing() {
 fn deletions_that_share_a_batch_with_values_wait_for_the_earlier_batches() {
     let (_cluster, caller) = start(&[("p/old", "1")]);
     create_many_files(&caller, 2001, "mine");
-    let (code, _, errors) = run(&after_one_write(&caller, "p/01500", "theirs"), "push in p/ --delete");
-    assert!(code == 1 && errors.contains("1000 of 2002 changes were written"), "{errors}");
+    let (code, _, errors) = run(&after_the_first_batch(&caller, "p/01500", "theirs"), "push in p/ --delete");
+    assert!(code == 1 && errors.contains("999 of 2002 changes were written"), "{errors}");
     assert_eq!(values(&caller, "p/old"), "=1");
 }
 

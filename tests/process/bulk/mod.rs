@@ -4,6 +4,7 @@ mod conflicts;
 mod costs;
 mod deletion;
 mod differences;
+mod marks;
 pub(crate) mod proxy;
 
 use std::fs;

@@ -25,7 +25,7 @@ const PREPARATION: &str = "
     keva access add reader --read ''
     keva access add revoked; keva access remove revoked
     mkdir small large; echo 1 > small/a; echo a=1 > a.env
-    for name in a b; do head -c 600000 /dev/zero | tr '\\0' x > large/$name; done";
+    echo 1 > large/a; seq 1100 | split -l 1 -a 4 - large/x";
 
 /// What a command meets.
 #[derive(Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

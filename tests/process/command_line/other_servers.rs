@@ -37,7 +37,7 @@ const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
 /// A command that succeeds in a healthy cluster, and a script that sees its effect.
-const ROWS: [(&str, &str); 29] = [
+const ROWS: [(&str, &str); 30] = [
     ("keva get app/a > out", HAS_READ),
     ("keva put app/a 2", IS_CHANGED),
     ("keva delete app/a", "! keva get app/a"),
@@ -57,6 +57,7 @@ const ROWS: [(&str, &str); 29] = [
     ("keva history app/a > out", "[ -s out ]"),
     ("keva undo app/a", r#"[ "$(keva get app/a)" = 0 ]"#),
     ("keva status > out", "grep host1 out"),
+    ("keva whoami > out", "grep ^write: out"),
     (REMOVAL, "! keva status | grep '^extra'"),
     ("keva upgrade > out", "[ -s out ]"),
     ("keva access add new --read app/", "keva get app/a --access-file new.access"),

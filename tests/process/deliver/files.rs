@@ -72,7 +72,7 @@ fn a_thousand_files_make_the_way_there_and_back(age: Age) {
 
     let (pushed, warning) = summary(&caller, &["push", "in", "site"]);
     assert_eq!(pushed, format!("1002 keys: 1002 created; revision {}", revision(&cluster)));
-    assert!(warning.contains("does not fit into one transaction"), "{warning}");
+    assert!(warning.contains("the push took several revisions"), "{warning}");
     let before = revision(&cluster);
     caller.check(&["push", "in", "site/", "--delete"], 0, "1002 keys: 1002 unchanged\n", "");
     assert_eq!(revision(&cluster), before);

@@ -47,7 +47,7 @@ fn a_key_that_has_pushed_its_own_changes_out_is_named() {
     let (cluster, shell) = start();
     set(&cluster, "quiet", "1");
     let first = last_written(&shell);
-    for number in 0..12 {
+    for number in 0..57 {
         set(&cluster, "busy", &number.to_string());
     }
 

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{delete_prefix, keep_history, send, set, start, transact};
+use super::{delete_prefix, keep_history, read, send, set, start, transact};
 use crate::keys::commands::Shell;
+use support::cluster::wait_until;
 
 /// The key, the content type and the value of each line of `get --prefix app/ --at`.
 fn folder_at(shell: &Shell, when: &str) -> Value {
@@ -104,8 +105,13 @@ fn a_key_that_did_not_exist_differs_from_one_that_is_not_kept() {
 fn a_time_selects_the_last_write_up_to_then() {
     let (cluster, shell) = start();
     set(&cluster, "app/a", "v");
-    let written = shell.run(&["keys", "--writers"]);
-    let (time, _) = written.split_once('\t').expect("the time is the first column");
+    let written = |key: &str| read(&cluster, key).header("keva-written").expect("it is known").to_owned();
+    shell.fail(&["get", "app/a", "--at", &written("app/a")], 1, "written within the second");
+    wait_until("the next second begins", || {
+        set(&cluster, "clock", "");
+        written("clock") > written("app/a")
+    });
+    let time = &written("clock");
     assert_eq!(shell.run(&["get", "app/a", "--at", time]), "v");
     assert_eq!(folder_at(&shell, time), json!([["app/a", null, "v"]]));
     shell.fail(&["get", "app/a", "--at", "1d"], 1, "knows of no write up to");

@@ -4,8 +4,9 @@ use serde_json::json;
 
 use super::undo_interrupted::{run_intercepted, run_through_proxy};
 use super::{assert_lines, delete_prefix, keep_history, paste, read, send, set, start, start_at, transact};
+use crate::program::HOLDER;
 use crate::used::{Age, test_on_both_ages};
-use support::cluster::wait_until;
+use support::cluster::{wait_for, wait_until};
 
 fn the_last_change_lies_before_the_repetitions(age: Age) {
     let (cluster, shell) = start_at(age);
@@ -71,7 +72,7 @@ fn a_prefix_goes_back_to_a_revision(age: Age) {
     }
     transact(&cluster, ["a/deleted", "a/passing"].map(|key| json!({"delete": key})));
     set(&cluster, "a/same", "old");
-    send(&cluster, "PUT", "key/a/lock?ttl=1h", &[], b"held");
+    send(&cluster, "PUT", "key/a/lock?ttl=1h", &[], HOLDER.as_bytes());
     let wrong = values();
 
     let words = ["undo", "--prefix", "a/", "--to-rev", &good];
@@ -81,7 +82,7 @@ fn a_prefix_goes_back_to_a_revision(age: Age) {
 
     let report = shell.run(&words);
     assert_eq!(values(), ["old", "old", "", "", "old", "2"]);
-    assert_eq!(read(&cluster, "a/lock").text(), "held");
+    assert_eq!(read(&cluster, "a/lock").text(), HOLDER);
     assert!(shell.run(&words).ends_with("5 keys: 5 already undone\n"));
     paste(&cluster, &report, "to take this undo back:");
     assert_eq!(values(), wrong);
@@ -97,19 +98,20 @@ fn a_key_whose_past_is_not_certain_is_named(age: Age) {
     // The deletion is pushed out, so the key looks new.
     delete_prefix(&cluster, "a/recreated");
     set(&cluster, "a/busy", "first");
-    for number in 0..10 {
+    for number in 0..55 {
         set(&cluster, "a/busy", &number.to_string());
         set(&cluster, "a/recreated", &number.to_string());
     }
     set(&cluster, "a/fine", "wrong");
     shell.run(&["rm", "a/secret", "--forget"]);
 
-    let words = ["undo", "--prefix", "a/", "--to-rev", &good];
+    let words = ["undo", "--prefix", "a/", "--to-rev", &good, "--force"];
+    shell.fail(&words[..5], 2, "3 keys (a/busy, a/recreated, a/secret)");
     let expected = [
         &*format!("undo of the writes after revision {good}"),
         "restored a/fine ...",
-        "left alone a/busy the history does not show what it was then...",
-        "left alone a/recreated the history does not show what it was then...",
+        "left alone a/busy the history has no record of what it was before...",
+        "left alone a/recreated the history has no record of what it was before...",
         "left alone a/secret ...forgotten...",
         "4 keys: 1 restored, 3 left alone",
         "to take this undo back: ...",
@@ -151,13 +153,16 @@ fn a_time_selects_the_later_writes_unless_it_is_doubtful() {
         set(&cluster, key, value);
         read(&cluster, key).header("keva-written").expect("it is known").to_owned()
     };
-    let time = write("a/key", "old");
-    wait_until("the next second begins", || write("clock", "") > time);
-    write("a/key", "wrong");
+    let next_second =
+        |time: &str| wait_for("the next second", || Some(write("clock", "")).filter(|now| **now > *time));
+    let time = next_second(&write("a/key", "old"));
+    next_second(&time);
+    let to_doubtful = format!("--to={}", write("a/key", "wrong"));
 
     for (prefix, target, code, reason) in [
         ("a/", "--to=10", 2, "--to-rev 10"),
-        ("a/", "--to=2026-01-01T10:00", 2, "with its zone"),
+        ("a/", "--to=2026-01-01T10:00", 1, "no write up to"),
+        ("a/", &to_doubtful, 1, "written within the second"),
         ("a/", "--to=9000-01-01T10:00Z", 2, "in the future"),
         ("a/", "--to=10d", 1, "no write up to"),
         ("a/", "--to-rev=99999999", 1, "the newest is"),

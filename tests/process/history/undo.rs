@@ -172,7 +172,9 @@ fn part_of_a_write(cluster: &Cluster, shell: &Shell) {
     let warning = format!("only a part of revision {revision}: it has dropped {} of", 100 - kept);
     assert!(listed.code == 0 && listed.stderr.contains(&warning), "{listed:?}");
 
-    let undone = shell.run_with(&["undo", "--rev", &revision], b"");
+    let refused = shell.run_with(&["undo", "--rev", &revision], b"");
+    assert!(refused.code == 2 && refused.stderr.contains("would not be complete"), "{refused:?}");
+    let undone = shell.run_with(&["undo", "--rev", &revision, "--force"], b"");
     let ending = format!("keva: the undo is not complete: {} changes no longer in the history", 100 - kept);
     assert_lines(&undone.stderr, &[&format!("...{warning}..."), &ending]);
     assert_eq!(undone.code, 1);
@@ -202,7 +204,7 @@ fn a_deleted_prefix_comes_back_except_for_the_keys_that_were_written_since(age: 
         "left alone app/2500 ...",
         "left alone app/4999 ...",
         "5000 keys: 4997 restored, 3 left alone",
-        "to take this undo back: for rev in ...; do keva undo --rev $rev; done",
+        &format!("to take this undo back: keva undo --to-rev {} --prefix app/", revisions[2]),
     ];
     assert_lines(ending, &expected);
 

@@ -90,8 +90,8 @@ fn a_write_or_a_lock_that_comes_during_an_undo_wins() {
         "undo of ...",
         "restored a ...",
         "restored d ...",
-        "left alone b another client changed it during the undo...",
-        "left alone c another client changed it during the undo...",
+        "left alone b it was written again at revision ...",
+        "left alone c it was written again at revision ...",
         "left alone terraform/home/state its lock is held...",
         "5 keys: 2 restored, 3 left alone",
         "to take this undo back: ...",
@@ -101,12 +101,30 @@ fn a_write_or_a_lock_that_comes_during_an_undo_wins() {
     assert_eq!(keys.map(|key| read(&cluster, key).text()), ["old", "newer", "newer", "old", "wrong"]);
 }
 
-/// Deletes three keys whose values are so large that an undo writes each alone. Returns the revision.
+/// Deletes three keys whose values are so large that each has its own page of the history. Returns the revision.
 fn delete_large_keys(cluster: &Cluster) -> String {
     for number in 0..3 {
         set(cluster, &format!("large/{number}"), &number.to_string().repeat(200_000));
     }
     delete_prefix(cluster, "large/").to_string()
+}
+
+/// Runs an undo through a proxy that takes one large value at a time, and calls `before_second` before it passes the
+/// second one on. If that returns an answer, the write gets it instead.
+fn undo_key_by_key(
+    cluster: &Cluster,
+    revision: &str,
+    mut before_second: impl FnMut() -> Option<String>,
+) -> (i32, String, String) {
+    run_intercepted(cluster, &["undo", "--rev", revision], |request| {
+        if request.len() > 400_000 {
+            Some(String::from("HTTP/1.1 413 x\r\nContent-Length: 0\r\n\r\n"))
+        } else if request.len() > 200_000 && request.contains("large/1") {
+            before_second()
+        } else {
+            None
+        }
+    })
 }
 
 #[track_caller]
@@ -122,7 +140,8 @@ fn an_undo_says_that_the_history_has_dropped_the_rest_between_two_pages() {
     for (keep, dropped) in [("300KiB", 2), ("0", 1)] {
         let (cluster, shell) = start();
         let revision = delete_large_keys(&cluster);
-        let (code, report, errors) = run_intercepted(&cluster, &["undo", "--rev", &revision], |request| {
+        let words = ["undo", "--rev", &revision, "--force"];
+        let (code, report, errors) = run_intercepted(&cluster, &words, |request| {
             if request.contains("history") && request.contains("after=") {
                 shell.run(&["history", "--keep", keep]);
             }
@@ -137,14 +156,11 @@ fn an_undo_says_that_the_history_has_dropped_the_rest_between_two_pages() {
 fn an_undo_that_is_refused_halfway_continues_where_it_stopped() {
     let (cluster, _) = start();
     let revision = delete_large_keys(&cluster);
-    let (code, report, errors) = run_through_proxy(&cluster, &["undo", "--rev", &revision], |write| {
-        if write == 1 {
-            return None;
-        }
+    let (code, report, errors) = undo_key_by_key(&cluster, &revision, || {
         Some(String::from("HTTP/1.1 507 x\r\nContent-Length: 17\r\n\r\n{\"detail\":\"full\"}"))
     });
     assert!(report.contains("3 keys: 1 restored, 2 not done yet\n"), "{report}");
-    assert!(code == 1 && errors.contains("stopped after 1 of 3 keys were confirmed: full."), "{errors}");
+    assert!(code == 1 && errors.contains("stopped after 1 of 3 keys were confirmed: full;"), "{errors}");
 
     let report = paste(&cluster, &errors, "continue with:");
     assert!(report.contains("3 keys: 2 restored, 1 already undone\n"), "{report}");
@@ -160,13 +176,11 @@ fn an_undo_that_runs_out_of_memory_saves_the_values_that_it_has_read() {
     cluster.start_node(0);
     let revision = delete_large_keys(&cluster);
 
-    let (code, _, errors) = run_through_proxy(&cluster, &["undo", "--rev", &revision], |write| {
-        if write == 2 {
-            let mut client = cluster.client(0);
-            let filler = "x".repeat(150_000);
-            let is_refused = |number| put(&mut client, &format!("filler/{number}"), &filler).status == 507;
-            assert!((0..200).any(is_refused));
-        }
+    let (code, _, errors) = undo_key_by_key(&cluster, &revision, || {
+        let mut client = cluster.client(0);
+        let filler = "x".repeat(150_000);
+        let is_refused = |number| put(&mut client, &format!("filler/{number}"), &filler).status == 507;
+        assert!((0..200).any(is_refused));
         None
     });
     assert!(

@@ -41,9 +41,9 @@ fn assert_moved_whole(cluster: &Cluster, shell: &Shell) {
 #[test]
 fn a_folder_keeps_its_values_types_and_times_to_live() {
     let (cluster, shell) = with_folder();
-    assert!(
-        shell.run(&["rename", "old/", "new/"]).starts_with("renamed 3 keys; to undo: keva rename new/ old/")
-    );
+    let report = shell.run(&["rename", "old/", "new/"]);
+    assert!(report.starts_with("renamed 3 keys at revision "), "{report}");
+    assert!(report.ends_with("; to undo: keva rename new/ old/\n"), "{report}");
     assert_moved_whole(&cluster, &shell);
 }
 
@@ -82,8 +82,8 @@ fn a_refused_rename_changes_nothing() {
     shell.run(&["put", "locks/job", HOLDER, "--ttl", "1h"]);
     let puts: Vec<Value> = (0..1_000).map(|key| json!({"put": format!("many/{key}"), "value": ""})).collect();
     ask(&cluster, "POST", "txn", json!({"then": puts}).to_string().as_bytes());
-    for key in ["large/1", "large/2"] {
-        ask(&cluster, "PUT", &format!("key/{key}"), &[b'v'; 600_000]);
+    for number in 0..5 {
+        ask(&cluster, "PUT", &format!("key/large/{number}"), &[b'v'; 900_000]);
     }
 
     let before = shell.run(&["ls"]);
@@ -108,12 +108,12 @@ fn a_refused_rename_changes_nothing() {
 #[test]
 fn a_new_name_that_has_the_old_keys_is_not_to_be_deleted() {
     let (_cluster, shell) = with_folder();
-    for (old, new, message) in [
-        ("older", "older", "both names are the same"),
-        ("old/", "old/", "both names are the same"),
-        ("old/in/", "old/", "old/ contains old/in/"),
+    for (old, new, code, message) in [
+        ("older", "older", 2, "both names are the same"),
+        ("old/", "old/", 2, "both names are the same"),
+        ("old/in/", "old/", 1, "old/ has keys outside old/in/"),
     ] {
-        shell.fail(&["rename", old, new], 2, message);
+        shell.fail(&["rename", old, new], code, message);
     }
 }
 

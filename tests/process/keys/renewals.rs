@@ -172,7 +172,7 @@ fn a_new_cluster_needs_no_upgrade() {
     let (_cluster, caller) = start();
     let (code, output, errors) = caller.start(&["upgrade"]).end();
     assert_eq!((code, errors.as_str()), (Some(0), ""));
-    assert!(output.starts_with("the cluster has format level 5: its nodes cannot go back"), "{output}");
+    assert!(output.starts_with("the cluster has format level 6: its nodes cannot go back"), "{output}");
 
     let (code, status, _) = caller.start(&["status", "--strict"]).end();
     assert!(code == Some(0) && !status.contains("upgrade"), "{status}");

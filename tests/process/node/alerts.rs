@@ -15,6 +15,9 @@ const FIRING: &str =
     "count by (alertname, instance) (ALERTS{alertstate=\"firing\", alertname!~\"KevaDisk.*\"})";
 /// Only a node with the operator's own certificate has this metric: see `an_expired_certificate_is_a_problem`.
 const WITH_CERTIFICATE: &str = "keva_certificate_expiry_timestamp_seconds";
+/// Only a cluster with such tokens has these metrics: see `tests/http/token_limits.rs`.
+const WITH_TOKEN_LIMITS: [&str; 3] =
+    ["keva_token_quota_bytes", "keva_token_used_bytes", "keva_token_ttl_seconds"];
 /// How many samples Prometheus takes of each state of the cluster, at two per minute.
 const SAMPLES: usize = 20;
 
@@ -25,7 +28,9 @@ fn rules_and_dashboard_use_existing_metrics() {
     let pages = [metrics(&mut cluster.client(leader)), Metrics::parse(&service_metrics(&cluster))];
     let is_there = |name: &str| {
         let mut samples = pages.iter().flat_map(Metrics::samples);
-        name == WITH_CERTIFICATE || samples.any(|(sample, _)| sample.split('{').next() == Some(name))
+        name == WITH_CERTIFICATE
+            || WITH_TOKEN_LIMITS.contains(&name)
+            || samples.any(|(sample, _)| sample.split('{').next() == Some(name))
     };
     for file in ["alerts.yml", "dashboard.json"] {
         let text = read(format!("{PACKAGE}/{file}"));

@@ -197,7 +197,7 @@ fn deletions_free_space_on_a_full_follower() {
         assert!(written < 200, "the disk of host1 does not become full");
     }
     let caller = Caller::new(&cluster, "deletions");
-    caller.check(&["delete", "--prefix", "big/"], 0, &format!("{written}\n"), "");
+    caller.check(&["delete", "--prefix", "big/"], 0, &format!("{written}\n"), "has exceeded the history");
     assert_eq!(put(&mut client, "last", "small").status, 200);
     let last = "/v1/storage/key/last?consistency=stale";
     wait_until("host1 to catch up", || get(&mut full, last).text() == "small");

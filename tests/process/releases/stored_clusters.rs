@@ -103,6 +103,31 @@ fn each_cluster_starts_in_place_and_raises_its_level() {
     }
 }
 
+#[cfg(feature = "tls")]
+#[test]
+fn each_history_is_whole_after_an_upgrade_and_a_restart() {
+    for (release, ..) in RELEASES.into_iter().filter(|(_, level, _)| *level >= 3) {
+        let mut cluster = unpack_cluster(release, "secret_file = 'keva.secret'\n[anonymous]\nwrite = ['']\n");
+        cluster.start_all();
+        let history = |cluster: &Cluster| {
+            let target = "/v1/storage/keys?history&values";
+            cluster.client(1).ask("GET", target, &[("Accept", "application/json")], b"").json()["changes"]
+                .take()
+        };
+        let before = history(&cluster);
+        assert!(before.to_string().contains("deleted before the snapshot"), "{release}: {before}");
+
+        copy_private(release, "root.access", cluster.directory());
+        let endpoint = cluster.client_address(0).to_string();
+        let words = ["upgrade", "--access-file", "root.access", "--endpoint", &endpoint, "--timeout", "4m"];
+        launch::output_of(launch::keva().args(words).current_dir(cluster.directory()));
+        support::disks::stop(&mut cluster, 1);
+        cluster.start_node(1);
+        assert_eq!(level_of(&cluster, 1), u64::from(keva::common::limits::levels::LEVEL), "{release}");
+        assert_eq!(history(&cluster), before, "{release}");
+    }
+}
+
 #[test]
 fn each_backup_is_restored() {
     for (release, ..) in RELEASES {

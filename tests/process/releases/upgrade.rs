@@ -255,6 +255,36 @@ fn nodes_are_upgraded_one_by_one_and_go_back() {
     start(&cluster, &older, "older-asks-a-node-of-today", 1, COMMANDS).finish(&cluster);
 }
 
+/// The older nodes take smaller transactions, and must apply the larger ones of today's.
+#[test]
+#[ignore = "scripts/check.sh upgrade builds the older program"]
+fn large_changes_are_written_and_undone_in_a_mixed_cluster() {
+    let script = r#"
+    mkdir in
+    seq 3000 | split -l 1 -a 4 - in/
+    keva push in "$0/" --timeout 4m
+    keva put "$0/aaaa" first --timeout 4m
+    before=$(keva get "$0/aaaa" --revision --timeout 4m)
+    seq -f %1000g 3000 | split -l 1 -a 4 - in/
+    keva push in "$0/" --timeout 4m
+    keva pull "$0/" out --timeout 4m
+    diff -x '.*' in out
+    keva put "$0/session" open --ttl 1h --timeout 4m
+    keva rm "$0/session" --timeout 4m
+    keva undo --prefix "$0/" --to-rev "$before" --timeout 4m
+    expect first "$(keva get "$0/aaaa" --timeout 4m)"
+    expect 3000 "$(keva keys "$0/" --count --timeout 4m)"
+    "#;
+    let mut cluster = start_older_nodes(SETTINGS);
+    stop(&mut cluster, 1);
+    cluster.node(1).set_program(&launch::program());
+    cluster.start_node(1);
+    for (name, node) in [("through-older", 0), ("through-today", 1)] {
+        start(&cluster, &launch::program(), name, node, script).finish(&cluster);
+    }
+    assert_eq!([0, 1, 2].map(|node| super::stored_clusters::level_of(&cluster, node)), [5; 3]);
+}
+
 /// Each program manages tokens while either one leads, and reads the other's access files. Nodes of both programs get the
 /// tokens from a snapshot of the other.
 #[cfg(feature = "tls")]

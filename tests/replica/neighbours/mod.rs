@@ -6,6 +6,7 @@
 
 mod backlog;
 mod backlog_faults;
+mod quotas;
 mod shares;
 mod table;
 mod watches;
@@ -21,7 +22,11 @@ const MIB: usize = 1 << 20;
 
 /// A cluster with the tokens `greedy`, which may write `g/`, and `modest`, which may write `m/`.
 fn world() -> World {
-    let mut world = World::new(Setup { keys_per_turn: 16, ..Setup::default() });
+    world_with_memory(None)
+}
+
+fn world_with_memory(memory_bytes_max: Option<u64>) -> World {
+    let mut world = World::new(Setup { keys_per_turn: 16, memory_bytes_max, ..Setup::default() });
     world.store("greedy", "greedy", &["g/"]);
     world.store("modest", "modest", &["m/"]);
     world

@@ -5,14 +5,15 @@ use serde_json::json;
 use support::http_message::take_answer;
 
 use super::table::limit;
-use super::{KEY, KEYS, MIB, TXN, puts, transaction, world};
+use super::{KEY, KEYS, MIB, TXN, puts, transaction, world, world_with_memory};
 use crate::whole_nodes::{Pipe, TURN_MS, World, is_entries, with_token};
 
 /// A world whose nodes have the smallest shares, and this much memory for keys.
 fn small_world(data_bytes_max: usize) -> World {
-    let mut world = world();
+    let process_bytes_max = 16 << 20;
+    let mut world = world_with_memory(Some(process_bytes_max));
     let data_bytes_max = data_bytes_max as u64;
-    limit(&mut world, MemoryUse { process_bytes: 0, process_bytes_max: 16 << 20, data_bytes_max });
+    limit(&mut world, MemoryUse { process_bytes: 0, process_bytes_max, data_bytes_max });
     world.run(1_000);
     world
 }

@@ -30,7 +30,7 @@ pub(crate) fn check(record: &Record, file: &[u8], revision: u64, begun_at: u64) 
         first["history_keep"] = json!(keep_bytes);
     }
     let mut saved = lines.next().expect("a backup has a first line");
-    let unknown_to_model = ["cluster", "tokens", "needs_tokens"];
+    let unknown_to_model = ["cluster", "tokens", "limited_tokens", "needs_tokens"];
     saved
         .as_object_mut()
         .expect("it is an object")

@@ -11,6 +11,8 @@ use keva::common::limits::IDEMPOTENCY_MS_MIN;
 use keva::node::kv::attribution::Attribution;
 use keva::node::kv::command::{Command, Condition, Matcher, Requirement, Ttl, Write};
 use keva::node::kv::session::WriteId;
+use keva::node::kv::token_limits::Setting;
+use keva::node::kv::tokens::TokenChange;
 use serde_json::Value;
 
 use super::dropped_outcomes::DroppedOutcomes;
@@ -109,6 +111,8 @@ pub(crate) struct Model {
     pub(crate) changes: Vec<Change>,
     /// The newest logical time of an entry.
     pub(crate) time: u64,
+    /// The logical time at which each token ends, if it has an end.
+    pub(crate) token_ends: BTreeMap<String, u64>,
     /// The keys that have a TTL, with that TTL in milliseconds.
     expiring: BTreeMap<Rc<str>, u64>,
     /// By idempotency key: the command's fingerprint, the index of its outcome, and the time of that entry.
@@ -215,13 +219,15 @@ impl Model {
             }
         };
 
+        self.versions.begin(Some(write));
         for (key, (content, _)) in &staged {
             self.record_version(key, revision, self.current(&Staged::new(), key), content.as_ref());
         }
+        self.versions.begin(None);
         self.grant(&mut staged, revision);
         self.commit(revision, staged);
         self.lines.record(revision);
-        self.versions.finish(revision, &mut self.marks);
+        self.versions.finish(revision, self.time, &mut self.marks);
         decision
     }
 
@@ -233,12 +239,13 @@ impl Model {
         old: Option<Content>,
         new: Option<&Content>,
     ) {
-        let is_attributed = match new {
-            Some(new) => new.revision == revision && new.attribution.is_some(),
-            None => old.is_some() && self.attribution.is_some(),
+        let attribution = match new {
+            Some(new) => new.attribution.as_ref().filter(|_| new.revision == revision),
+            None => self.attribution.as_ref().filter(|_| old.is_some()),
         };
-        if is_attributed {
-            self.versions.record(&key.into(), revision, (old.as_ref(), new), &mut self.marks);
+        if let Some(attribution) = attribution {
+            let write = (revision, self.time, &*attribution.writer);
+            self.versions.record(&key.into(), write, (old.as_ref(), new), &mut self.marks);
         } else if old.is_some() && new.is_none_or(|new| new.revision == revision) {
             self.versions.take_repeat(key);
         }
@@ -335,6 +342,12 @@ impl Model {
                 Decision::Internal
             }
             Command::Tick => Decision::Internal,
+            Command::Token(change) if let TokenChange::PutWithLimits { token, limits, .. } = &**change => {
+                if let Setting::Set(ttl_ms) = limits.ttl_ms {
+                    self.token_ends.insert(token.name.clone(), self.time + ttl_ms);
+                }
+                Decision::Written
+            }
             // The script checks what tokens do.
             Command::Token(_) | Command::Upgrade => Decision::Written,
             Command::Renew(renewal) => self.renew(staged, revision, renewal),

@@ -171,7 +171,7 @@ impl Record {
             assert!(versions.is_off(), "entry {index} keeps deleted values that no operator has asked for");
             self.writers.upgrade = Some(index);
         }
-        versions.level = level;
+        versions.set_level(index.0, level);
         self.first_level.get_or_insert(level);
     }
 
@@ -316,6 +316,6 @@ fn writer_of(log: &[Committed], content: &Content) -> u64 {
 }
 
 /// The newest term of the log.
-fn seen_terms(log: &[Committed]) -> u64 {
+pub(crate) fn seen_terms(log: &[Committed]) -> u64 {
     log.last().map_or(0, |last| last.term.0)
 }

@@ -193,6 +193,8 @@ pub(crate) enum Class {
     Jobs,
     /// Load, with `Transactions` or `Ttls`: transactions test and delete prefixes, and writes keep TTLs.
     Prefixes,
+    /// Load, with `Scripts`: in each round, the script also uses a token until it has expired.
+    TokenEnds,
 }
 
 /// What operators do.

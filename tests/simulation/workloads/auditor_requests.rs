@@ -91,7 +91,7 @@ impl Audit {
             check_kept(model, revision, versions, change)
                 .map_err(|complaint| format!("{complaint}: {change}"))?;
         }
-        self.check_dropped(model, versions, body)
+        self.check_dropped(model, revision, versions, body)
     }
 
     /// The changes from this page on.
@@ -125,12 +125,19 @@ impl Audit {
         expected
     }
 
-    fn check_dropped(&self, model: &Model, versions: &[Recorded], body: &Value) -> Result<(), String> {
+    fn check_dropped(
+        &self,
+        model: &Model,
+        revision: u64,
+        versions: &[Recorded],
+        body: &Value,
+    ) -> Result<(), String> {
         let Some(wanted) = self.revision else { return Ok(()) };
         let own = || versions.iter().filter(|version| version.revision == wanted);
         let left = own().filter(|version| !version.is_repeat).count();
         let is_empty = body["changes"].as_array().is_some_and(Vec::is_empty);
-        let dropped = if is_empty || own().count() == 0 { 0 } else { model.versions.made_by(wanted) - left };
+        let dropped =
+            if is_empty || own().count() == 0 { 0 } else { model.versions.made_by(wanted, revision) - left };
         if body["dropped"] == dropped { Ok(()) } else { Err(format!("{dropped} versions were dropped")) }
     }
 
@@ -169,7 +176,8 @@ impl Audit {
             (None, _) | (Some(Value::Null), None) => Ok(()),
             (Some(Value::Null), Some(_)) if model.is_handed_over(&key, changed_at) => Ok(()),
             (Some(previous), Some(old)) => {
-                if previous["kept"] == true && model.versions.is_forgotten(&key, old.revision, revision) {
+                if kept_value(previous).is_some() && model.versions.is_forgotten(&key, old.revision, revision)
+                {
                     return Err("the previous value was forgotten".to_owned());
                 }
                 let written = previous["revision"].as_u64().unwrap_or(0);
@@ -180,16 +188,23 @@ impl Audit {
     }
 
     fn check_previous(&self, previous: &Value, old: &Content) -> Result<(), String> {
-        let is_kept = previous["kept"] == true;
+        let content = kept_value(previous).unwrap_or(previous);
+        let is_kept = kept_value(previous).is_some();
         let value = if is_kept && self.with_values { Some(&*old.value) } else { None };
-        let is_same_value = previous["value"].as_str().map(str::as_bytes) == value;
-        let is_same_rest = previous["size"] == old.value.len()
-            && previous["content_type"].as_str() == old.content_type.as_deref();
+        let is_same_value = content["value"].as_str().map(str::as_bytes) == value;
+        let is_same_rest = content["size"] == old.value.len()
+            && content["content_type"].as_str() == old.content_type.as_deref()
+            && (previous["kept"] == true) == old.ttl_ms.is_none();
         if previous["revision"] == old.revision && is_same_value && (is_same_rest || !is_kept) {
             return Ok(());
         }
         Err(format!("the key held {old:?}"))
     }
+}
+
+/// The fields of the value that a change has replaced, if it is kept.
+fn kept_value(previous: &Value) -> Option<&Value> {
+    if previous["kept"] == true { Some(previous) } else { previous.get("expiring") }
 }
 
 /// Whether `?rev=` must find the value that was written at `written`.
@@ -213,7 +228,7 @@ fn check_kept(model: &Model, revision: u64, versions: &[Recorded], listed: &Valu
     let version = versions.iter().find(|version| version.revision == changed_at && *version.key == *key);
     let is_previous_kept = version.is_some_and(|version| version.kept_bytes.is_some());
     let is_right = listed.get("previous").is_some() == version.is_some()
-        && (listed["previous"]["kept"] == true) == is_previous_kept;
+        && kept_value(&listed["previous"]).is_some() == is_previous_kept;
     if is_right { Ok(()) } else { Err(format!("its version is {version:?}")) }
 }
 

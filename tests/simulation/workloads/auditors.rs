@@ -3,7 +3,7 @@
 
 use fastrand::Rng;
 use keva::common::limits::VERSIONS_BYTES_DEFAULT;
-use keva::node::kv::command::{Command, Condition, Matcher, Operation, Transaction, Ttl};
+use keva::node::kv::command::{Command, Condition, Matcher, Operation, Transaction, Ttl, Write};
 use keva::node::kv::range::KeyRange;
 use keva::node::raft::types::Index;
 use serde_json::Value;
@@ -94,10 +94,6 @@ impl Task {
             Task::Keep { bytes } => write_command(rng, &Command::KeepVersions { bytes: *bytes }),
         }
     }
-}
-
-fn write(command: Command) -> Task {
-    Task::Rich(RichRequest::Write(command.into()))
 }
 
 impl Auditor {
@@ -303,7 +299,9 @@ impl Auditor {
         };
         load.next_value += 1;
         let task = if self.rng.bool() {
-            write(self.command(env, prefix, load.next_value))
+            let command = self.command(env, prefix, load.next_value);
+            let is_recorded = load.next_value.is_multiple_of(2);
+            Task::Rich(RichRequest::Write(Write { is_recorded, ..command.into() }))
         } else {
             self.question(env, prefix)
         };

@@ -348,10 +348,12 @@ impl Operator {
     }
 }
 
-/// An upgrade raises the level to 5, or to 4 if the leader has not met all members.
+/// An upgrade raises the level to 6, or to 4 or 5 if the leader has not met all members.
 fn finish_upgrade(env: &mut Env, answer: &Answer) {
     match (answer.head.status, &answer.body[..]) {
-        (200, br#"{"level":4}"# | br#"{"level":5}"#) => env.mark(Mark::UpgradedFromLevel3),
+        (200, br#"{"level":4}"# | br#"{"level":5}"# | br#"{"level":6}"#) => {
+            env.mark(Mark::UpgradedFromLevel3);
+        }
         (408 | 503 | 504 | 507, _) => {}
         // Operators may lack the root token.
         (401 | 403, _) if env.plan.classes.has(Class::Scripts) => {}

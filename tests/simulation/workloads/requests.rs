@@ -272,7 +272,7 @@ impl RichRequest {
 
     /// The format level that the request needs.
     fn level(&self) -> u16 {
-        if let RichRequest::Write(write) = self { write.level() } else { 1 }
+        if let RichRequest::Write(write) = self { write.command.level() } else { 1 }
     }
 
     /// The request in a random one of its equivalent forms.
@@ -283,6 +283,9 @@ impl RichRequest {
                 request
                     .headers
                     .extend(write.idempotency_key.iter().map(|key| format!("Idempotency-Key: {key}")));
+                if write.is_recorded {
+                    request.headers.push("Keva-Record: ?1".to_owned());
+                }
                 request
             }
             RichRequest::Read { key, is_stale } => {

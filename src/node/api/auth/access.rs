@@ -356,9 +356,9 @@ pub(crate) fn token_of(head: &RequestHead<'_, '_>) -> Option<TokenHash> {
 }
 
 fn token_unknown() -> Problem {
-    let detail = "this node does not know the token; it was removed or replaced, or belongs to another \
-                  cluster; an administrator can create a new one: keva access add NAME --replace \
-                  --secret-file FILE (a token from a configuration file works only on nodes that were \
-                  started with it)";
+    let detail = "this node does not know the token; it was removed or replaced, has expired, or belongs to another \
+                  cluster; an administrator can create a new one: keva access add NAME --replace --secret-file FILE, with \
+                  its rights and limits if it was removed or has expired (a token from a configuration file works only on \
+                  nodes that were started with it)";
     Problem::new(Status::UNAUTHORIZED, TOKEN_UNKNOWN, detail)
 }

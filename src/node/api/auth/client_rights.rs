@@ -205,10 +205,8 @@ impl ClientRights {
         }
 
         let what = if prefix.is_empty() { "all keys" } else { prefix };
-        let is_stored = matches!(self.source(), Some(Source::Cluster(_)));
-        let source = if is_stored { "keva access list" } else { "[[token]] in keva.toml" };
         let detail =
-            format!("the token {token} may not {verb} {what}; {} (see {source})", describe_rights(rights));
+            format!("the token {token} may not {verb} {what}; {} (see keva whoami)", describe_rights(rights));
         Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
     }
 

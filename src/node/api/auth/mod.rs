@@ -4,6 +4,7 @@ pub mod access;
 mod access_file;
 pub mod client_rights;
 pub(crate) mod credentials;
+pub(crate) mod limits;
 pub(crate) mod member_list;
 pub(crate) mod own_cluster;
 mod rights;

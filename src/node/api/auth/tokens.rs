@@ -7,12 +7,13 @@ use crate::common::config::{ROOT, Rights};
 use crate::common::content_type::JSON;
 use crate::common::limits::{TOKEN_PREFIX_BYTES_MAX, TOKENS_TRUSTED_MS};
 use crate::common::secrets::TokenHash;
-use crate::common::token_usage::UsageReport;
+use crate::common::token_usage::{LimitStatus, UsageReport};
 use crate::common::util::time_text::time_text;
 use crate::node::api::action::{Action, Routed, Subject, Submission};
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::access_file::FileResponder;
 use crate::node::api::auth::client_rights::{KnownToken, Source};
+use crate::node::api::auth::limits::{LimitField, parse_limits};
 use crate::node::api::keys::write::WriteResponder;
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::refuse_conditions;
@@ -24,7 +25,9 @@ use crate::node::http::problem::Problem;
 use crate::node::http::response::Response;
 use crate::node::http::status::Status;
 use crate::node::kv::command::{Command, Write};
-use crate::node::replica::io::{Reply, Request, Store, StoredRights, StoredToken, TokenChange, Tokens};
+use crate::node::replica::io::{
+    LimitsChange, Reply, Request, Store, StoredRights, StoredToken, TokenChange, Tokens,
+};
 
 /// Longest body of a request that stores a token, in bytes. The longest rights fit even if JSON escapes every
 /// byte.
@@ -36,12 +39,14 @@ const RIGHTS_BODY_BYTES_MAX: usize = 2 * TOKEN_BODY_BYTES_MAX;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct BodyJson {
-    /// The hash of the token. `None` with `?rights`, which changes only the rights.
+    /// The hash of the token. `None` with `?rights` and `?limits`, which keep the token.
     sha256: Option<String>,
+    read: Option<Vec<String>>,
+    write: Option<Vec<String>>,
     #[serde(default)]
-    read: Vec<String>,
+    quota: LimitField,
     #[serde(default)]
-    write: Vec<String>,
+    ttl: LimitField,
     /// With `?rights`: the `read` that the token must have now.
     if_read: Option<Vec<String>>,
     /// With `?rights`: the `write` that the token must have now.
@@ -56,6 +61,33 @@ struct TokenJson<'a> {
     write: &'a [String],
     sha256: String,
     source: &'static str,
+    #[serde(flatten)]
+    limits: LimitStatus,
+}
+
+impl BodyJson {
+    /// The rights, if the body names any. The two lists replace the old rights together.
+    fn rights(&self) -> Option<StoredRights> {
+        if self.read.is_none() && self.write.is_none() {
+            return None;
+        }
+        Some(StoredRights {
+            read: self.read.clone().unwrap_or_default(),
+            write: self.write.clone().unwrap_or_default(),
+        })
+    }
+
+    fn has_conditions(&self) -> bool {
+        self.if_read.is_some() || self.if_write.is_some()
+    }
+
+    fn limits(&self, name: &str) -> Result<LimitsChange, Problem> {
+        let limits = parse_limits(&self.quota, &self.ttl).map_err(bad_token)?;
+        if name == ROOT && !limits.is_empty() {
+            return Err(bad_token("root has neither a quota nor an end"));
+        }
+        Ok(limits)
+    }
 }
 
 /// Parses a request for the list, for an access file, or for the usage of the tokens.
@@ -109,7 +141,7 @@ struct ListResponder;
 
 impl Responder for ListResponder {
     fn respond(&self, _reply: Reply, node: &dyn NodeState) -> Answer {
-        Ok(render_tokens(node.access(), node.tokens()))
+        Ok(render_tokens(node))
     }
 }
 
@@ -118,7 +150,7 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     let HttpRequest { head, length, client_rights, .. } = *request;
     check_method(head, "PUT, DELETE")?;
     let is_put = head.method == "PUT";
-    let known: &[&str] = if is_put { &["replace", "rights", "timeout"] } else { &["timeout"] };
+    let known: &[&str] = if is_put { &["limits", "replace", "rights", "timeout"] } else { &["timeout"] };
     let query = Query::parse(query, known)?;
     refuse_conditions(head, "a token has no revision")?;
     let name = percent_decode(name, "the token's name")?.into_owned();
@@ -129,8 +161,14 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
     }
     let replace = query.flag("replace")?;
     let is_rights = query.flag("rights")?;
+    let is_limits = query.flag("limits")?;
     if replace && is_rights {
         return Err(bad_parameter("replace and rights cannot be combined"));
+    }
+    if is_limits && (replace || is_rights) {
+        return Err(bad_parameter(
+            "limits cannot be combined with replace or rights; those take a quota and a ttl too",
+        ));
     }
     let idempotency_key = idempotency_key(head)?;
     let timeout_ms = query.timeout_ms()?;
@@ -138,9 +176,14 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
 
     let body_bytes_max = if is_rights { RIGHTS_BODY_BYTES_MAX } else { TOKEN_BODY_BYTES_MAX };
     Ok(Routed::needs_body(body_bytes_max, move |body| {
+        let mut responder = ChangeResponder { keeps_rights: false };
         let change = if is_rights {
-            parse_rights(name, &body)?
+            parse_rights(name, parse_body(&body)?)?
+        } else if is_limits {
+            parse_limits_only(name, &parse_body(&body)?)?
         } else if is_put {
+            let body = parse_body(&body)?;
+            responder.keeps_rights = body.rights().is_none();
             parse_put(name, replace, &body)?
         } else {
             removal(name)?
@@ -148,7 +191,7 @@ pub(crate) fn route_change(request: &HttpRequest<'_>, name: &str, query: &str) -
         let command = Command::Token(Box::new(change));
         command.check().map_err(|error| bad_token(error.to_string()))?;
         let write = Write::new(command, idempotency_key);
-        Ok(Action::once(Request::Write(write), timeout_ms, ChangeResponder))
+        Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))
 }
 
@@ -158,36 +201,55 @@ fn parse_body(body: &[u8]) -> Result<BodyJson, Problem> {
     })
 }
 
-fn parse_rights(name: String, body: &[u8]) -> Result<TokenChange, Problem> {
-    let BodyJson { sha256, read, write, if_read, if_write } = parse_body(body)?;
-    if sha256.is_some() {
+fn parse_rights(name: String, body: BodyJson) -> Result<TokenChange, Problem> {
+    if body.sha256.is_some() {
         return Err(bad_token("with ?rights, the body must have no sha256"));
     }
     if name == ROOT {
         return Err(bad_token("root always has all rights"));
     }
 
-    match (if_read, if_write) {
-        (None, None) => Ok(TokenChange::SetRights { name, read, write }),
-        (Some(if_read), Some(if_write)) => {
-            let expected = StoredRights { read: if_read, write: if_write };
-            Ok(TokenChange::SwapRights { name, expected, new: StoredRights { read, write } })
+    let limits = body.limits(&name)?;
+    if !limits.is_empty() {
+        if body.has_conditions() {
+            return Err(bad_token(
+                "if_read and if_write cannot be combined with quota or ttl; set those with ?limits",
+            ));
+        }
+        return Ok(TokenChange::SetLimits { name, rights: body.rights(), limits });
+    }
+    let new = body.rights().unwrap_or_default();
+    match (body.if_read, body.if_write) {
+        (None, None) => Ok(TokenChange::SetRights { name, read: new.read, write: new.write }),
+        (Some(read), Some(write)) => {
+            Ok(TokenChange::SwapRights { name, expected: StoredRights { read, write }, new })
         }
         _ => Err(bad_token("the body must have both if_read and if_write, or neither")),
     }
 }
 
-fn parse_put(name: String, replace: bool, body: &[u8]) -> Result<TokenChange, Problem> {
-    let BodyJson { sha256, read, write, if_read, if_write } = parse_body(body)?;
-    if if_read.is_some() || if_write.is_some() {
+fn parse_limits_only(name: String, body: &BodyJson) -> Result<TokenChange, Problem> {
+    let limits = body.limits(&name)?;
+    if limits.is_empty() || body.sha256.is_some() || body.rights().is_some() || body.has_conditions() {
+        return Err(bad_token(
+            r#"with ?limits, the body has only quota, ttl or both, like {"quota":"20MiB","ttl":"90d"}"#,
+        ));
+    }
+    Ok(TokenChange::SetLimits { name, rights: None, limits })
+}
+
+fn parse_put(name: String, replace: bool, body: &BodyJson) -> Result<TokenChange, Problem> {
+    if body.has_conditions() {
         return Err(bad_token("if_read and if_write need ?rights"));
     }
-    let hash = sha256.as_deref().and_then(TokenHash::parse);
+    let hash = body.sha256.as_deref().and_then(TokenHash::parse);
     let hash = hash.ok_or_else(|| bad_token("sha256 must be 64 hexadecimal digits"))?;
     if name == ROOT && !replace {
         return Err(exists("the token root always exists; to replace it, add --replace (?replace)".into()));
     }
-    Ok(TokenChange::Put { token: StoredToken { name, sha256: hash.0, read, write }, replace })
+    let limits = body.limits(&name)?;
+    let StoredRights { read, write } = body.rights().unwrap_or_default();
+    Ok(TokenChange::put(StoredToken { name, sha256: hash.0, read, write }, replace, limits))
 }
 
 fn removal(name: String) -> Result<TokenChange, Problem> {
@@ -198,7 +260,10 @@ fn removal(name: String) -> Result<TokenChange, Problem> {
 }
 
 #[derive(Debug)]
-struct ChangeResponder;
+struct ChangeResponder {
+    /// The request names no rights, so a token with its name keeps those that it has.
+    keeps_rights: bool,
+}
 
 impl Responder for ChangeResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
@@ -219,6 +284,12 @@ impl Responder for ChangeResponder {
         let Request::Write(Write { command: Command::Token(change), .. }) = request else {
             unreachable!("{request:?} changes no token");
         };
+        if self.keeps_rights
+            && let TokenChange::Put { token, .. } | TokenChange::PutWithLimits { token, .. } = &mut **change
+            && let Some(old) = node.tokens().get(&token.name)
+        {
+            *token = StoredToken { sha256: token.sha256, ..old.clone() };
+        }
         check_token_change(node.access(), node.tokens(), change)
     }
 }
@@ -235,24 +306,23 @@ pub(crate) fn check_token_change(
     for (local_name, KnownToken { hash, source, .. }) in access.local_tokens() {
         let has_name = |name: &str| *source == Source::File && name == local_name;
         match change {
-            TokenChange::Put { token: StoredToken { name, .. }, .. }
-            | TokenChange::SetRights { name, .. }
-            | TokenChange::SwapRights { name, .. }
-                if has_name(name) =>
-            {
-                return Err(exists(format!(
-                    "keva.toml has a token {local_name}; choose another name, or delete its [[token]] table \
-                     and restart the nodes"
-                )));
-            }
-            TokenChange::Put { token, .. } if token.sha256 == hash.0 => {
-                return Err(exists(format!("this is the token {local_name} already; create a new token")));
-            }
             TokenChange::Remove { name } if has_name(name) && stored.get(name).is_none() => {
                 return Err(not_removable(format!(
                     "the token {name} is in keva.toml; delete its [[token]] table on every node, and restart \
                      the nodes"
                 )));
+            }
+            TokenChange::Remove { .. } => {}
+            _ if has_name(change.name()) => {
+                return Err(exists(format!(
+                    "keva.toml has a token {local_name}; choose another name, or delete its [[token]] table \
+                     and restart the nodes"
+                )));
+            }
+            TokenChange::Put { token, .. } | TokenChange::PutWithLimits { token, .. }
+                if token.sha256 == hash.0 =>
+            {
+                return Err(exists(format!("this is the token {local_name} already; create a new token")));
             }
             _ => {}
         }
@@ -262,7 +332,9 @@ pub(crate) fn check_token_change(
 
 /// All tokens that this node accepts, except those that prove possession of the secret.
 #[must_use]
-pub(crate) fn render_tokens(access: &Access, stored: &Tokens) -> Response {
+fn render_tokens(node: &dyn NodeState) -> Response {
+    let access = node.access();
+    let stored = node.tokens();
     let all = Rights::all();
     let mut tokens = Vec::new();
     for (_, StoredToken { name, sha256, read, write }) in stored.iter() {
@@ -273,6 +345,7 @@ pub(crate) fn render_tokens(access: &Access, stored: &Tokens) -> Response {
             write,
             sha256: TokenHash(*sha256).to_string(),
             source: "cluster",
+            limits: node.token_limits(name),
         });
     }
 
@@ -286,7 +359,14 @@ pub(crate) fn render_tokens(access: &Access, stored: &Tokens) -> Response {
     }
     for (name, KnownToken { hash, rights: Rights { read, write }, .. }) in local {
         let source = if name == ROOT { "secret" } else { "keva.toml" };
-        tokens.push(TokenJson { name, read, write, sha256: hash.to_string(), source });
+        tokens.push(TokenJson {
+            name,
+            read,
+            write,
+            sha256: hash.to_string(),
+            source,
+            limits: LimitStatus::default(),
+        });
     }
 
     tokens.sort_by_key(|token| token.name);

@@ -10,12 +10,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::common::secrets::TokenHash;
-use crate::common::token_usage::{TokenKind, UsageRow, merge_rows};
+use crate::common::token_usage::{AddressUse, TokenKind, UsageRow, merge_rows};
+use crate::common::util::time::Millis;
 use crate::node::net::throttle::Throttle;
 
 /// The maximum number of revoked tokens that a node counts by name. Above this, the one that was unused for the longest
 /// time counts as unknown.
 pub const REVOKED_TOKENS_MAX: usize = 256;
+
+/// The maximum number of addresses that a node remembers for one token. A further one replaces the least recently used.
+pub const TOKEN_ADDRESSES_MAX: usize = 16;
+
+/// The requests of one token from one address. Times count from the start of the process.
+#[derive(Debug)]
+struct SeenAddress {
+    address: Rc<str>,
+    requests: u64,
+    refusals: u64,
+    first_used: Duration,
+    last_used: Duration,
+}
 
 /// The counters of one token, of all unknown tokens, or of all clients without a token.
 #[derive(Debug, Default)]
@@ -30,6 +44,10 @@ pub(crate) struct TokenUsage {
     last_used: Cell<Option<Duration>>,
     /// The IP address of the latest request.
     last_address: RefCell<Option<Rc<str>>>,
+    /// The recent addresses of a token that has a name, the latest first.
+    addresses: RefCell<Vec<SeenAddress>>,
+    /// Throttles the log line about a new address, once the list of addresses is full.
+    address_lines: RefCell<Throttle>,
     /// Throttles the log line about a refusal. Each token has its own, so that one client cannot hide another.
     pub(crate) refusal_lines: RefCell<Throttle>,
     /// Throttles the log line about a slow request.
@@ -50,11 +68,43 @@ impl TokenUsage {
         self.requests.update(|count| count + 1);
         self.last_used.set(Some(now));
         self.last_address.replace(address.cloned());
+        if let Some(address) = address.filter(|_| self.name.is_some()) {
+            self.count_address(now, address);
+        }
+    }
+
+    fn count_address(&self, now: Duration, address: &Rc<str>) {
+        let mut addresses = self.addresses.borrow_mut();
+        if let Some(position) = addresses.iter().position(|seen| seen.address == *address) {
+            addresses[position].requests += 1;
+            addresses[position].last_used = now;
+            return addresses[..=position].rotate_right(1);
+        }
+
+        let is_full = addresses.len() == TOKEN_ADDRESSES_MAX;
+        if !is_full || self.address_lines.borrow_mut().permits(Millis(now.as_millis() as u64)) {
+            log::info!("{self} is used from a new address: {address}");
+        }
+        addresses.truncate(TOKEN_ADDRESSES_MAX - 1);
+        addresses.insert(
+            0,
+            SeenAddress {
+                address: Rc::clone(address),
+                requests: 1,
+                refusals: 0,
+                first_used: now,
+                last_used: now,
+            },
+        );
     }
 
     /// Counts a response with the status 401 or 403.
-    pub(crate) fn count_refusal(&self) {
+    pub(crate) fn count_refusal(&self, address: Option<&Rc<str>>) {
         self.refusals.update(|count| count + 1);
+        if let Some(seen) = self.addresses.borrow_mut().iter_mut().find(|seen| Some(&seen.address) == address)
+        {
+            seen.refusals += 1;
+        }
     }
 
     /// Marks the token as revoked. Its counts start again, so that they show whether a client still sends it.
@@ -74,6 +124,19 @@ impl TokenUsage {
             connections: self.connections.get(),
             idle_seconds: self.last_used.get().map(|used| now.saturating_sub(used).as_secs()),
             last_address: self.last_address.borrow().as_deref().map(String::from),
+            addresses: self.addresses.borrow().iter().map(|seen| seen.row(now)).collect(),
+        }
+    }
+}
+
+impl SeenAddress {
+    fn row(&self, now: Duration) -> AddressUse {
+        AddressUse {
+            address: self.address.to_string(),
+            requests: self.requests,
+            refusals: self.refusals,
+            age_seconds: now.saturating_sub(self.first_used).as_secs(),
+            idle_seconds: now.saturating_sub(self.last_used).as_secs(),
         }
     }
 }
@@ -187,5 +250,34 @@ impl UsageTable {
         rows.extend(self.valid.borrow().values().map(|usage| usage.row(now)));
         rows.extend(self.revoked.borrow().iter().map(|(_, usage)| usage.row(now)));
         merge_rows(rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_keeps_its_most_recently_used_addresses() {
+        let usage = TokenUsage::new(Some("web"), TokenKind::Valid);
+        for second in 0..100 {
+            for address in [String::from("10.0.0.1"), format!("10.1.0.{second}")] {
+                usage.count_request(Duration::from_secs(second), Some(&address.into()));
+            }
+        }
+
+        let row = usage.row(Duration::from_secs(100));
+        let steady = AddressUse {
+            address: "10.0.0.1".into(),
+            requests: 100,
+            refusals: 0,
+            age_seconds: 100,
+            idle_seconds: 1,
+        };
+        assert_eq!((row.addresses.len(), &row.addresses[1]), (TOKEN_ADDRESSES_MAX, &steady));
+
+        let later = AddressUse { requests: 1, age_seconds: 0, idle_seconds: 0, ..steady.clone() };
+        let merged = merge_rows(vec![row.clone(), UsageRow { addresses: vec![later], ..row }]);
+        assert_eq!(merged[0].addresses[0], AddressUse { requests: 101, idle_seconds: 0, ..steady });
     }
 }

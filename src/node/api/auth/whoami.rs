@@ -1,4 +1,4 @@
-//! `/v1/whoami`: the client's own name and rights.
+//! `/v1/whoami`: the client's own name, rights and limits.
 
 use std::collections::BTreeSet;
 
@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use crate::common::config::Rights;
 use crate::common::content_type::JSON;
+use crate::common::token_usage::LimitStatus;
 use crate::node::api::action::Action;
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::headers::{ALLOW_READ, check_method};
@@ -24,6 +25,11 @@ struct Caller {
     write: BTreeSet<String>,
     root: bool,
     checks_tokens: bool,
+    #[serde(flatten)]
+    limits: LimitStatus,
+    /// Whether the cluster stores the token. One of keva.toml may have the same name.
+    #[serde(skip)]
+    is_stored: bool,
 }
 
 /// Parses the request. With `?login`, a client without a token is asked for one.
@@ -43,6 +49,8 @@ pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Pr
         write: write.into_iter().collect(),
         root: client_rights.is_administrator,
         checks_tokens: access.asks_for_tokens(),
+        limits: LimitStatus::default(),
+        is_stored: client_rights.stored_name().is_some(),
     };
 
     // Rights are guarded like the status: against a removed token, and against a foreign host name. That a
@@ -62,7 +70,11 @@ impl Caller {
 }
 
 impl Page for Caller {
-    fn describe(self: Box<Self>, _view: &NodeView<'_>) -> Answer {
+    fn describe(mut self: Box<Self>, view: &NodeView<'_>) -> Answer {
+        let own = view.token_limits.iter().find(|(name, _)| self.name.as_deref() == Some(name));
+        if let Some((_, limits)) = own.filter(|_| self.is_stored) {
+            self.limits = limits.clone();
+        }
         Ok(self.response())
     }
 }

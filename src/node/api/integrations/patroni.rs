@@ -12,7 +12,6 @@ use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, TTL_MS_MAX, WAIT_MS_MA
 use crate::common::util::time::LogicalTime;
 use crate::node::api::action::{Action, Routed, StreamHead, Wait, WaitTarget};
 use crate::node::api::failure::{DISK_FULL, not_applied};
-use crate::node::api::keys::transaction::body_bytes_max;
 use crate::node::api::keys::transaction_json::check_transaction;
 use crate::node::api::keys::value::ttl_s;
 use crate::node::api::keys::write::WriteResponder;
@@ -212,7 +211,7 @@ fn delete(
     request.client_rights.check(&action)?;
 
     // A body means nothing here, but it may be as long as that of a `PUT`.
-    let bytes_max = body_bytes_max(request.value_bytes_max);
+    let bytes_max = request.transaction_bytes_max;
     Ok(Routed::needs_body(bytes_max, |_| Ok(action)))
 }
 
@@ -222,7 +221,7 @@ fn put(request: &HttpRequest<'_>, key: String, query: &Query<'_>) -> Result<Rout
     let timeout_ms = query.timeout_ms()?;
     client_rights.may_write(&key)?;
 
-    Ok(Routed::needs_body(body_bytes_max(value_bytes_max), move |body| {
+    Ok(Routed::needs_body(request.transaction_bytes_max, move |body| {
         let (command, change) = parse_form(key, &body, value_bytes_max)?;
         Ok(Action::once(Request::Write(command.into()), timeout_ms, change))
     }))

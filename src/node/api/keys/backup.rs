@@ -12,7 +12,9 @@
 //! is incomplete.
 //!
 //! `cluster` is the ID that `GET /v1/cluster` shows. If the cluster stores tokens, the first line also has
-//! `tokens`: their names, hashes and rights. `history_keep` is the size of the history in bytes, if that is not the
+//! `tokens`: their names, hashes and rights. Those with a `quota` in bytes or an `expires` date are in `limited_tokens`
+//! instead, so that a release without limits cannot restore them as unlimited.
+//! `history_keep` is the size of the history in bytes, if that is not the
 //! default. `"needs_tokens":true` says that the node checked tokens. Readers ignore fields that they do not know.
 //!
 //! Not included: the revisions of single keys, and idempotency keys. A restored key gets a new revision,
@@ -23,8 +25,10 @@ use std::io::Write as _;
 use crate::common::content_type::JSON_LINES;
 use crate::common::limits::{BACKUP_BEGINNING, BACKUP_FORMAT_VERSION, VERSIONS_BYTES_DEFAULT};
 use crate::common::secrets::TokenHash;
+use crate::common::token_usage::LimitStatus;
 use crate::common::util::time::LogicalTime;
 use crate::node::api::action::{Action, Stream, StreamHead, StreamSource};
+use crate::node::api::auth::limits::limit_status;
 use crate::node::api::request::headers::{ALLOW_READ, check_method};
 use crate::node::api::request::query::Query;
 use crate::node::http::head::RequestHead;
@@ -54,13 +58,15 @@ pub(crate) struct BackupWriter {
 }
 
 impl BackupWriter {
-    /// Writes the first line, which describes `store`. `needs_tokens` says whether its node checks tokens.
+    /// Writes the first line, which describes `store`. `needs_tokens` says whether its node checks tokens. `time` and
+    /// `wall_clock_s` are the logical and the real time now.
     #[must_use]
     pub(crate) fn begin(
         store: &Store,
         cluster: Option<ClusterId>,
         needs_tokens: bool,
         time: LogicalTime,
+        wall_clock_s: u64,
         out: &mut Vec<u8>,
     ) -> BackupWriter {
         let revision = store.applied_index();
@@ -78,10 +84,17 @@ impl BackupWriter {
             out.extend_from_slice(b",\"needs_tokens\":true");
         }
 
-        let tokens: Vec<serde_json::Value> =
-            store.tokens().iter().map(|(_, token)| token_json(token)).collect();
-        if !tokens.is_empty() {
-            write!(out, ",\"tokens\":{}", serde_json::Value::Array(tokens)).expect(WRITE_TO_MEMORY);
+        let mut tokens = Vec::new();
+        let mut limited_tokens = Vec::new();
+        for (_, token) in store.tokens().iter() {
+            let limits = limit_status(store, &token.name, time, wall_clock_s);
+            let list = if limits == LimitStatus::default() { &mut tokens } else { &mut limited_tokens };
+            list.push(token_json(token, limits));
+        }
+        for (field, list) in [("tokens", tokens), ("limited_tokens", limited_tokens)] {
+            if !list.is_empty() {
+                write!(out, ",\"{field}\":{}", serde_json::Value::Array(list)).expect(WRITE_TO_MEMORY);
+            }
         }
         out.extend_from_slice(b"}\n");
         BackupWriter { time, checksum: 0 }
@@ -116,10 +129,17 @@ impl BackupWriter {
     }
 }
 
-fn token_json(token: &StoredToken) -> serde_json::Value {
+fn token_json(token: &StoredToken, limits: LimitStatus) -> serde_json::Value {
     let StoredToken { name, sha256, read, write } = token;
     let sha256 = TokenHash(*sha256).to_string();
-    serde_json::json!({"name": name, "sha256": sha256, "read": read, "write": write})
+    let mut json = serde_json::json!({"name": name, "sha256": sha256, "read": read, "write": write});
+    if let Some(quota) = limits.quota {
+        json["quota"] = quota.into();
+    }
+    if let Some(expires) = limits.expires {
+        json["expires"] = expires.into();
+    }
+    json
 }
 
 #[cfg(test)]
@@ -133,7 +153,7 @@ mod tests {
         let mut store = Store::default();
         store.skip_to(Index(8421));
         let mut writer =
-            BackupWriter::begin(&store, Some(ClusterId(0xabc)), true, LogicalTime(1_000), &mut out);
+            BackupWriter::begin(&store, Some(ClusterId(0xabc)), true, LogicalTime(1_000), 0, &mut out);
         let item = |value: &[u8], content_type: Option<&str>, end: Option<u64>| Item {
             value: value.into(),
             content_type: content_type.map(Into::into),

@@ -6,10 +6,11 @@ use crate::common::config::units::{parse_bytes, show_bytes};
 use crate::common::content_type::{JSON, TEXT};
 use crate::common::limits::VERSIONS_BYTES_MAX;
 use crate::common::util::percent::{percent_encode, percent_encode_value};
+use crate::common::util::time::LogicalTime;
 use crate::common::util::time_text::write_time;
 use crate::node::api::action::Action;
 use crate::node::api::keys::listing_format::check_complete;
-use crate::node::api::keys::value::ValueResponder;
+use crate::node::api::keys::value::{ValueResponder, ttl_s};
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::{parse_since, refuse_conditions};
 use crate::node::api::request::headers::{check_method, prefers_json};
@@ -24,7 +25,7 @@ use crate::node::http::status::Status;
 use crate::node::kv::command::Command;
 use crate::node::raft::types::Index;
 use crate::node::replica::io::{
-    Before, HistoryPage, HistoryQuery, HistoryScope, ListedChange, Outcome, Position, Reply, Request,
+    Before, HistoryPage, HistoryQuery, HistoryScope, Item, ListedChange, Outcome, Position, Reply, Request,
 };
 
 /// The parameters that apply only to reads of current values, not to reads of the history.
@@ -137,10 +138,10 @@ struct HistoryResponder {
 }
 
 impl Responder for HistoryResponder {
-    fn respond(&self, reply: Reply, _node: &dyn NodeState) -> Answer {
+    fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
         let Outcome::History(page) = &reply.outcome else { unreachable!("{reply:?} is not of a history") };
         let response = if self.is_json {
-            Response::new(Status::OK, JSON, self.json(page, reply.revision))
+            Response::new(Status::OK, JSON, self.json(page, &reply, node))
         } else {
             Response { next: page.next.map(cursor_text), ..Response::new(Status::OK, TEXT, text(page)) }
         };
@@ -150,18 +151,27 @@ impl Responder for HistoryResponder {
 }
 
 impl HistoryResponder {
-    fn json(&self, page: &HistoryPage, revision: Index) -> Vec<u8> {
-        let mut body = format!("{{\"revision\":{revision},\"changes\":[").into_bytes();
+    fn json(&self, page: &HistoryPage, reply: &Reply, node: &dyn NodeState) -> Vec<u8> {
+        let mut body = format!("{{\"revision\":{},\"changes\":[", reply.revision).into_bytes();
         for (position, change) in page.changes.iter().enumerate() {
             if position > 0 {
                 body.push(b',');
             }
-            self.write_change(change, &mut body);
+            self.write_change(change, node.time(), &mut body);
         }
         body.push(b']');
 
         if self.is_of_one_write {
             write!(body, ",\"dropped\":{}", page.dropped).expect(WRITE_TO_MEMORY);
+        }
+        if let Some(lost) = page.lost {
+            let room = node.history_room(reply.ticket);
+            write!(
+                body,
+                ",\"lost\":{{\"deletion\":{},\"counted_since\":{}}},\"room\":{room}",
+                lost.deletion, lost.counted_since
+            )
+            .expect(WRITE_TO_MEMORY);
         }
         body.extend_from_slice(b",\"next\":");
         match page.next {
@@ -172,7 +182,7 @@ impl HistoryResponder {
         body
     }
 
-    fn write_change(&self, change: &ListedChange, out: &mut Vec<u8>) {
+    fn write_change(&self, change: &ListedChange, time: LogicalTime, out: &mut Vec<u8>) {
         out.extend_from_slice(b"{\"key\":");
         write_string(&change.key, out);
         let revision = change.position.revision;
@@ -187,30 +197,41 @@ impl HistoryResponder {
 
         if let Some(before) = &change.before {
             out.extend_from_slice(b",\"previous\":");
-            self.write_before(before, out);
+            self.write_before(before, time, out);
         }
         out.push(b'}');
     }
 
-    fn write_before(&self, before: &Before, out: &mut Vec<u8>) {
+    /// Writes what a change has replaced. A value with a time to live has a field of its own, and `kept` is false: a
+    /// client that writes kept values again would make it permanent.
+    fn write_before(&self, before: &Before, time: LogicalTime, out: &mut Vec<u8>) {
         match before {
-            Before::Absent => out.extend_from_slice(b"null"),
+            Before::Absent => return out.extend_from_slice(b"null"),
             Before::NotKept(revision) => {
-                write!(out, "{{\"revision\":{revision},\"kept\":false}}").expect(WRITE_TO_MEMORY);
+                write!(out, "{{\"revision\":{revision},\"kept\":false").expect(WRITE_TO_MEMORY);
             }
-            Before::Kept(item) => {
-                let size = item.value.len();
-                write!(out, "{{\"revision\":{},\"kept\":true,\"size\":{size}", item.revision)
+            Before::Kept(item) if let Some(ttl) = ttl_s(item.ms_left(time)) => {
+                write!(out, "{{\"revision\":{},\"kept\":false,\"expiring\":{{\"ttl\":{ttl},", item.revision)
                     .expect(WRITE_TO_MEMORY);
-                if let Some(content_type) = &item.content_type {
-                    out.extend_from_slice(b",\"content_type\":");
-                    write_string(content_type, out);
-                }
-                if self.with_values {
-                    write_value(&item.value, out);
-                }
+                self.write_content(item, out);
                 out.push(b'}');
             }
+            Before::Kept(item) => {
+                write!(out, "{{\"revision\":{},\"kept\":true,", item.revision).expect(WRITE_TO_MEMORY);
+                self.write_content(item, out);
+            }
+        }
+        out.push(b'}');
+    }
+
+    fn write_content(&self, item: &Item, out: &mut Vec<u8>) {
+        write!(out, "\"size\":{}", item.value.len()).expect(WRITE_TO_MEMORY);
+        if let Some(content_type) = &item.content_type {
+            out.extend_from_slice(b",\"content_type\":");
+            write_string(content_type, out);
+        }
+        if self.with_values {
+            write_value(&item.value, out);
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::node::api::keys::write::{Precondition, PutResponder, WriteResponder};
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::{condition, read_condition};
 use crate::node::api::request::headers::{
-    check_body, check_method, idempotency_key, refuse_form, stored_content_type,
+    asks_for_record, check_body, check_method, idempotency_key, refuse_form, stored_content_type,
 };
 use crate::node::api::request::query::{Query, bad_parameter};
 use crate::node::api::request::target::{parse_key, shortened};
@@ -193,8 +193,9 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
         let precondition = Precondition::Condition(key.clone(), condition.clone());
         responder.precondition = Some(Box::new(precondition));
     }
+    let is_recorded = asks_for_record(head);
     let submit = move |command| {
-        let request = Request::Write(Write::new(command, idempotency_key));
+        let request = Request::Write(Write { is_recorded, ..Write::new(command, idempotency_key) });
         match responder {
             WriteResponder { is_put: true, precondition: None } => {
                 Action::once(request, timeout_ms, PutResponder)

@@ -1,7 +1,7 @@
 //! `/v1/storage/keys`: listings as text or JSON, and deletion and renewal by prefix.
 
 use crate::common::content_type::{JSON, JSON_LINES, TEXT};
-use crate::common::limits::KEY_BYTES_MAX;
+use crate::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX};
 use crate::common::util::time::LogicalTime;
 use crate::node::api::action::{Action, Stream, StreamHead, StreamSource, Wait, WaitTarget};
 use crate::node::api::auth::client_rights::ClientRights;
@@ -89,15 +89,19 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
         return list_all(head, &query, range);
     }
 
-    let listing = listing(&query)?;
+    let mut listing = listing(&query)?;
     let form = form(head, &query)?;
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
     let condition = read_condition(head, &query)?;
     let is_paged = query.is_paged();
     let can_stream = matches!(listing, Listing::Page { .. }) && form == ListingForm::Text && !head.is_http_10;
-    let stream =
-        if can_stream && !is_paged { Some(stream(head, &query, range.clone(), form)?) } else { None };
+    let mut if_long = None;
+    if can_stream && !is_paged {
+        if_long = Some(stream(head, &query, range.clone(), form)?);
+        // A node has few streams, and one write can wake all long polls. So only the bytes of a page limit the keys.
+        listing = Listing::Page { limit: PAGE_KEYS_MAX, with_values: false };
+    }
     let responder = ListingResponder { listing: listing.clone(), form, condition, is_paged };
 
     if query.flag("watch")? {
@@ -116,9 +120,9 @@ fn list(request: &HttpRequest<'_>, query: &str) -> Result<Action, Problem> {
             target: WaitTarget::List { listing, waiter: Box::new(responder) },
             head: None,
         };
-        return Ok(Action::wait(Request::Barrier, timeout_ms, wait).or_if_long(stream));
+        return Ok(Action::wait(Request::Barrier, timeout_ms, wait).or_if_long(if_long));
     }
-    Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder).or_if_long(stream))
+    Ok(Action::once(Request::List { range, listing, consistency }, timeout_ms, responder).or_if_long(if_long))
 }
 
 /// Parses a request for all keys of a range, as a stream.

@@ -1,12 +1,11 @@
 //! `/v1/storage/txn`: several reads and writes as one step.
 
-use crate::common::limits::TRANSACTION_BODY_BYTES_MIN;
 use crate::node::api::action::{Action, Routed};
 use crate::node::api::keys::transaction_json::{check_transaction, parse_transaction};
 use crate::node::api::keys::write::{Precondition, WriteResponder};
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::refuse_conditions;
-use crate::node::api::request::headers::{check_body, check_method, idempotency_key};
+use crate::node::api::request::headers::{asks_for_record, check_body, check_method, idempotency_key};
 use crate::node::api::request::query::Query;
 use crate::node::http::problem::Problem;
 use crate::node::kv::command::{Command, Requirement, Transaction, Write};
@@ -14,27 +13,23 @@ use crate::node::replica::io::Request;
 
 /// Parses a transaction request.
 pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Routed, Problem> {
-    let HttpRequest { head, length, value_bytes_max, .. } = *request;
+    let HttpRequest { head, length, value_bytes_max, transaction_bytes_max, .. } = *request;
     check_method(head, "POST")?;
     let query = Query::parse(query, &["timeout"])?;
     refuse_conditions(head, "a transaction has its conditions in \"if\"")?;
     check_body(head, length, "a transaction is sent as JSON in the request's body")?;
     let idempotency_key = idempotency_key(head)?;
+    let is_recorded = asks_for_record(head);
     let timeout_ms = query.timeout_ms()?;
 
-    Ok(Routed::needs_body(body_bytes_max(value_bytes_max), move |body| {
+    Ok(Routed::needs_body(transaction_bytes_max, move |body| {
         let transaction = parse_transaction(&body, value_bytes_max)?;
         let responder = WriteResponder { is_put: false, precondition: precondition(&transaction) };
         let command = Command::Transaction(transaction);
         check_transaction(&command)?;
-        let write = Write::new(command, idempotency_key);
+        let write = Write { is_recorded, ..Write::new(command, idempotency_key) };
         Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))
-}
-
-/// The maximum size of a body that holds encoded values, in bytes.
-pub(crate) fn body_bytes_max(value_bytes_max: usize) -> usize {
-    value_bytes_max.max(TRANSACTION_BODY_BYTES_MIN)
 }
 
 /// The conditions of a transaction, kept for the error message if one fails.

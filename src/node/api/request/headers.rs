@@ -68,6 +68,12 @@ pub(crate) fn has_heartbeat(head: &RequestHead<'_, '_>) -> bool {
     head.values("keva-heartbeat").any(|value| value == b"?1")
 }
 
+/// Whether a write has `Keva-Record: ?1`, and so asks for a history even of keys with a time to live. It is a header,
+/// because a node that does not know it must still apply the write.
+pub(crate) fn asks_for_record(head: &RequestHead<'_, '_>) -> bool {
+    head.values("keva-record").any(|value| value == b"?1")
+}
+
 /// Echoes the header `Keva-Heartbeat` in the response. A client relies on heartbeats only after that.
 pub(crate) fn confirm_heartbeat(response: &mut Response) {
     response.other_header = Some(Box::new(("Keva-Heartbeat", String::from("?1"))));

@@ -26,4 +26,6 @@ pub(crate) struct HttpRequest<'a> {
     pub is_tls: bool,
     /// The node's `max_value_size`.
     pub value_bytes_max: usize,
+    /// The maximum size of a body that holds encoded values, such as a transaction, in bytes.
+    pub transaction_bytes_max: usize,
 }

@@ -133,9 +133,11 @@ fn not_ready(reason: NotApplied, verbose: bool, view: &NodeView<'_>) -> Problem 
         NotApplied::NotReady | NotApplied::NoLeader if let Some(cause) = &cause => cause,
         NotApplied::Overloaded => "this node has too many pending requests",
         NotApplied::NoLeader => "a linearizable read was not confirmed by a leader in time",
-        NotApplied::TooLate | NotApplied::LostPlace | NotApplied::DiskFull | NotApplied::OutOfMemory => {
-            "a linearizable read failed"
-        }
+        NotApplied::TooLate
+        | NotApplied::LostPlace
+        | NotApplied::DiskFull
+        | NotApplied::OutOfMemory
+        | NotApplied::OverQuota => "a linearizable read failed",
         NotApplied::Behind => "this node's disk is too full to receive new writes: use another node",
         NotApplied::Stopping => "this node is stopping",
         NotApplied::GivenUp => "the cluster continued without this node (keva recover)",

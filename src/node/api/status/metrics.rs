@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::common::os::records::ProcessUse;
 use crate::common::os::usage::process_use;
-use crate::common::token_usage::UsageRow;
+use crate::common::token_usage::{LimitStatus, UsageRow};
 use crate::common::util::histogram::Histogram;
 use crate::node::api::status::summary::Summary;
 use crate::node::api::status::view::{Member, NodeView};
@@ -39,6 +39,7 @@ pub fn metrics(view: &NodeView<'_>) -> Response {
     if let Some(usage) = view.usage {
         describe_tokens(&mut page, &usage.rows(view.responses.time.get()));
     }
+    describe_token_limits(&mut page, &view.token_limits);
     describe_disk(&mut page, view);
     describe_turns(&mut page, view.turns);
     if let Some(process) = process_use() {
@@ -228,6 +229,21 @@ fn describe_tokens(page: &mut Page, rows: &[UsageRow]) {
     describe("keva_token_refusals_total", COUNTER, help, |row| row.refusals);
     let help = "Open client connections, by the token of their latest request.";
     describe("keva_token_connections", GAUGE, help, |row| row.connections);
+}
+
+fn describe_token_limits(page: &mut Page, tokens: &[(&str, LimitStatus)]) {
+    let mut describe = |name, help, value: fn(&LimitStatus) -> Option<u64>| {
+        let samples: Vec<(&str, u64)> =
+            tokens.iter().filter_map(|(token, limits)| Some((*token, value(limits)?))).collect();
+        if !samples.is_empty() {
+            page.family(name, GAUGE, help, "token", samples);
+        }
+    };
+
+    describe("keva_token_quota_bytes", "The quota of each token that has one.", |limits| limits.quota);
+    let help = "The memory of the keys that a token with a quota may write.";
+    describe("keva_token_used_bytes", help, |limits| limits.used);
+    describe("keva_token_ttl_seconds", "The time until a token expires.", |limits| limits.ttl);
 }
 
 fn describe_disk(page: &mut Page, view: &NodeView<'_>) {

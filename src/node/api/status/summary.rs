@@ -1,10 +1,15 @@
 //! The cluster's status in words: whether it works, and how many failures it would survive.
 
+use crate::common::config::units::rough_duration;
+use crate::common::limits::TOKEN_END_NOTICE_S;
 use crate::node::api::status::links::failures_tolerated;
 use crate::node::api::status::problems::{ClusterProblem, problems};
 use crate::node::api::status::view::{Member, NodeView};
 use crate::node::api::status::waiting;
 use crate::node::replica::io::{MemberStatus, RoleName};
+
+/// The maximum number of expiring tokens that the status names.
+const EXPIRING_TOKENS_MAX: usize = 10;
 
 /// The status as one node sees it. The leader has the most complete view.
 pub(crate) struct Summary<'a> {
@@ -43,6 +48,29 @@ impl<'a> Summary<'a> {
         };
         Summary { text, failures_tolerated: Some(tolerated), is_degraded, problems, notes }
     }
+}
+
+/// Names the tokens that expire within a week, the earliest first.
+fn note_on_expiring_tokens(view: &NodeView<'_>) -> Option<String> {
+    let with_end = view.token_limits.iter().filter_map(|(name, limits)| Some((limits.ttl?, *name)));
+    let mut expiring: Vec<(u64, &str)> = with_end.filter(|(ttl, _)| *ttl < TOKEN_END_NOTICE_S).collect();
+    if expiring.is_empty() {
+        return None;
+    }
+
+    expiring.sort_unstable();
+    let mut names = Vec::new();
+    for (ttl, name) in expiring.iter().take(EXPIRING_TOKENS_MAX) {
+        let (number, unit) = rough_duration(*ttl);
+        names.push(format!("{name} in {number} {unit}{}", if number == 1 { "" } else { "s" }));
+    }
+    if expiring.len() > names.len() {
+        names.push(format!("and {} more", expiring.len() - names.len()));
+    }
+    Some(format!(
+        "tokens expire soon: {}; root can extend one with keva access change NAME --expires TIME",
+        names.join(", ")
+    ))
 }
 
 /// What does not work, and why. `None`: reads and writes work.
@@ -143,7 +171,7 @@ fn full_outage(view: &NodeView<'_>) -> String {
 
 fn notes(view: &NodeView<'_>) -> Vec<String> {
     let own_name = view.own_identity();
-    let mut notes = Vec::new();
+    let mut notes = Vec::from_iter(note_on_expiring_tokens(view));
 
     // Membership is defined by the log alone, so an outdated name in keva.toml is harmless.
     for (name, refusal) in view.non_members() {

@@ -7,6 +7,7 @@ use serde::{Serialize, Serializer};
 use crate::common::config::member_address;
 use crate::common::limits::ADDRESS_UNKNOWN;
 use crate::common::secrets::Validity;
+use crate::common::token_usage::LimitStatus;
 use crate::common::util::loopback::is_loopback;
 use crate::common::util::time::Millis;
 use crate::node::api::auth::usage::UsageTable;
@@ -50,6 +51,8 @@ pub struct NodeView<'a> {
     pub responses: &'a Responses,
     /// The counts of each token. `None` if the client that asks may not see them.
     pub usage: Option<&'a UsageTable>,
+    /// The names and limits of the tokens that have any, as far as the client that asks may see them.
+    pub token_limits: Vec<(&'a str, LimitStatus)>,
     /// Bytes from and to clients.
     pub client_traffic: &'a Traffic,
     /// Bytes from and to the other nodes.

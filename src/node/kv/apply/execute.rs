@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::common::limits::levels::KEPT_TTL_LEVEL;
+use crate::common::limits::levels::{FAIR_HISTORY_LEVEL, KEPT_TTL_LEVEL};
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::apply::item_builder::ItemBuilder;
@@ -29,7 +29,7 @@ impl Store {
         write: Write,
         removals_max: usize,
     ) -> Option<Applied> {
-        let Write { mut command, idempotency_key, attribution } = write;
+        let Write { mut command, idempotency_key, attribution, is_recorded } = write;
         let retry_id = idempotency_key.map(|key| RetryId { key, fingerprint: fingerprint(&mut command) });
         if let Some(retry_id) = &retry_id
             && let Some(outcome) = self.handle_retry(id, retry_id, &command)
@@ -39,6 +39,8 @@ impl Store {
 
         self.forget_stored_values(&command, removals_max)?;
         self.attribution = attribution.map(|attribution| self.shared_writers.share(attribution));
+        self.records_expiring =
+            self.level >= FAIR_HISTORY_LEVEL && (is_recorded || command.is_always_recorded());
         let result = match command {
             Command::DeletePrefix { prefix } => {
                 Ok(self.remove_prefix(index, &prefix, OldValue::Keep, removals_max)?)
@@ -163,7 +165,10 @@ impl Store {
             Command::Expire { keys, due_by } => self.expire(index, keys, due_by),
             Command::ExpireOutcomes { outcomes } => self.expire_outcomes(outcomes),
             Command::Tick | Command::Upgrade => {}
-            Command::Token(change) => self.tokens.apply(index, *change, self.level)?,
+            Command::Token(change) => {
+                self.tokens.apply(index, self.logical_time, *change, self.level)?;
+                self.scanned += self.quotas.follow(&self.tokens);
+            }
             Command::Renew(renewal) => return Ok(self.renew(index, *renewal)),
             Command::ExpireLeases { keys } => self.expire_leases(index, keys),
             Command::Leave { seq, is_client_gone: true } => self.abandon(index, WriteId { seq, ..id }),
@@ -209,6 +214,14 @@ impl Store {
             if is_decided && end <= self.logical_time {
                 self.remove(index, &key, ChangeKind::Expire);
             }
+        }
+    }
+
+    /// Removes the tokens whose end has passed.
+    pub(in crate::node::kv) fn remove_ended_tokens(&mut self) {
+        if self.tokens.has_ended_by(self.logical_time) {
+            self.tokens.remove_ended(self.logical_time);
+            self.scanned += self.quotas.follow(&self.tokens);
         }
     }
 

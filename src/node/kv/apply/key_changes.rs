@@ -3,10 +3,13 @@
 //!
 //! The versions are trimmed after each single key. So they never exceed their budget, and the result does not
 //! depend on the size of the steps in which a node applies an entry.
+//!
+//! Changes of keys with a time to live usually leave no version, because locks and heartbeats would push out all else.
+//! A node cannot tell those from a certificate, so from format level 6 on a write can ask to be recorded.
 
 use std::sync::Arc;
 
-use crate::common::limits::levels::REPEATS_LEVEL;
+use crate::common::limits::levels::{FAIR_HISTORY_LEVEL, REPEATS_LEVEL};
 use crate::node::kv::item::Item;
 use crate::node::kv::outcome::Applied;
 use crate::node::kv::range::KeyRange;
@@ -141,8 +144,11 @@ impl Store {
     }
 
     fn on_change(&mut self, change: Change, old: Option<Item>, old_value: OldValue) {
-        let exists = matches!(change.kind, ChangeKind::Put(_));
-        self.views.on_change(&change.key, old.as_ref(), exists);
+        let new = if let ChangeKind::Put(item) = &change.kind { Some(item) } else { None };
+        self.scanned += self.views.on_change(&change.key, old.as_ref(), new.is_some());
+        if !self.quotas.is_empty() {
+            self.quotas.on_change(&change.key, old.as_ref(), new);
+        }
         self.queues.find_affected(&change.key, &mut self.due_queues);
         if let Some(lease) = old.as_ref().and_then(|old| old.lease.as_deref())
             && !has_lease(&change)
@@ -173,19 +179,17 @@ impl Store {
 
         // A grant may follow the deletion that has freed its key. For clients, the two are one change.
         let deletion = self.versions.take_back(&change.key, change.revision);
-        // Locks and heartbeats would push out all else.
-        if deletion.is_none() && !is_permanent(old.as_ref()) && !is_permanent(new) {
-            return;
-        }
         let is_repeat = self.level >= REPEATS_LEVEL && deletion.is_none() && is_unchanged(old.as_ref(), new);
-        let before = match (deletion, old) {
-            (Some(deletion), _) => deletion.before,
-            (None, Some(item)) if item.expires_at.is_none() => Before::Kept(item),
-            (None, Some(item)) => Before::NotKept(item.revision),
-            (None, None) => Before::Absent,
+        let before = match deletion {
+            Some(deletion) => before_grant(deletion, new),
+            None => self.before_change(old, new),
         };
+        let Some(before) = before else { return };
 
         let after = match new {
+            Some(item) if item.expires_at.is_some() && self.level >= FAIR_HISTORY_LEVEL => {
+                After::Expiring { bytes: item.size() }
+            }
             Some(item) => After::Value { bytes: item.size() },
             None => After::Deleted,
         };
@@ -198,6 +202,29 @@ impl Store {
             version = version.without_value();
         }
         self.scanned += self.versions.push(&change.key, version, budget);
+    }
+
+    /// What a version keeps of the item `old`. `None` if the change leaves no version.
+    fn before_change(&self, old: Option<Item>, new: Option<&Item>) -> Option<Before> {
+        if is_permanent(old.as_ref()) || self.records_expiring {
+            Some(old.map_or(Before::Absent, |old| Before::Kept(old.without_lease(self.logical_time))))
+        } else if is_permanent(new) {
+            Some(old.map_or(Before::Absent, |old| Before::NotKept(old.revision)))
+        } else {
+            None
+        }
+    }
+}
+
+/// What the version of a grant keeps of the item that `deletion` has removed. `None` if it leaves no version. A lock
+/// with a time to live that has a new holder is not kept, even on request: an undo would give it a second one.
+fn before_grant(deletion: Version, new: Option<&Item>) -> Option<Before> {
+    if deletion.deadline().is_none() {
+        Some(deletion.before)
+    } else if is_permanent(new) {
+        Some(deletion.without_value().before)
+    } else {
+        None
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::common::limits::levels::{
-    COORDINATION_LEVEL, HISTORY_LEVEL, KEPT_TTL_LEVEL, LEVEL_FIRST, OUTCOME_EXPIRY_LEVEL,
+    COORDINATION_LEVEL, FAIR_HISTORY_LEVEL, HISTORY_LEVEL, KEPT_TTL_LEVEL, LEVEL_FIRST, OUTCOME_EXPIRY_LEVEL,
 };
 use crate::common::limits::{IDEMPOTENCY_KEY_BYTES_MAX, VALUE_BYTES_MAX, VERSIONS_BYTES_MAX};
 use crate::common::util::pack::shared_bytes;
@@ -45,6 +45,8 @@ pub struct Write {
     /// Who writes, and when. The client's node names the writer, and the leader sets the time. A write without
     /// an attribution leaves no versions.
     pub attribution: Option<Attribution>,
+    /// Whether the client asks for versions even of keys with a time to live.
+    pub is_recorded: bool,
 }
 
 impl From<Command> for Write {
@@ -186,14 +188,20 @@ impl Write {
     /// A write of a client. Its node adds the attribution.
     #[must_use]
     pub fn new(command: Command, idempotency_key: Option<String>) -> Write {
-        Write { command, idempotency_key, attribution: None }
+        Write { command, idempotency_key, attribution: None, is_recorded: false }
     }
 
     /// The format level that a cluster needs for this write.
     #[must_use]
     pub fn level(&self) -> u16 {
         let level = self.command.level();
-        if self.attribution.is_some() { level.max(HISTORY_LEVEL) } else { level }
+        if self.is_recorded {
+            level.max(FAIR_HISTORY_LEVEL)
+        } else if self.attribution.is_some() {
+            level.max(HISTORY_LEVEL)
+        } else {
+            level
+        }
     }
 
     /// Checks every rule that the types do not express. Only a write that passes may be proposed.
@@ -274,6 +282,15 @@ impl Command {
             | Command::Forget { .. }
             | Command::ForgetPrefix { .. }
             | Command::KeepVersions { .. } => false,
+        }
+    }
+
+    /// Whether the command leaves versions of keys with a time to live without being asked. No lock is released in this way.
+    pub(super) fn is_always_recorded(&self) -> bool {
+        match self {
+            Command::DeletePrefix { .. } | Command::ForgetPrefix { .. } | Command::Forget { .. } => true,
+            Command::Transaction(transaction) => transaction.deletes_prefix(),
+            _ => false,
         }
     }
 

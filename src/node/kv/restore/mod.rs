@@ -194,6 +194,7 @@ impl Restore {
             let encoded = self.take_sections(&header, RestoreError::Sections)?;
             let (tokens, queues, versions) =
                 decode_sections(encoded, header.applied_index).ok_or(RestoreError::Sections)?;
+            self.store.quotas.follow(&tokens);
             self.store.tokens = tokens;
             self.store.queues = queues;
             self.store.versions = versions;

@@ -204,18 +204,22 @@ impl Restore {
         let has_valid_revisions = replaced < position.revision && position.revision <= header.applied_index;
         ensure(has_valid_revisions, broken("has an invalid revision"))?;
         let after = After::decode(size);
+        let has_level_6 = self.store.versions.level_6_since().is_some();
         let has_valid_size = match after {
             After::Deleted => true,
             After::Unchanged => key_len == 0,
             After::Value { bytes } => bytes as usize <= VALUE_BYTES_MAX,
+            After::Expiring { bytes } => has_level_6 && bytes as usize <= VALUE_BYTES_MAX,
         };
         ensure(has_valid_size && key_len <= KEY_BYTES_MAX as u64, broken("has an invalid length"))?;
         let attribution = self.read_attribution(&broken)?;
 
         if key_len == 0 {
             let (key, item) = self.read_item(header, &broken)?;
-            ensure(item.revision == replaced && item.expires_at.is_none(), broken("has an invalid item"))?;
             let is_repeat = after == After::Unchanged;
+            let may_expire = has_level_6 && !is_repeat && item.lease.is_none();
+            let has_valid_end = may_expire || item.expires_at.is_none();
+            ensure(item.revision == replaced && has_valid_end, broken("has an invalid item"))?;
             ensure(!is_repeat || item.bytes() == 0, broken("repeats a value, and has one of its own"))?;
             return Ok(Version { key: key.into(), position, attribution, after, before: Before::Kept(item) });
         }

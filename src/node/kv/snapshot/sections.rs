@@ -25,10 +25,21 @@ pub(in crate::node::kv) enum Section {
     History = 4,
     /// Since when the tokens have their rights to write.
     RightsAges = 5,
+    /// The deletions that the history has dropped. It exists from format level 6 on.
+    Losses = 6,
+    /// The quotas and ends of the tokens.
+    TokenLimits = 7,
 }
 
-const SECTIONS: [Section; 5] =
-    [Section::Tokens, Section::Waiters, Section::Grants, Section::History, Section::RightsAges];
+const SECTIONS: [Section; 7] = [
+    Section::Tokens,
+    Section::Waiters,
+    Section::Grants,
+    Section::History,
+    Section::RightsAges,
+    Section::Losses,
+    Section::TokenLimits,
+];
 
 /// The state that is written as sections.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +57,8 @@ impl Sections<'_> {
             Section::Grants => self.queues.grants_len(),
             Section::History => self.versions.section_len(),
             Section::RightsAges => self.tokens.ages_len(),
+            Section::Losses => self.versions.losses_len(),
+            Section::TokenLimits => self.tokens.limits_len(),
         }
     }
 
@@ -56,6 +69,8 @@ impl Sections<'_> {
             Section::Grants => self.queues.encode_grants(),
             Section::History => self.versions.encode_section(),
             Section::RightsAges => self.tokens.encode_ages(),
+            Section::Losses => self.versions.encode_losses(),
+            Section::TokenLimits => self.tokens.encode_limits(),
         }
     }
 
@@ -102,6 +117,8 @@ pub(in crate::node::kv) fn decode_sections(
             Section::Grants => queues.load_grants(content, applied),
             Section::History => versions.load_section(content),
             Section::RightsAges => tokens.load_ages(content, applied),
+            Section::Losses => versions.load_losses(content, applied),
+            Section::TokenLimits => tokens.load_limits(content),
         };
         if !is_valid || content.is_empty() {
             return None;

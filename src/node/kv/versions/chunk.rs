@@ -10,6 +10,7 @@ use crate::common::limits::VERSION_OVERHEAD_BYTES;
 use crate::common::util::cache::{Batch, touch, touch_slice};
 use crate::node::kv::version::{Position, Version, VersionKind};
 use crate::node::kv::versions::format::{PackedVersion, encode_version};
+use crate::node::kv::versions::index::AccountId;
 use crate::node::kv::versions::stored::StoredVersion;
 use crate::node::raft::types::Index;
 
@@ -25,6 +26,8 @@ const PACKED_VALUE_BYTES_MAX: usize = 4 << 10;
 const PACKED_WRITERS_BYTES_MAX: usize = 112;
 /// What a version needs in the indexes besides its key, in bytes.
 const INDEX_BYTES: usize = 72;
+/// What a version needs in the lists of its chunk, in bytes.
+const ROW_BYTES: usize = size_of::<Span>() + size_of::<AccountId>();
 /// The bytes of unused space that a chunk may have for each version that is stored outside its bytes.
 const LONG_HOLE_BYTES: usize = 8;
 /// About this many bytes of a version come before its value.
@@ -35,6 +38,8 @@ const HEAD_BYTES: usize = 128;
 pub(super) struct Chunk {
     bytes: Arc<Vec<u8>>,
     spans: Vec<Span>,
+    /// The number of each version's account. A list of plain numbers is quick to search.
+    accounts: Vec<u32>,
     /// The versions that are too long to be packed, in order. Their spans are empty.
     long: Vec<Arc<Version>>,
     /// How much of `bytes` is in use, without the gaps that removed versions have left.
@@ -89,7 +94,7 @@ fn is_long(version: &Version) -> bool {
 #[inline(always)]
 fn hole_bytes_allowed_by(version: StoredVersion<'_>) -> usize {
     let StoredVersion::Packed(packed) = version else { return LONG_HOLE_BYTES };
-    VERSION_OVERHEAD_BYTES as usize - size_of::<Span>() - INDEX_BYTES - packed.key_start()
+    VERSION_OVERHEAD_BYTES as usize - ROW_BYTES - INDEX_BYTES - packed.key_start()
 }
 
 impl Chunk {
@@ -99,7 +104,9 @@ impl Chunk {
         let mut bytes = Vec::with_capacity(used_bytes);
         let mut joined = Chunk { used_bytes, ..Chunk::default() };
         joined.spans.reserve_exact(chunks.iter().map(|chunk| chunk.len()).sum());
+        joined.accounts.reserve_exact(joined.spans.capacity());
         for chunk in chunks {
+            joined.accounts.extend_from_slice(&chunk.accounts);
             for span in &chunk.spans {
                 let start = bytes.len();
                 bytes.extend_from_slice(&chunk.bytes[span.range()]);
@@ -120,8 +127,25 @@ impl Chunk {
         self.spans.len()
     }
 
-    pub(super) fn has_any(&self, kind: VersionKind) -> bool {
-        self.counts[kind as usize] > 0
+    /// The first row from `start` on with a version of this account.
+    pub(super) fn first_of_account(&self, start: usize, account: AccountId) -> Option<usize> {
+        // Most chunks have none, and this search compares several numbers at once.
+        if !self.accounts[start..].contains(&account.0) {
+            return None;
+        }
+        (start..self.len()).find(|row| self.accounts[*row] == account.0)
+    }
+
+    /// The rows from `start` on with a version of this kind.
+    pub(super) fn rows_of_kind(&self, start: usize, kind: VersionKind) -> impl Iterator<Item = usize> {
+        let end = if self.counts[kind as usize] > 0 { self.len() } else { start };
+        (start..end).filter(move |row| self.get(*row).kind() == kind)
+    }
+
+    /// The first row from `start` on with a creation by this account.
+    pub(super) fn first_creation_of(&self, start: usize, account: AccountId) -> Option<usize> {
+        let first = self.first_of_account(start, account)?;
+        self.rows_of_kind(first, VersionKind::Creation).find(|row| self.accounts[*row] == account.0)
     }
 
     pub(super) fn hole_bytes(&self) -> usize {
@@ -195,7 +219,7 @@ impl Chunk {
     }
 
     /// Adds the newest version. There must be room for it.
-    pub(super) fn push(&mut self, version: &Version) {
+    pub(super) fn push(&mut self, version: &Version, account: AccountId) {
         let start = self.bytes.len();
         if is_long(version) {
             self.long.push(Arc::new(version.clone()));
@@ -204,10 +228,12 @@ impl Chunk {
             // Growing in steps would leave small pieces all over the heap.
             bytes.reserve_exact(CHUNK_BYTES_MAX - start);
             self.spans.reserve_exact(CHUNK_VERSIONS_MAX - self.spans.len());
+            self.accounts.reserve_exact(CHUNK_VERSIONS_MAX - self.accounts.len());
             encode_version(version, bytes);
         }
 
         self.spans.push(Span::new(version.position, start..self.bytes.len()));
+        self.accounts.push(account.0);
         self.used_bytes += self.bytes.len() - start;
         self.hole_bytes_max += hole_bytes_allowed_by(self.get(self.len() - 1));
         self.counts[version.kind() as usize] += 1;
@@ -218,6 +244,7 @@ impl Chunk {
     pub(super) fn close(&mut self) {
         Arc::make_mut(&mut self.bytes).shrink_to_fit();
         self.spans.shrink_to_fit();
+        self.accounts.shrink_to_fit();
         self.long.shrink_to_fit();
     }
 
@@ -229,13 +256,14 @@ impl Chunk {
         self.hole_bytes_max -= hole_bytes_allowed_by(version);
         self.counts[kind as usize] -= 1;
 
+        self.accounts.remove(row);
         let span = self.spans.remove(row);
         if span.range().is_empty() {
             self.long.remove(self.count_long_before(span));
             self.hole_bytes += size_of::<Arc<Version>>();
         }
         self.used_bytes -= span.range().len();
-        self.hole_bytes += span.range().len() + size_of::<Span>();
+        self.hole_bytes += span.range().len() + ROW_BYTES;
         self.unpacked.take();
         snapshot_bytes
     }

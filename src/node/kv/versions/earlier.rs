@@ -2,8 +2,8 @@
 //! earlier if its key has a newer version with a replaced item.
 
 use crate::common::limits::{KEY_VERSIONS_MAX, VALUE_BYTES_MAX};
-use crate::node::kv::version::{Position, RANK_BITS, VersionKind};
-use crate::node::kv::versions::index::Summary;
+use crate::node::kv::version::{Position, RANK_BITS};
+use crate::node::kv::versions::index::{AccountId, Summaries};
 use crate::node::kv::versions::max_set::MaxSet;
 
 const _: () = assert!(KEY_VERSIONS_MAX * 2 * VALUE_BYTES_MAX <= u32::MAX as usize, "their cost has 32 bits");
@@ -15,7 +15,7 @@ const _: () = assert!(KEY_VERSIONS_MAX * 2 * VALUE_BYTES_MAX <= u32::MAX as usiz
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Earlier(u128);
 
-/// The eviction priorities of all keys that have *earlier* versions: those before the key's last replaced value.
+/// The eviction priorities of all keys in which one writer has *earlier* versions: those before the key's last replaced value.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct EarlierSet {
     keys: MaxSet<Earlier>,
@@ -23,10 +23,12 @@ pub(super) struct EarlierSet {
 }
 
 impl Earlier {
-    pub(super) fn of(summaries: &[Summary]) -> Option<Earlier> {
-        let mut earlier = summaries.iter().filter(|summary| summary.kind == VersionKind::Replacement);
-        earlier.next_back()?;
+    /// The priority of those earlier versions of a key that belong to this account. `None` if it has none.
+    pub(super) fn of(summaries: &Summaries, account: AccountId) -> Option<Earlier> {
+        let mut replacements = summaries.replacements();
+        replacements.next_back()?;
 
+        let mut earlier = replacements.filter(|summary| summary.account == account);
         let oldest = earlier.next()?;
         let others_cost: u32 = earlier.map(|summary| summary.cost).sum();
         Some(Earlier(u128::from(oldest.cost + others_cost) << RANK_BITS | oldest.position.rank()))

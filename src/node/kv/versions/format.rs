@@ -6,12 +6,13 @@
 //! ```
 //!
 //! `number` and `size` have 32 bits, the other numbers 64. `before` is the revision of the replaced item, or 0
-//! for a creation. An item is encoded as in `item_format.rs`, with the key. A kept item has no time to live,
-//! and so no lease. `size` is an encoded [`After`].
+//! for a creation. An item is encoded as in `item_format.rs`, with the key. A kept item has no lease, and
+//! below format level 6 no time to live. `size` is an encoded [`After`].
 
 use std::sync::Arc;
 
 use crate::common::util::bytes::{u16_at, u32_at, u64_at};
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::attribution::{ATTRIBUTION_HEADER_BYTES, Attribution};
 use crate::node::kv::item::{ITEM_HEADER_BYTES, Item, item_bytes};
 use crate::node::kv::snapshot::item_format::{
@@ -29,11 +30,14 @@ const NUMBER_AT: usize = 8;
 const SIZE_AT: usize = 12;
 const BEFORE_AT: usize = 16;
 const KEY_LEN_AT: usize = 24;
+const ITEM_END_AT: usize = 8;
 const ITEM_KEY_LEN_AT: usize = 16;
 const ITEM_TYPE_LEN_AT: usize = 18;
 
 /// The `size` of a [`VersionKind::Repeat`]. No value is that long.
 const REPEAT_SIZE: u32 = u32::MAX - 1;
+/// Set in the `size` of a value with a time to live.
+const IS_EXPIRING: u32 = 1 << 30;
 /// The `size` of a deletion.
 const NO_SIZE: u32 = u32::MAX;
 
@@ -52,12 +56,20 @@ struct PackedItem<'a> {
     value: &'a [u8],
 }
 
+impl PackedItem<'_> {
+    fn expires_at(&self) -> Option<LogicalTime> {
+        let end = u64_at(self.numbers, ITEM_END_AT);
+        if end > 0 { Some(LogicalTime(end)) } else { None }
+    }
+}
+
 impl After {
     /// Decodes the field `size` of a version.
     pub(in crate::node::kv) fn decode(size: u32) -> After {
         match size {
             NO_SIZE => After::Deleted,
             REPEAT_SIZE => After::Unchanged,
+            _ if size & IS_EXPIRING != 0 => After::Expiring { bytes: size ^ IS_EXPIRING },
             bytes => After::Value { bytes },
         }
     }
@@ -67,6 +79,7 @@ impl After {
             After::Deleted => NO_SIZE,
             After::Unchanged => REPEAT_SIZE,
             After::Value { bytes } => bytes,
+            After::Expiring { bytes } => bytes | IS_EXPIRING,
         }
     }
 }
@@ -118,7 +131,7 @@ impl<'a> PackedVersion<'a> {
         Position { revision: Index(u64_at(self.bytes, 0)), number: u32_at(self.bytes, NUMBER_AT) }
     }
 
-    fn after(self) -> After {
+    pub(super) fn after(self) -> After {
         After::decode(u32_at(self.bytes, SIZE_AT))
     }
 
@@ -181,6 +194,10 @@ impl<'a> PackedVersion<'a> {
         Some(PackedItem { numbers, attribution, key, content_type, value: rest })
     }
 
+    pub(super) fn deadline(self) -> Option<LogicalTime> {
+        self.item()?.expires_at()
+    }
+
     /// The replaced item, if it is kept.
     pub(super) fn kept(self) -> Option<Item> {
         let item = self.item()?;
@@ -188,7 +205,7 @@ impl<'a> PackedVersion<'a> {
             value: item.value.into(),
             content_type: item.content_type.map(unpack_text),
             revision: Index(u64_at(self.bytes, BEFORE_AT)),
-            expires_at: None,
+            expires_at: item.expires_at(),
             lease: None,
             attribution: item.attribution.map(unpack_attribution),
         })

@@ -9,6 +9,7 @@ use crate::common::util::cache::Batch;
 use crate::node::kv::version::{Position, Version, VersionKind};
 use crate::node::kv::versions::chunk::{CHUNK_BYTES_MAX, Chunk};
 use crate::node::kv::versions::format::version_bytes;
+use crate::node::kv::versions::index::AccountId;
 use crate::node::kv::versions::stored::StoredVersion;
 use crate::node::raft::types::Index;
 
@@ -22,9 +23,8 @@ pub(super) struct VersionList {
     last_ranks: Vec<u128>,
     len: usize,
     snapshot_bytes: u64,
-    /// For each kind of version, a lower bound on the position of the oldest one. `None`: there has been no
-    /// such version.
-    kinds_from: [Option<Position>; VersionKind::COUNT],
+    /// A lower bound on the position of the oldest repeat. `None`: there has been none.
+    repeats_from: Option<Position>,
 }
 
 /// Where a version is, or the end of the list. It is valid until the list changes.
@@ -117,15 +117,37 @@ impl VersionList {
         self.last_ranks.last().copied().map(Position::of_rank)
     }
 
-    /// The position of the oldest version of this kind. The search goes on where the last one has ended, and
-    /// skips the chunks without this kind.
-    pub(super) fn oldest_of(&mut self, kind: VersionKind) -> Option<Position> {
-        let mut start = self.find(self.kinds_from[kind as usize]?);
+    pub(super) fn oldest_repeat(&mut self) -> Option<Position> {
+        let mut from = self.repeats_from?;
+        let oldest =
+            self.search(&mut from, |chunk, start| chunk.rows_of_kind(start, VersionKind::Repeat).next());
+        self.repeats_from = Some(from);
+        oldest
+    }
+
+    /// The position of an account's oldest version, which is not before `from`.
+    pub(super) fn oldest_of(&self, account: AccountId, from: &mut Position) -> Option<Position> {
+        self.search(from, |chunk, start| chunk.first_of_account(start, account))
+    }
+
+    /// The position of an account's oldest creation, which is not before `from`.
+    pub(super) fn oldest_creation_of(&self, account: AccountId, from: &mut Position) -> Option<Position> {
+        self.search(from, |chunk, start| chunk.first_creation_of(start, account))
+    }
+
+    /// The first version, beginning at `from`, that `find_row` finds in a chunk. Moves `from` there, so that the next
+    /// search continues where this one has ended.
+    fn search(
+        &self,
+        from: &mut Position,
+        find_row: impl Fn(&Chunk, usize) -> Option<usize>,
+    ) -> Option<Position> {
+        let mut start =
+            if Some(*from) <= self.oldest() { Place { chunk: 0, row: 0 } } else { self.find(*from) };
         for chunk in self.chunks.range(start.chunk..) {
-            if chunk.has_any(kind) {
-                let row = (start.row..chunk.len()).find(|row| chunk.get(*row).kind() == kind)?;
-                self.kinds_from[kind as usize] = Some(chunk.position(row));
-                return Some(chunk.position(row));
+            if let Some(row) = find_row(chunk, start.row) {
+                *from = chunk.position(row);
+                return Some(*from);
             }
             start.row = 0;
         }
@@ -186,20 +208,19 @@ impl VersionList {
     // ---- changes --------------------------------------------------------------------------------
 
     /// Adds the newest version.
-    pub(super) fn push(&mut self, version: &Version) {
+    pub(super) fn push(&mut self, version: &Version, account: AccountId) {
         let position = version.position;
         let snapshot_bytes = version_bytes(version);
         self.make_room_for(version, snapshot_bytes);
 
         let last = self.chunks.len() - 1;
-        self.chunks[last].push(version);
+        self.chunks[last].push(version, account);
         self.last_ranks[last] = position.rank();
         self.len += 1;
         self.snapshot_bytes += snapshot_bytes;
         // An entry that has lost its newest versions uses their positions again.
-        let from = &mut self.kinds_from[version.kind() as usize];
-        if from.is_none_or(|from| position < from) {
-            *from = Some(position);
+        if version.is_repeat() && self.repeats_from.is_none_or(|from| position < from) {
+            self.repeats_from = Some(position);
         }
     }
 
@@ -327,6 +348,8 @@ mod tests {
         let mut list = VersionList::default();
         let mut plain = Vec::new();
         let mut rng = Rng::new(1);
+        let mut oldest_from = Position::first_of(Index(0));
+        let mut creations_from = oldest_from;
         for round in 0..8 {
             let mut frozen = list.freeze();
             let plain_at_start = plain.clone();
@@ -334,13 +357,16 @@ mod tests {
                 let is_filling = (round % 4 < 2) != (rng.range(0, 6) == 0);
                 if is_filling || plain.is_empty() {
                     let version = version(step, &mut rng);
-                    list.push(&version);
+                    list.push(&version, AccountId(version.position.number));
                     plain.push(version);
                 } else {
                     lose_one(&mut list, &mut plain, &mut rng);
                 }
-                let creation = plain.iter().find(|version| version.is_creation());
-                assert_eq!(list.oldest_of(VersionKind::Creation), creation.map(|version| version.position));
+                let own = || plain.iter().filter(|version| version.position.number == 1);
+                let oldest = own().next().map(|version| version.position);
+                assert_eq!(list.oldest_of(AccountId(1), &mut oldest_from), oldest);
+                let creation = own().find(|version| version.is_creation()).map(|version| version.position);
+                assert_eq!(list.oldest_creation_of(AccountId(1), &mut creations_from), creation);
                 assert_eq!(list.newest(), plain.last().map(|version| version.position));
             }
 

@@ -26,7 +26,7 @@ impl<T> Default for MaxSet<T> {
     }
 }
 
-impl<T: Ord + Copy> MaxSet<T> {
+impl<T: Ord + Clone> MaxSet<T> {
     pub(super) fn greatest(&self) -> Option<&T> {
         self.blocks.last()?.last().max(self.latest.as_ref())
     }
@@ -34,7 +34,7 @@ impl<T: Ord + Copy> MaxSet<T> {
     /// Adds an element, which must not be in the set.
     pub(super) fn insert(&mut self, element: T) {
         let Some(previous) = self.latest.replace(element) else { return };
-        let (block, row) = self.locate(previous);
+        let (block, row) = self.locate(&previous);
         self.blocks[block].insert(row, previous);
         if self.blocks[block].len() >= BLOCK_LEN_MAX {
             self.split(block);
@@ -48,7 +48,7 @@ impl<T: Ord + Copy> MaxSet<T> {
             return;
         }
 
-        let (block, row) = self.locate(*element);
+        let (block, row) = self.locate(element);
         let removed = self.blocks[block].remove(row);
         assert!(removed == *element, "the element is in the set");
         if self.blocks[block].len() < BLOCK_LEN_MIN && self.blocks.len() > 1 {
@@ -56,16 +56,16 @@ impl<T: Ord + Copy> MaxSet<T> {
         }
     }
 
-    fn locate(&self, element: T) -> (usize, usize) {
-        let block = self.borders.partition_point(|border| *border <= element);
-        (block, self.blocks[block].partition_point(|other| *other < element))
+    fn locate(&self, element: &T) -> (usize, usize) {
+        let block = self.borders.partition_point(|border| border <= element);
+        (block, self.blocks[block].partition_point(|other| other < element))
     }
 
     fn split(&mut self, block: usize) {
         let mut next = Vec::with_capacity(BLOCK_LEN_MAX);
         next.extend(self.blocks[block].drain(BLOCK_LEN_MAX / 2..));
         self.blocks[block].shrink_to(BLOCK_LEN_MAX);
-        self.borders.insert(block, next[0]);
+        self.borders.insert(block, next[0].clone());
         self.blocks.insert(block + 1, next);
     }
 
@@ -84,14 +84,14 @@ impl<T: Ord + Copy> MaxSet<T> {
 
     fn elements(&self) -> Vec<T> {
         let mut elements = self.blocks.concat();
-        if let Some(latest) = self.latest {
+        if let Some(latest) = self.latest.clone() {
             elements.insert(elements.partition_point(|other| *other < latest), latest);
         }
         elements
     }
 }
 
-impl<T: Ord + Copy> PartialEq for MaxSet<T> {
+impl<T: Ord + Clone> PartialEq for MaxSet<T> {
     fn eq(&self, other: &MaxSet<T>) -> bool {
         self.elements() == other.elements()
     }

@@ -1,6 +1,9 @@
 //! The versions of all keys, and which of them is dropped first when they exceed their budget. A *version*
 //! records one change of a key, with the value that the change has replaced.
 //!
+//! A full history drops a version of the writer that has the most bytes in it. Below format level 6, all versions count
+//! as those of one writer. The rest of this text is about the versions of that writer, and its part of the budget.
+//!
 //! The version that matters is usually the last one of a quiet key. Two kinds of versions must not push it
 //! out: the *creations* of an import, and the *earlier* versions of busy keys, which are those that have a
 //! newer version with a replaced item. So each of these kinds goes first while it has more than an eighth of
@@ -10,7 +13,11 @@
 //! So the last replaced values of all keys have at least three quarters of the budget. With keys of 30 bytes and
 //! values of 100, a version costs 320 + 2 * 30 + 100 = 480 bytes: 8 MiB hold 17,400, and three quarters 13,100. That
 //! many other keys must be overwritten or deleted to push one out. A job queue with one job per second does so in four
-//! to five hours. A value with a TTL is never kept, but a permanent one is, even if a write with a TTL replaces it.
+//! to five hours.
+//!
+//! A permanent value is kept, even if a write with a TTL replaces it. A value with a TTL is kept only on request (see
+//! `apply/key_changes.rs`), and only until it would have expired. The version of its deletion then goes too, because
+//! nothing is left to undo.
 //!
 //! From format level 4, a write that changes nothing leaves a *repeat*. It has no value, and only says since when the
 //! key has had its present one. The key's next version takes that over and removes the repeat, so the other versions
@@ -21,16 +28,20 @@
 //! | module | subject |
 //! |---|---|
 //! | `ledger` | the costs, and that rule; `earlier` ranks the busy keys |
+//! | `accounts` | the bytes of each writer |
+//! | `losses` | the deletions that were dropped |
 //! | `list` | the versions by position, in the chunks of `chunk` |
 //! | `index` | the versions by key |
 //! | `format` | their bytes; `stored` reads a version with or without them |
 
+mod accounts;
 mod chunk;
 mod earlier;
 pub(super) mod format;
 mod index;
 mod ledger;
 pub(super) mod list;
+mod losses;
 mod max_set;
 pub(super) mod stored;
 
@@ -38,12 +49,18 @@ use std::ops::{Bound, RangeBounds as _};
 
 use arrayvec::ArrayVec;
 
-use crate::common::limits::{KEY_BYTES_MAX, KEY_VERSIONS_MAX, VERSIONS_BYTES_DEFAULT, VERSIONS_BYTES_MAX};
+use crate::common::limits::{
+    EXPIRIES_MAX, KEY_BYTES_MAX, KEY_VERSIONS_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6, VERSIONS_BYTES_DEFAULT,
+    VERSIONS_BYTES_MAX,
+};
 use crate::common::util::cache::Batch;
-use crate::node::kv::version::{Position, Version, VersionKind, VersionLimits};
-use crate::node::kv::versions::index::{Summary, VersionIndex, repeat_in};
+use crate::common::util::time::LogicalTime;
+use crate::node::kv::version::{After, Position, Version, VersionKind, VersionLimits};
+use crate::node::kv::versions::accounts::{SHARED_ACCOUNT, account_name};
+use crate::node::kv::versions::index::{NUMBER_MAX, Summary, VersionIndex};
 use crate::node::kv::versions::ledger::{Budget, Ledger};
 use crate::node::kv::versions::list::{FrozenVersions, Place};
+use crate::node::kv::versions::losses::Losses;
 use crate::node::kv::versions::stored::StoredVersion;
 use crate::node::raft::types::Index;
 
@@ -94,7 +111,7 @@ impl Versions {
 
     /// The positions of one key's versions, oldest first.
     pub(super) fn positions_of(&self, key: &str) -> impl DoubleEndedIterator<Item = Position> + use<> {
-        self.by_key.get(key).into_iter().map(|summary| summary.position)
+        self.by_key.get(key).into_positions()
     }
 
     /// All versions, oldest first.
@@ -143,6 +160,40 @@ impl Versions {
         self.ledger.dropped.get(&revision).copied().unwrap_or(0)
     }
 
+    /// The first revision of format level 6, if the cluster has it.
+    #[must_use]
+    pub fn level_6_since(&self) -> Option<Index> {
+        self.ledger.losses.as_ref().map(|losses| losses.since)
+    }
+
+    /// The newest revision at which this key may have had a deletion that the history lacks. `None` below level 6.
+    #[must_use]
+    pub fn lost_of_key(&self, key: &str) -> Option<Index> {
+        self.ledger.losses.as_ref().map(|losses| losses.of_key(key))
+    }
+
+    /// Like [`Versions::lost_of_key`], for all keys with a prefix.
+    #[must_use]
+    pub fn lost_below(&self, prefix: &str) -> Option<Index> {
+        self.ledger.losses.as_ref().map(|losses| losses.below(prefix.as_bytes()))
+    }
+
+    /// The earliest time at which a kept value would have expired.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<LogicalTime> {
+        self.ledger.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    /// The most bytes of `budget` that the versions of this token can get, or those of the clients without one.
+    pub(super) fn room_of(&self, token: Option<&str>, budget: u64) -> u64 {
+        self.ledger.accounts.room_of(token.map_or(SHARED_ACCOUNT, account_name), budget)
+    }
+
+    /// The maximum number of versions of one key.
+    pub(super) fn per_key_max(&self) -> usize {
+        if self.ledger.losses.is_some() { KEY_VERSIONS_MAX } else { KEY_VERSIONS_MAX_BELOW_LEVEL_6 }
+    }
+
     /// The memory that versions may use while keys and waiters use `used_bytes`.
     pub(super) fn budget(&self, used_bytes: u64) -> Budget {
         let mut with_repeats = budget_for(self.keep_bytes).with_repeats;
@@ -187,8 +238,8 @@ impl Versions {
     ) -> impl Iterator<Item = (&'a str, Position)> {
         let first = after.map_or(prefix, |(key, _)| key);
         let keys = self.by_key.iter_from(first).take_while(move |(key, _)| key.starts_with(prefix));
-        let versions = keys
-            .flat_map(|(key, summaries)| summaries.into_iter().map(move |summary| (key, summary.position)));
+        let versions =
+            keys.flat_map(|(key, summaries)| summaries.into_positions().map(move |position| (key, position)));
         versions.skip_while(move |version| Some(*version) <= after)
     }
 
@@ -205,6 +256,13 @@ impl Versions {
     }
 
     // ---- changes --------------------------------------------------------------------------------
+
+    /// Applies the rules of format level 6 to the entries after `applied`, unless they apply already.
+    pub(super) fn begin_level_6(&mut self, applied: Index) {
+        // Until now, a key's last deletion was dropped only as the oldest version of all.
+        let unknown_until = self.ledger.list.oldest().map_or(applied, |oldest| oldest.revision);
+        self.ledger.losses.get_or_insert_with(|| Losses::new(applied.next(), unknown_until));
+    }
 
     pub(super) fn set_limits(&mut self, limits: VersionLimits) {
         let is_limit = |bytes: &u64| *bytes != NO_LIMIT;
@@ -227,23 +285,22 @@ impl Versions {
         let applying = version.position.revision;
         if !self.admits(&version, budget) {
             self.drop_repeat(key, applying);
-            if !version.is_repeat() {
-                *self.ledger.dropped.entry(applying).or_default() += 1;
-            }
+            self.ledger.count_skipped(&version);
             return 0;
         }
 
+        let per_key_max = self.per_key_max();
         let mut count = 0;
         self.by_key.update(key.as_bytes(), |summaries| {
-            match repeat_in(summaries) {
+            match summaries.repeat() {
                 Some(repeat) => self.ledger.push_over(repeat, &mut version, summaries),
                 None => self.ledger.push(&version, summaries),
             }
-            if summaries.len() > KEY_VERSIONS_MAX && !version.is_repeat() {
-                self.ledger.drop_at(summaries[0].position, applying, summaries);
+            if summaries.len() > per_key_max && !version.is_repeat() {
+                self.ledger.drop_at(summaries.get(0).position, applying, summaries);
             }
             while let Some(position) = self.ledger.next_to_drop(budget)
-                && summaries.iter().any(|summary| summary.position == position)
+                && summaries.row_of(position).is_some()
             {
                 self.ledger.drop_at(position, applying, summaries);
                 count += 1;
@@ -252,16 +309,14 @@ impl Versions {
         count
     }
 
-    /// Whether a new version is to be stored. Once the versions of a single log entry fill the whole budget, its
-    /// further versions are skipped. That keeps the rest of a mass deletion quick.
-    fn admits(&self, version: &Version, budget: Budget) -> bool {
+    /// Whether a new version is to be stored. Once the versions of a single log entry fill all that their writer can get,
+    /// its further versions are skipped. That keeps the rest of a mass deletion quick.
+    fn admits(&mut self, version: &Version, budget: Budget) -> bool {
         let bytes = self.ledger.bytes + version.cost();
         if version.is_repeat() {
             return bytes <= budget.with_repeats;
         }
-        let applying = version.position.revision;
-        let has_older = self.ledger.list.oldest().is_some_and(|oldest| oldest.revision != applying);
-        has_older || bytes <= budget.without_repeats
+        bytes <= budget.without_repeats || self.ledger.can_displace(version)
     }
 
     /// Drops the key's repeat, the version of a write that changed nothing. Call this when a key is written
@@ -271,7 +326,7 @@ impl Versions {
             return;
         }
         self.by_key.update(key.as_bytes(), |summaries| {
-            if let Some(repeat) = repeat_in(summaries) {
+            if let Some(repeat) = summaries.repeat() {
                 self.ledger.drop_at(repeat, applying, summaries);
             }
         });
@@ -282,7 +337,7 @@ impl Versions {
         if self.ledger.list.newest()?.revision != applying {
             return None;
         }
-        let Summary { position, kind, .. } = *self.by_key.get(key).last()?;
+        let Summary { position, kind, .. } = self.by_key.get(key).last()?;
         if position.revision != applying || kind == VersionKind::Repeat {
             return None;
         }
@@ -302,6 +357,25 @@ impl Versions {
         let version = stored.unpack().without_value();
         self.by_key
             .update(version.key.as_bytes(), |summaries| self.ledger.forget(place, &version, summaries));
+    }
+
+    /// Removes up to `EXPIRIES_MAX` values that would have expired by `now`. Returns their number.
+    pub(super) fn expire(&mut self, now: LogicalTime, applying: Index) -> usize {
+        let mut count = 0;
+        while count < EXPIRIES_MAX
+            && let Some(&(deadline, position)) = self.ledger.deadlines.first()
+            && deadline <= now
+        {
+            let place = self.ledger.list.place_of(position);
+            if self.ledger.list.get(place).after() == After::Deleted {
+                self.ledger.keep_or_delete_count(place, position.revision, applying);
+                self.remove(place, position);
+            } else {
+                self.forget(position);
+            }
+            count += 1;
+        }
+        count
     }
 
     /// Drops versions until they fit in the budget, but at most `max`. Returns how many it has dropped.
@@ -391,6 +465,22 @@ impl Versions {
         keep_bytes <= VERSIONS_BYTES_MAX && has_valid_counts && is_canonical
     }
 
+    /// The length of [`Versions::encode_losses`].
+    pub(super) fn losses_len(&self) -> usize {
+        self.ledger.losses.as_ref().map_or(0, Losses::encoded_len)
+    }
+
+    /// Encodes the snapshot section with the dropped deletions. It is empty below format level 6.
+    pub(super) fn encode_losses(&self) -> Vec<u8> {
+        self.ledger.losses.as_ref().map(Losses::encode).unwrap_or_default()
+    }
+
+    /// Loads the dropped deletions from the section of a snapshot up to `applied`. Returns whether it is valid.
+    pub(super) fn load_losses(&mut self, bytes: &[u8], applied: Index) -> bool {
+        self.ledger.losses = Losses::decode(bytes, applied);
+        self.ledger.losses.is_some()
+    }
+
     /// Adds the next version of a snapshot. Returns whether it can follow the present ones.
     pub(super) fn load(&mut self, version: &Version) -> bool {
         let position = version.position;
@@ -399,8 +489,8 @@ impl Versions {
         let can_follow = summaries.last().is_none_or(|last| {
             last.position.revision < position.revision && last.kind != VersionKind::Repeat
         });
-        let is_too_many = summaries.len() == KEY_VERSIONS_MAX && !version.is_repeat();
-        if !is_newest || !can_follow || is_too_many {
+        let is_too_many = summaries.len() == self.per_key_max() && !version.is_repeat();
+        if !is_newest || !can_follow || is_too_many || position.number > NUMBER_MAX {
             return false;
         }
 

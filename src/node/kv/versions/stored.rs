@@ -1,8 +1,9 @@
 //! A version as it is stored in memory. Reading its key or position copies nothing.
 
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::item::Item;
 use crate::node::kv::snapshot::state_hash::StateHash;
-use crate::node::kv::version::{Position, Version, VersionKind};
+use crate::node::kv::version::{After, Position, Version, VersionKind};
 use crate::node::kv::versions::format::{PackedVersion, encode_version, hash_version, version_bytes};
 
 /// A version in a chunk.
@@ -32,6 +33,26 @@ impl<'a> StoredVersion<'a> {
         match self {
             StoredVersion::Packed(packed) => packed.kind(),
             StoredVersion::Long(version) => version.kind(),
+        }
+    }
+
+    pub(super) fn after(self) -> After {
+        match self {
+            StoredVersion::Packed(packed) => packed.after(),
+            StoredVersion::Long(version) => version.after,
+        }
+    }
+
+    /// See [`After::ends_key`].
+    pub(super) fn ends_key(self) -> bool {
+        self.after().ends_key(self.kind())
+    }
+
+    /// See [`Version::deadline`].
+    pub(super) fn deadline(self) -> Option<LogicalTime> {
+        match self {
+            StoredVersion::Packed(packed) => packed.deadline(),
+            StoredVersion::Long(version) => version.deadline(),
         }
     }
 

@@ -40,20 +40,16 @@ impl FrozenView {
         FrozenView { index, range, cursor: None, saved: Items::default() }
     }
 
-    /// Saves an item that an entry has replaced, renewed or deleted, if the view still needs it.
-    pub(in crate::node::kv) fn save_old(&mut self, key: &str, old: &Item) {
+    /// Whether the view must save an item that an entry has replaced, renewed or deleted.
+    pub(in crate::node::kv) fn needs(&self, key: &str, old: &Item) -> bool {
         if !self.range.contains(key) {
-            return;
+            return false;
         }
 
         let is_newer = old.revision > self.index;
         let is_visited = self.cursor.as_deref().is_some_and(|cursor| key <= cursor);
         // A renewal keeps the revision, so the revision does not show that the item has changed before.
-        if is_newer || is_visited || self.saved.contains(key) {
-            return;
-        }
-
-        self.saved.put(key, old);
+        !(is_newer || is_visited || self.saved.contains(key))
     }
 
     /// Passes the next items to `visit` until `budget` bytes are used. `visit` returns the cost of each item,

@@ -19,6 +19,11 @@ use crate::node::kv::views::frozen_view::FrozenView;
 /// before a client received them. Above this, a scan is cancelled: its client is too slow for the write rate.
 pub const BACKUP_ASIDE_BYTES_MAX: u64 = 64 << 20;
 
+/// The maximum number of copies of items that one step of applying makes for all listings. Each further item is copied
+/// for one listing, and the others that need it end. A transaction cannot be sliced, and copying 10,000 keys for each of
+/// 64 listings would take longer than an election timeout.
+pub const STEP_COPIES_MAX: usize = 20_000;
+
 /// Names a scan: a reader that sends the keys of one revision to a client.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum ScanId {
@@ -44,24 +49,57 @@ pub(super) struct Views {
     /// A second memory limit for the saved items of a backup. It applies only if it is above `scans_bytes_max`, and
     /// while no other scan has saved items.
     backup_bytes_max: u64,
+    /// The number of copies that the current step of applying has made for listings.
+    step_copies: usize,
 }
 
 impl Views {
+    pub(super) fn begin_step(&mut self) {
+        self.step_copies = 0;
+    }
+
     /// Tells the readers that an entry wrote, renewed or deleted `key`. `old` is the previous item, which
-    /// they may still need.
-    pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) {
+    /// they may still need. Returns the number of copies for listings, which count as work of the entry.
+    pub(super) fn on_change(&mut self, key: &str, old: Option<&Item>, exists: bool) -> usize {
         if let Some(count) = &mut self.count {
             count.on_change(key, old.is_some(), exists);
         }
 
-        let Some(old) = old else { return };
-        if let Some(capture) = &mut self.capture {
-            capture.view.save_old(key, old);
+        let Some(old) = old else { return 0 };
+        if let Some(capture) = &mut self.capture
+            && capture.view.needs(key, old)
+        {
+            capture.view.saved.put(key, old);
         }
-        for scan in self.scans.values_mut() {
-            scan.save_old(key, old);
+        if self.scans.is_empty() {
+            return 0;
         }
+        let copies = self.save_for_scans(key, old);
+        self.step_copies += copies;
         self.limit_saved_bytes();
+        copies
+    }
+
+    /// Copies an item for the scans that need it, and ends the listings beyond the step's budget. Returns the number of
+    /// copies for listings.
+    fn save_for_scans(&mut self, key: &str, old: &Item) -> usize {
+        let copies_max = STEP_COPIES_MAX.saturating_sub(self.step_copies).max(1);
+        let mut copies = 0;
+        let mut ended = Vec::new();
+        for (id, scan) in self.scans.iter_mut().filter(|(_, scan)| scan.needs(key, old)) {
+            if *id == ScanId::Backup {
+                scan.saved.put(key, old);
+            } else if copies < copies_max {
+                scan.saved.put(key, old);
+                copies += 1;
+            } else {
+                ended.push(*id);
+            }
+        }
+        for id in ended {
+            self.end_scan(id);
+        }
+        copies
     }
 
     /// Cancels scans until the old items that are saved for them fit in their limit. Slow clients must not make the

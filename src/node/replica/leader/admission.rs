@@ -7,6 +7,7 @@
 //! | backlog | the leader is several turns behind with applying; the write waits | followers may be faster: see `backlog.rs` | its answer later, or 503 or 504 at its timeout |
 //! | retry | the leader knows that the write took effect, and its outcome was dropped; locks pass | it would be applied twice | 504 |
 //! | level | the write needs a higher format level, and is no upgrade: see `level.rs` | an older node would stop at the entry | 503 |
+//! | quota | the write would let the keys of its token grow beyond that token's quota: see `quota.rs` | one team would fill the memory of all | 507 |
 //! | memory | a live voter lacks the memory; at its limit, all growth is rejected until some is freed; small locks get an overdraft | the kernel would kill that node | 507 |
 //! | queue | the client would take the last room in the queues | other clients must be able to wait | 409 |
 //!
@@ -78,6 +79,7 @@ impl<S: NodeStorage> Leader<'_, S> {
             Self::judge_backlog,
             Self::judge_retry,
             Self::judge_level,
+            Self::judge_quota,
             Self::judge_memory,
             Self::judge_queue,
         ];

@@ -133,6 +133,9 @@ impl<S: NodeStorage> Leader<'_, S> {
         match result {
             Ok(EntryId { index, .. }) => {
                 self.leadership.on_appended(index, write, time);
+                if self.store.has_quotas() {
+                    self.leadership.pending_growth.add(index, write);
+                }
                 Ok(Proposal::Appended(index))
             }
             Err(ProposeError::NotLeader | ProposeError::Transferring) => Ok(Proposal::NotNow),

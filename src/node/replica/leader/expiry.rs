@@ -186,21 +186,30 @@ impl Leadership {
         }
     }
 
-    /// When the leader must next append a `Tick`, an entry that only records the time. It has two uses: a client that
-    /// waits for a lock may need an entry to be granted it, and after all nodes were stopped, only the time in the log
-    /// tells the age of the keys.
+    /// When the leader must next append a `Tick`, an entry that only records the time. It has three uses: a client that
+    /// waits for a lock may need an entry to be granted it, an old value or a token goes with the first entry after its
+    /// deadline, and after all nodes were stopped, only the time in the log tells the age of keys and tokens.
     fn tick_deadline(&self, store: &Store, clock: &Clock) -> Millis {
-        if store.has_due_queues() && !self.own_entries.is_pending(OwnEntry::Tick, store.applied_index()) {
+        let is_pending = || self.own_entries.is_pending(OwnEntry::Tick, store.applied_index());
+        if store.has_due_queues() && !is_pending() {
             return Millis(0);
         }
 
-        let interval_ms = if store.next_expiry().is_some() {
+        let deadline =
+            [store.versions().next_deadline(), store.tokens().next_end()].into_iter().flatten().min();
+        let interval_ms = if store.next_expiry().is_some() || deadline.is_some() {
             TIME_CHECKPOINT_MS
         } else if store.lease_count() > 0 {
             LEASE_CHECKPOINT_MS
         } else {
             return Millis::NEVER;
         };
-        clock.when(self.logged_time.after(interval_ms))
+        let mut due = self.logged_time.after(interval_ms);
+        if let Some(deadline) = deadline
+            && !is_pending()
+        {
+            due = due.min(deadline.after(ROUNDING_MS));
+        }
+        clock.when(due)
     }
 }

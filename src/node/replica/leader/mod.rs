@@ -6,6 +6,7 @@
 //! | `appending` | acts on that verdict; no other file appends a command |
 //! | `forwarded` | the writes of other nodes, while they wait for their verdict |
 //! | `backlog` | whether the leader is too far behind with applying |
+//! | `quota` | whether a write fits the quota of its token |
 //! | `memory` | how much memory the voters have left |
 //! | `reserve` | which writes may use the last space of full disks |
 //! | `pending_outcomes` | whether a retry will still find its stored outcome |
@@ -24,6 +25,7 @@ mod memory;
 mod old_level;
 pub(crate) mod own_entries;
 mod pending_outcomes;
+mod quota;
 pub(super) mod renewal_inbox;
 mod renewals;
 pub(super) mod reserve;
@@ -51,6 +53,7 @@ use crate::node::replica::leader::expiry::Stall;
 use crate::node::replica::leader::forwarded::ForwardedWrites;
 use crate::node::replica::leader::own_entries::OwnEntries;
 use crate::node::replica::leader::pending_outcomes::PendingOutcomes;
+use crate::node::replica::leader::quota::PendingGrowth;
 use crate::node::replica::leader::renewal_inbox::RenewalInbox;
 use crate::node::replica::leader::transfers::TransferRequest;
 use crate::node::replica::level::Levels;
@@ -71,6 +74,8 @@ pub(super) struct Leadership {
     uncommitted: InFlight,
     backlog: Backlog,
     pending_outcomes: PendingOutcomes,
+    /// It is tracked only while some token has a quota.
+    pending_growth: PendingGrowth,
     /// The unapplied requests for locks, each with the memory that it needs if it has to wait in a queue.
     joining: InFlight,
     own_entries: OwnEntries,
@@ -182,6 +187,7 @@ impl Leadership {
         self.backlog.advance_to(committed, applied);
         self.joining.free_to(applied);
         self.pending_outcomes.free_to(applied);
+        self.pending_growth.free_to(applied);
     }
 
     /// Cuts large values out of the entries for the followers that forwarded them: see [`Abridger::abridge`].

@@ -406,6 +406,7 @@ impl Inbox {
             access: &context.access,
             is_tls: self.is_tls,
             value_bytes_max,
+            transaction_bytes_max: context.limits.transaction_bytes_max(),
         };
         let routed = route(&request, &context.hosts)?;
         let only_describes = matches!(routed, Routed::Ready(Action::Describe(_)));

@@ -30,9 +30,11 @@ struct Holding {
 
 impl Clients {
     /// Sets the memory limit for all client connections together. A low limit is raised so that the largest allowed
-    /// value fits, even as JSON.
+    /// value fits, even as JSON, and so does the largest transaction.
     pub(crate) fn limit_memory(&mut self, share_bytes: usize) {
-        let bytes_min = 3 * self.context.limits.value_bytes_max.max(VALUE_BYTES_DEFAULT);
+        let limits = &self.context.limits;
+        let bytes_for_value = 3 * limits.value_bytes_max.max(VALUE_BYTES_DEFAULT);
+        let bytes_min = bytes_for_value.max(limits.transaction_bytes_max() * 3 / 2);
         self.memory_bytes_max = share_bytes.max(bytes_min).min(CLIENTS_MEMORY_BYTES_MAX);
     }
 

@@ -12,6 +12,7 @@ use arrayvec::ArrayString;
 use crate::common::token_usage::TokenKind;
 use crate::common::util::time::Millis;
 use crate::node::api::auth::usage::{CountedConnection, TokenUsage};
+use crate::node::api::failure::OVER_QUOTA;
 use crate::node::api::request::target::Target;
 use crate::node::api::responder::Answer;
 use crate::node::http::head::RequestHead;
@@ -151,12 +152,17 @@ pub(super) fn record(label: Option<&RequestLabel>, end: RequestEnd, timing: Timi
     if let RequestEnd::Problem(status, _) = end
         && matches!(status.code, 401 | 403)
     {
-        label.usage.count_refusal();
+        label.usage.count_refusal(label.address.as_ref());
         // Other responses with 401 name no token: `ClientContext::warn_of_token` logs those that had one.
         let is_logged = status == Status::FORBIDDEN || label.usage.kind() == TokenKind::Revoked;
         if is_logged && label.usage.refusal_lines.borrow_mut().permits(timing.now_ms()) {
             log::warn!("refused {label}: {end}");
         }
+    }
+    if matches!(end, RequestEnd::Problem(_, OVER_QUOTA))
+        && label.usage.refusal_lines.borrow_mut().permits(timing.now_ms())
+    {
+        log::warn!("refused {label}: {end}");
     }
 
     let is_slow = timing.duration >= SLOW_REQUEST && !timing.may_wait;

@@ -731,6 +731,8 @@ class Watch(Iterator[Event]):
         self._delivered = 0  # Events after `_since`. The next stream repeats them in the same order.
         self._is_listing = False
         self._current_until = 0.0
+        self._marks: set[str] = set()  # The folders that are in the middle of a large change.
+        self._marks_deadline = math.inf  # After this time, such a folder is an error.
         self._events = self._follow()
         self._mutex = threading.Lock()  # Held while the generator runs.
 
@@ -862,9 +864,22 @@ class Watch(Iterator[Event]):
                 self._is_listing = False
                 self._current_until = _now() + silence
 
+            self._follow_marks(line, stream)
             if is_change or kind in ("reset", "sync"):
                 more = more or self._is_listing
                 yield Event(kind, line.get("key", ""), _decode_value(line), line["revision"], more)
+
+    def _follow_marks(self, line: dict[str, Any], stream: _Attempt) -> None:
+        if line["event"] == "reset":
+            self._marks.clear()
+        elif line.get("mark"):
+            self._marks.add(line["key"])
+        elif "key" in line:
+            self._marks.discard(line["key"])
+        elif self._marks and _now() >= self._marks_deadline:
+            advice = "if the push, import, restore or undo has stopped, run it again"
+            reason = f"{min(self._marks)} is in the middle of a large change; {advice}"
+            raise KevaError({stream.node: reason}, 0, False, "unfinished-change")
 
 
 class _Snapshot(dict[str, bytes]):
@@ -918,7 +933,7 @@ class _Version:
 class LiveMapping(Mapping[str, bytes]):
     """A local, read-only copy of the keys below a prefix, which a watch keeps up to date.
 
-    Its keys do not include the prefix. In an outage, it keeps their last values.
+    Its keys do not include the prefix. In an outage or during a large push, it keeps their last values.
     """
 
     def __init__(self, keva: Keva, prefix: str) -> None:
@@ -933,7 +948,9 @@ class LiveMapping(Mapping[str, bytes]):
         self._changed = threading.Condition()
         self._watch = self._new_watch()
         self._watch._call.task = _task.get(None)
+        self._watch._marks_deadline = _now() + keva.timeout
         self._apply_revision()
+        self._watch._marks_deadline = math.inf
         self._watch._call.task = None
         self._start()
 
@@ -983,7 +1000,7 @@ class LiveMapping(Mapping[str, bytes]):
     def is_current(self) -> bool:
         """Whether a node has confirmed the keys in the last few seconds."""
         self._restart_after_fork()
-        return not self._is_closed and _now() < self._watch._current_until
+        return not self._is_closed and not self._watch._marks and _now() < self._watch._current_until
 
     def wait_for_change(self, revision: int, timeout: float | None = None) -> bool:
         """Waits until `self.revision` differs from `revision`. False after the timeout, or once closed."""
@@ -1058,7 +1075,7 @@ class LiveMapping(Mapping[str, bytes]):
                 changes[key] = event.value
             elif event.kind == "delete":
                 changes[key] = None
-            if not event.more:
+            if not event.more and not watch._marks:
                 version = version.after(changes)
                 with self._changed:
                     self._version = version
@@ -1193,7 +1210,8 @@ class _Reply:
             return _Fault.REFUSES if _is_refusal(status) else _Fault.UNAVAILABLE
         if status == 401:
             return _Fault.DENIES
-        if self.code == "taken-over" or (status in TRY_NEXT and self.code != "answer-gone"):
+        is_lasting = self.code in ("answer-gone", "over-quota")
+        if self.code == "taken-over" or (status in TRY_NEXT and not is_lasting):
             return _Fault.UNAVAILABLE
         return _Fault.FINAL
 

@@ -74,7 +74,7 @@ impl HostRecord {
     /// followed another prefix earlier.
     pub(crate) fn delete_all(call: &mut Call<'_>, service: &str) -> Result<(), Error> {
         let ending = format!("/{RECORD_FOLDER}{}", record_name(call.host(), service));
-        for right in call.writable_prefixes()? {
+        for right in call.rights()?.write {
             let prefix = if FOLDER.starts_with(&right) { FOLDER } else { &right };
             if !prefix.starts_with(FOLDER) {
                 continue;

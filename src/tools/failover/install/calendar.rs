@@ -7,11 +7,11 @@ use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{AmbiguousOffset, TimeZone};
 
-use crate::tools::failover::lock::once::period::read_zone;
 use crate::tools::failure::Failure;
 use crate::tools::process::capture::{TOOL_TIMEOUT, capture};
 use crate::tools::process::signals::Signals;
 use crate::tools::terminal::output::warn;
+use crate::tools::time_zone::read_zone;
 
 pub(super) const ANALYZER: &str = "systemd-analyze";
 /// How many days with a start are examined. Even for a daily job, they include both changes of the clocks.

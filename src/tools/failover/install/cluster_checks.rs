@@ -33,7 +33,7 @@ fn check_write_rights(request: &InstallRequest, client: &mut Client) -> Result<(
         needed.push(Rollout::new(source.prefix)?.folder());
     }
 
-    let granted = client.call().writable_prefixes()?;
+    let granted = client.call().rights()?.write;
     needed.retain(|key| !granted.iter().any(|prefix| key.starts_with(prefix)));
     if needed.is_empty() {
         return Ok(());

@@ -11,11 +11,11 @@ use crate::tools::failover::install::names::ServiceName;
 use crate::tools::failover::install::options::InstallOptions;
 use crate::tools::failover::install::schedule::Schedule;
 use crate::tools::failover::install::wrapper::Wrapper;
-use crate::tools::failover::lock::once::period::{local_zone, system_zone};
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::force::Force;
 use crate::tools::process::signals::Signals;
 use crate::tools::reporting::program::can_execute;
+use crate::tools::time_zone::{local_zone, system_zone};
 
 /// A command line of `keva service install` whose options fit together.
 pub(super) struct InstallRequest {

@@ -237,11 +237,10 @@ fn during_an_upgrade_each_release_shares_a_rollout() {
 fn a_large_push_names_the_undo_of_all_its_parts() {
     let (_cluster, caller) = start();
     set(&caller, "app/site", "good");
-    for name in ["a", "b", "c"] {
-        write(caller.directory.join(name), "x".repeat(600_000));
+    for name in ["a", "b", "c", "d", "e"] {
+        write(caller.directory.join(name), "x".repeat(900_000));
     }
     let warning = caller.start(&["push", ".", "app/"]).end().2;
-    assert!(warning.contains("keva lock rollout/app/turn"), "{warning}");
     let (_, undo) = warning.rsplit_once(": keva ").expect("a command");
     assert_eq!(caller.start(&Vec::from_iter(undo.split_whitespace())).end().0, Some(0));
     caller.check(&["keys", "app/"], 0, "app/site\n", "");

@@ -1,7 +1,7 @@
 //! The view Access, and what the other views offer with root's token, a narrow token and none.
 
 use keva::common::secrets::{Secret, Token};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Console, url};
 use crate::program::{append_config, keva, outcome, write};
@@ -45,7 +45,7 @@ fn root_adds_a_token_whose_viewer_is_offered_only_its_rights() {
     console.fill("May read (one prefix on each line)", "app/\n\n<img>\n");
     console.fill("May write and read (one prefix on each line)", "visits/");
     console.enter("Add token");
-    console.sees("app/<img> visits/ cluster Change Remove");
+    console.sees("app/<img> visits/ cluster Change Limits Remove");
     console.check_view();
     console.click("Keys");
     console.click("Access");
@@ -191,6 +191,99 @@ fn root_changes_rights_and_brings_no_removed_token_back() {
     console.sees("Not changed: there is no token web");
     let (_, list, _) = as_root("list");
     assert!(list.contains("root") && !list.contains("web"), "{list}");
+}
+
+/// The answer of `/v1/access` for the token `web`.
+fn web_token(cluster: &Cluster, root: &Token) -> Value {
+    let bearer = format!("Bearer {}", root.as_str());
+    let answer = cluster.client(0).ask("GET", "/v1/access", &[("Authorization", &bearer)], b"");
+    let list: Value = serde_json::from_str(&answer.text()).expect("JSON");
+    let tokens = list["tokens"].as_array().expect("a list");
+    tokens.iter().find(|token| token["name"] == "web").expect("it is stored").clone()
+}
+
+/// Fills in the dialog Limits, and waits for the notice.
+fn save_limits(console: &mut Console, quota: &str, end: &str, notice: &str) {
+    console.click("Change the limits of web");
+    console.sees("An empty field keeps its limit.");
+    console.fill("Quota", quota);
+    console.fill("Expires in", end);
+    console.answer("Change the limits of web", "Save");
+    console.sees(notice);
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn root_sets_limits_and_keeps_those_that_it_does_not_enter() {
+    let (cluster, root) = start("");
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.use_token(root.as_str());
+    console.click("Log in");
+    console.click("root");
+
+    console.fill("Name", "web");
+    console.fill("May write and read (one prefix on each line)", "app/");
+    console.fill("Quota", "20MiB");
+    console.fill("Expires in", "90d");
+    console.click("Add token");
+    console.sees("The token web is ready");
+    console.sees("uses 102 B of 20.0 MiB");
+    console.sees("expires in 90d");
+    console.check_view();
+
+    console.click("Change the rights of web");
+    console.has_value("May write and read (one prefix on each line)", "app/");
+    console.fill("May read (one prefix on each line)", "other/");
+    console.answer("Change the rights of web", "Save");
+    console.sees("The token web has its new rights");
+    assert_eq!(web_token(&cluster, &root)["quota"], 20 << 20);
+
+    save_limits(&mut console, "20", "1d", "Not changed: quota: write a size with its unit");
+    let saved = "The token web has its new limits.";
+    save_limits(&mut console, "1MiB", "", saved);
+    console.sees("uses 102 B of 1.0 MiB");
+    assert!(console.shows("expires in 90d"));
+    save_limits(&mut console, "", "never", saved);
+    console.loses("expires in");
+    assert!(console.shows("uses 102 B of 1.0 MiB"));
+    save_limits(&mut console, "none", "", saved);
+    console.loses("uses 102 B");
+    let web = web_token(&cluster, &root);
+    assert_eq!(json!([web["read"], web["write"], web["quota"]]), json!([["other/"], ["app/"], null]));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_viewer_sees_its_own_limits_and_is_refused_at_its_quota() {
+    let (cluster, root) = start("");
+    let bearer = format!("Bearer {}", root.as_str());
+    let put = |path: &str, body: &str| {
+        let answer = cluster.client(0).ask("PUT", path, &[("Authorization", &bearer)], body.as_bytes());
+        assert_eq!(answer.status, 200);
+    };
+    let web = Token::random();
+    let body = json!({"sha256": web.hash().to_string(), "write": ["app/"], "quota": 150, "ttl": "3d"});
+    put("/v1/access/web", &body.to_string());
+    let Some(mut console) = Console::open(&url(&cluster, 0)) else { return };
+    console.browser.use_token(web.as_str());
+    console.click("Log in");
+    console.click("web");
+    console.sees("uses 102 B of 150 B");
+    console.sees("expires in 3d");
+    console.check_view();
+
+    // New limits must not rebuild the view, because the time that is left changes with each second.
+    console.browser.run("addEventListener('viewer', () => { window.isRebuilt = true; }); null");
+    put("/v1/storage/key/app/a", "12");
+    console.sees("uses 103 B of 150 B");
+    assert_eq!(console.browser.run("window.isRebuilt === true"), json!(false));
+
+    console.click("Keys");
+    console.click("New key");
+    console.has_value("Key", "app/");
+    console.fill("Key", "app/b");
+    console.click("Save");
+    console.sees("Not saved: this write would exceed the quota of its token");
 }
 
 #[test]

@@ -95,7 +95,8 @@ fn at_level_4_a_command_that_needs_level_5_writes_nothing_and_names_the_step() {
     expect "$before" "$(keva get --prefix app/)"
 
     keva token --secret-file ../keva.secret root root.access
-    keva upgrade --access-file root.access
+    if keva upgrade --access-file root.access 2> said; then exit 1; fi
+    grep 'not all members are known to support format level 6' said
     keva push in app/ --delete
     expect app/name "$(keva keys app/)"
     "#;

@@ -47,6 +47,12 @@ impl Process {
             env.mark(Mark::NewNodeGreetedByEarlierProcess);
         }
 
+        let is_visitor = env.network.borrow().closed_to_users == Some(host);
+        let level = env.checks.record.model.versions.level;
+        if is_visitor && other.membership.is_some_and(|foreign| foreign.level > level) {
+            env.mark(Mark::NewNodeMetHigherForeignLevel);
+        }
+
         let mut known = self.node.peers.status().filter(|peer| peer.version.is_some());
         if !is_founded && known.any(|peer| peer.id != id && host_index(peer.id) == host) {
             env.mark(Mark::FounderKnownByTwoIds);

@@ -14,7 +14,8 @@
 /** @typedef {{folder: string, count: number}} Folder */
 /** @typedef {{revision: number, keys: Listed[], folders?: Folder[], next: string | null}} Page */
 /** @typedef {{value?: string, value_base64?: string}} EncodedValue */
-/** @typedef {EncodedValue & {revision: number, kept: boolean, content_type?: string}} Previous */
+/** @typedef {EncodedValue & {content_type?: string, ttl?: number}} OldValue */
+/** @typedef {OldValue & {revision: number, kept: boolean, expiring?: OldValue}} Previous */
 /**
  * @typedef {object} Change
  * @property {string} key

@@ -4,7 +4,9 @@ import { ApiError, ask, messageOf } from "./api.js";
 import { button, byId, make, renew } from "./dom.js";
 import { clearNotice, tell } from "./notices.js";
 
-/** The answer of `/v1/whoami`. */
+/** @typedef {{quota?: number, used?: number, ttl?: number, expires?: string}} Limits A token's quota and end, if it has them. */
+
+/** The answer of `/v1/whoami`, without the limits. */
 export const viewer = {
   /** @type {string | null} */
   name: null,
@@ -15,6 +17,9 @@ export const viewer = {
   root: false,
   checks_tokens: true,
 };
+
+/** The limits of the viewer's token. They change all the time, and must not rebuild the view as new rights do. @type {Limits} */
+export const viewerLimits = {};
 
 /** @param {string} name A key or a prefix. */
 export function mayWrite(name) {
@@ -40,8 +45,14 @@ export function readableParts(prefix) {
   return outermost([...viewer.read, ...viewer.write].filter((part) => part.startsWith(prefix)));
 }
 
-/** Takes the viewer's name and rights. If they have changed, the window gets the event "viewer". @param {object} caller */
-function setViewer(caller) {
+/**
+ * Takes an answer of `/v1/whoami`. The window gets the event "limits", and "viewer" if the name or the rights have changed.
+ * @param {Partial<typeof viewer> & Limits} answer
+ */
+function setViewer({ quota, used, ttl, expires, ...caller }) {
+  Object.assign(viewerLimits, { quota, used, ttl, expires });
+  dispatchEvent(new Event("limits"));
+
   const before = JSON.stringify(viewer);
   const { name } = viewer;
   Object.assign(viewer, caller);

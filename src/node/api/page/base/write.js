@@ -110,7 +110,8 @@ export async function writeOnce(path, query, options) {
  */
 export async function write(path, query, options) {
   const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
-  const keyed = { ...options, headers: { ...options.headers, "Idempotency-Key": key } };
+  // A person's change of a key with a time to live belongs in the history, unlike that of a lock.
+  const keyed = { ...options, headers: { ...options.headers, "Idempotency-Key": key, "Keva-Record": "?1" } };
   // The wall clock also counts the time in which the computer sleeps.
   const lastAttemptAt = Date.now() + RETRY_MS_MAX;
   try {
@@ -164,7 +165,7 @@ function throwIfFinal(error, reason) {
   if (FINAL_STATUSES.includes(error.status)) {
     throw error;
   }
-  if (error.status < 500) {
+  if (error.status < 500 || error.code === "over-quota") {
     throw new UnknownOutcome(`${reason}, and then ${error.message}`);
   }
 }

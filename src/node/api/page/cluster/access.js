@@ -1,17 +1,25 @@
-// The view "Access": the tokens and their rights. A new token is made in the browser, and the cluster gets only its hash.
+// The view "Access": the tokens, their rights and limits. A new token is made in the browser, and the cluster gets only its hash.
 
-/** @import {Rights} from "./rights.js" */
+/** @import {Limits} from "../base/session.js" */
+/** @import {LimitsChange, Rights} from "./rights.js" */
 import { ask, connection, isConflict } from "../base/api.js";
 import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { saveFile } from "../base/download.js";
 import { helpLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { confirmAction, tell } from "../base/notices.js";
-import { logIn, viewer } from "../base/session.js";
+import { logIn, viewer, viewerLimits } from "../base/session.js";
 import { act, write } from "../base/write.js";
-import { confirmPrefixes, describeRights, prefixesField, rightsCell } from "./rights.js";
+import {
+  confirmPrefixes,
+  describeRights,
+  limitBadges,
+  limitsFields,
+  prefixesField,
+  rightsCell,
+} from "./rights.js";
 
-/** @typedef {Rights & {name: string, source: string}} Token */
+/** @typedef {Rights & Limits & {name: string, source: string}} Token */
 
 const TOKEN_BYTES = 32;
 /** @type {[string, string][]} */
@@ -20,7 +28,7 @@ const TOKEN_COLUMNS = [
   ["May read", "rights"],
   ["May write", "rights"],
   ["Stored in", "verb extra"],
-  ["Actions", "action pair"],
+  ["Actions", "action several"],
 ];
 
 /** The access files of new tokens. They stay until they are closed, even while another view is shown. */
@@ -105,12 +113,49 @@ function changeRights(token, refresh) {
   });
 }
 
+/** Sends only the limits that the viewer has entered. @param {Token} token @param {() => void} refresh */
+function changeLimits(token, refresh) {
+  const { name } = token;
+  return act("changed", async () => {
+    const badges = limitBadges(token);
+    const fields = limitsFields();
+    const details = make(
+      "div",
+      { class: "stack limits" },
+      make("div", { class: "rights" }, ...(badges.length > 0 ? badges : ["It has no quota, and no end."])),
+      ...fields.elements,
+      make("div", { class: "quiet" }, "An empty field keeps its limit. The time counts from now."),
+    );
+    if (!(await confirmAction(`Change the limits of ${name}`, "Save", details))) {
+      return;
+    }
+
+    const change = fields.change();
+    if (change.quota === undefined && change.ttl === undefined) {
+      return `The token ${name} keeps its limits.`;
+    }
+    const body = JSON.stringify(change);
+    await write(tokenPath(name), { limits: "" }, { method: "PUT", body }).finally(refresh);
+    return `The token ${name} has its new limits.`;
+  });
+}
+
+/** The row below a token that has limits. A phone has no room for more columns. @param {string} name @param {Limits} limits */
+function limitsRow(name, limits) {
+  const badges = limitBadges(limits);
+  const cell = make("td", { class: "rights", colspan: 3 }, ...badges);
+  return badges.length > 0 && make("tr", { class: "limits", "data-id": `limits ${name}` }, cell);
+}
+
 /** @param {Token} token @param {() => void} refresh */
 function tokenRow(token, refresh) {
   const { name, source } = token;
   const isChangeable = source === "cluster" && name !== "root";
   const change = button("Change", () => changeRights(token, refresh), {
     "aria-label": `Change the rights of ${name}`,
+  });
+  const limit = button("Limits", () => changeLimits(token, refresh), {
+    "aria-label": `Change the limits of ${name}`,
   });
   const remove = button("Remove", () => removeToken(name, refresh), {
     "aria-label": `Remove the token ${name}`,
@@ -122,12 +167,12 @@ function tokenRow(token, refresh) {
     rightsCell(token.read),
     rightsCell(token.write),
     make("td", { class: "verb extra" }, source),
-    make("td", { class: "action pair" }, ...(isChangeable ? [change, " ", remove] : [])),
+    make("td", { class: "action several" }, ...(isChangeable ? [change, " ", limit, " ", remove] : [])),
   );
 }
 
-/** Stores a new token, and returns its access file. @param {string} name @param {Rights} rights */
-async function createToken(name, rights) {
+/** Stores a new token, and returns its access file. @param {string} name @param {Rights} rights @param {LimitsChange} limits */
+async function createToken(name, rights, limits) {
   // This comes first, so that no token is stored whose file cannot be made.
   const rest = await (await ask("/v1/access", { file: "" })).text();
 
@@ -135,7 +180,7 @@ async function createToken(name, rights) {
   const token = `keva_${random.replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "")}`;
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token)));
   const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-  const body = JSON.stringify({ sha256, ...rights });
+  const body = JSON.stringify({ sha256, ...rights, ...limits });
   await write(tokenPath(name), {}, { method: "PUT", body });
   return `${rest}header = "Authorization: Bearer ${token}"\n`;
 }
@@ -212,11 +257,13 @@ function tokenForm(knownTokens, refresh) {
   const readField = prefixesField("May read", "for example app/");
   const writeField = prefixesField("May write and read", "for example visits/");
   const fields = make("div", { class: "fields" }, field("Name", name), readField.element, writeField.element);
+  const limits = limitsFields();
   const form = make(
     "form",
     { class: "card form" },
     make("h2", {}, "Add a token"),
     fields,
+    make("div", { class: "fields limits" }, ...limits.elements),
     make("button", { class: "primary" }, "Add token"),
   );
 
@@ -237,7 +284,7 @@ function tokenForm(knownTokens, refresh) {
         return undefined;
       }
 
-      const text = await createToken(newName, rights).finally(refresh);
+      const text = await createToken(newName, rights, limits.change()).finally(refresh);
       newFiles.prepend(accessFilePanel(newName, rights, text));
       newFiles.querySelector("button")?.focus();
       // In a new form, no field can pass its content on to the next token.
@@ -248,15 +295,23 @@ function tokenForm(knownTokens, refresh) {
   return form;
 }
 
-function ownRights() {
+/** @param {AbortSignal} viewSignal */
+function ownRights(viewSignal) {
   const own = { name: viewer.name ?? "no token", read: viewer.read, write: viewer.write };
-  const row = make(
-    "tr",
-    {},
-    make("td", { class: "who" }, make("b", {}, own.name)),
-    rightsCell(own.read),
-    rightsCell(own.write),
-  );
+  const list = make("div");
+  const show = () => {
+    const row = make(
+      "tr",
+      {},
+      make("td", { class: "who" }, make("b", {}, own.name)),
+      rightsCell(own.read),
+      rightsCell(own.write),
+    );
+    renew(list, table(TOKEN_COLUMNS.slice(0, 3), [row, limitsRow(own.name, viewerLimits)]));
+  };
+  show();
+  addEventListener("limits", show, { signal: viewSignal });
+
   const advice = make(
     "p",
     { class: "quiet" },
@@ -265,7 +320,7 @@ function ownRights() {
   if (viewer.name === null) {
     advice.append(button("Log in", logIn));
   }
-  return [table(TOKEN_COLUMNS.slice(0, 3), [row]), advice];
+  return [list, advice];
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} _parameters @param {AbortSignal} viewSignal */
@@ -281,7 +336,7 @@ export function showAccess(view, _parameters, viewSignal) {
     return;
   }
   if (!viewer.root) {
-    view.append(...ownRights());
+    view.append(...ownRights(viewSignal));
     return;
   }
 
@@ -296,7 +351,7 @@ export function showAccess(view, _parameters, viewSignal) {
 
     known = await readTokens(signal);
     updateNewFiles(known);
-    const rows = known.map((token) => tokenRow(token, refresh));
+    const rows = known.flatMap((token) => [tokenRow(token, refresh), limitsRow(token.name, token)]);
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;
   });

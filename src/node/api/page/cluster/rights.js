@@ -1,9 +1,16 @@
-// The rights of a token: how they are shown, entered and checked.
+// The rights and the limits of a token: how they are shown, entered and checked.
 
-import { code, field, make } from "../base/dom.js";
+/** @import {Limits} from "../base/session.js" */
+import { code, field, make, nameInput } from "../base/dom.js";
+import { durationText, sizeText } from "../base/format.js";
 import { confirmAction } from "../base/notices.js";
 
 /** @typedef {{read: string[], write: string[]}} Rights */
+/** @typedef {{quota?: string | null, ttl?: string | null}} LimitsChange A missing limit stays, and `null` removes it. */
+
+/** The console warns of a limit when the alert rules do. */
+const QUOTA_WARNING_SHARE = 0.8;
+const END_WARNING_SECONDS = 7 * 86400;
 
 /** @param {string[]} prefixes */
 export function rightsCell(prefixes) {
@@ -85,4 +92,38 @@ export async function confirmPrefixes({ read, write }, oldPrefixes = []) {
     items.length === 0 ||
     confirmAction("Use these prefixes as they are?", "Use them", make("ul", {}, ...items))
   );
+}
+
+/** One badge for each limit that a token has. @param {Limits} limits */
+export function limitBadges({ quota, used, ttl, expires }) {
+  const badges = [];
+  if (quota !== undefined) {
+    const isNearlyUsed = used !== undefined && used > QUOTA_WARNING_SHARE * quota;
+    const text = `uses ${used === undefined ? "(counting)" : sizeText(used)} of ${sizeText(quota)}`;
+    badges.push(make("span", { class: isNearlyUsed ? "badge warn" : "badge" }, text));
+  }
+  if (ttl !== undefined && expires !== undefined) {
+    const attributes = {
+      class: ttl < END_WARNING_SECONDS ? "badge warn" : "badge",
+      datetime: expires,
+      title: new Date(expires).toLocaleString(),
+    };
+    badges.push(make("time", attributes, `expires in ${durationText(ttl)}`));
+  }
+  return badges;
+}
+
+/** The fields for a quota and an end. An empty field changes nothing. The node checks the texts. */
+export function limitsFields() {
+  const quota = nameInput({ placeholder: "for example 20MiB, or none" });
+  const ttl = nameInput({ placeholder: "for example 90d, or never" });
+  const settingOf = (/** @type {HTMLInputElement} */ input, /** @type {string} */ removal) => {
+    const text = input.value.trim();
+    return text === removal ? null : text || undefined;
+  };
+  return {
+    elements: [field("Quota", quota), field("Expires in", ttl)],
+    /** @returns {LimitsChange} */
+    change: () => ({ quota: settingOf(quota, "none"), ttl: settingOf(ttl, "never") }),
+  };
 }

@@ -30,7 +30,8 @@ import { verbOf } from "./versions.js";
 const SINCE_EXAMPLES = ["10m", "1h", "1d", "7d"];
 /** The leader's clock may be a little ahead of this node's. */
 const CLOCK_DIFFERENCE_MS_MAX = 5000;
-const KEY_VERSIONS_MAX = 10;
+const KEY_VERSIONS_MAX = 55;
+const KEY_VERSIONS_MAX_BELOW_LEVEL_6 = 10;
 const KEYS_NAMED_MAX = 3;
 /** A history with this share of its budget may have dropped changes that are newer than its oldest. */
 const FULL_SHARE = 0.9;
@@ -183,10 +184,11 @@ function historyGaps(filter, seen) {
   for (const { key } of seen.filter((change) => isSelected(change, { ...filter, writer: "" }))) {
     counts.set(key, (counts.get(key) ?? 0) + 1);
   }
-  const busy = [...counts.values()].filter((count) => count >= KEY_VERSIONS_MAX).length;
+  const versionsMax = (health.cluster?.level ?? 0) >= 6 ? KEY_VERSIONS_MAX : KEY_VERSIONS_MAX_BELOW_LEVEL_6;
+  const busy = [...counts.values()].filter((count) => count >= versionsMax).length;
   if (busy > 0) {
     gaps.push(
-      `Only the last ${KEY_VERSIONS_MAX} changes of a key are kept, so earlier ones of ${counted(busy, "key")} may be missing.`,
+      `Only the last ${versionsMax} changes of a key are kept, so earlier ones of ${counted(busy, "key")} may be missing.`,
     );
   }
   return gaps.length > 0 && make("p", { class: "card warn", "data-id": "gaps" }, gaps.join(" "));

@@ -24,8 +24,11 @@ import { bytesOf } from "../keys/value.js";
 
 export const ROLLOUT_FOLDER = "rollout/";
 const BATCH_KEYS_MAX = 1000;
-/** A character takes at most three bytes, so a batch stays below the 1 MiB of a transaction. */
+/** A character takes at most three bytes, so a batch stays below the 1 MiB of transaction that every node takes. */
 const BATCH_CHARACTERS_MAX = 250_000;
+const MARK_TYPE_START = "application/x-keva-mark;";
+/** The value of a lock begins with the name of its process. */
+const HELD_VALUE = /^[^/: ]*:\d+:[\da-f]{32}(?: |$)/i;
 const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
 
@@ -43,9 +46,37 @@ export function isStatusKey(key) {
   return serviceOf(key) !== undefined || isRolloutStop(key);
 }
 
+/** Whether the key was the mark of a large change, a lock or a report. Only its writer may bring it back. @param {Change} change */
+function wasTransient({ key, previous }) {
+  if (previous?.expiring) {
+    return key.startsWith(ROLLOUT_FOLDER) || HELD_VALUE.test(previous.expiring.value ?? "");
+  }
+  return key.endsWith("/") && (previous?.content_type ?? "").startsWith(MARK_TYPE_START);
+}
+
+/** Whether an undo should write the key, if the history has its value. @param {Change} change */
+function isToUndo(change) {
+  return change.latest && !isStatusKey(change.key) && !wasTransient(change);
+}
+
 /** @param {Change} change */
-export function canUndo({ key, latest, previous }) {
-  return latest && !isStatusKey(key) && (previous === null || previous?.kept === true);
+function hasOldValue({ previous }) {
+  return previous === null || previous?.kept === true || previous?.expiring !== undefined;
+}
+
+/** @param {Change} change */
+export function canUndo(change) {
+  return isToUndo(change) && hasOldValue(change);
+}
+
+/** What a step writes. `undefined` if it deletes its key. @param {Change} step */
+function oldValueOf({ previous }) {
+  return previous?.expiring ?? previous ?? undefined;
+}
+
+/** @param {number | undefined} seconds */
+function ttlText(seconds) {
+  return seconds === undefined ? undefined : `${Math.max(seconds, 1)}s`;
 }
 
 /** @param {Change[]} changes */
@@ -77,7 +108,8 @@ async function planUndo(revision, { key, prefix }) {
   const steps = changes.filter((change) => canUndo(change) && !withTtl.has(change.key));
   // A dropped change of that write cannot be of a key whose change was found.
   dropped = key === undefined ? dropped : 0;
-  return { steps, leftAlone: changes.length - steps.length, dropped };
+  const lacking = dropped + changes.filter((change) => isToUndo(change) && !hasOldValue(change)).length;
+  return { steps, leftAlone: changes.length - steps.length, lacking };
 }
 
 /** @param {Change[]} steps */
@@ -85,23 +117,26 @@ function transactionOf(steps) {
   const conditions = steps.map(({ key, event, revision }) => {
     return event === "put" ? { key, rev: revision } : { key, absent: true };
   });
-  const operations = steps.map(({ key, previous }) => {
-    if (!previous) {
-      return { delete: key };
+  const operations = steps.map((step) => {
+    const old = oldValueOf(step);
+    if (!old) {
+      return { delete: step.key };
     }
-    const { value, value_base64, content_type } = previous;
-    return { put: key, value, value_base64, content_type };
+    const { value, value_base64, content_type } = old;
+    return { put: step.key, value, value_base64, content_type, ttl: ttlText(old.ttl) };
   });
   return `{"if":${JSON.stringify(conditions)},"then":${JSON.stringify(operations)}}`;
 }
 
 /** A value that is too large for a transaction. @param {Change} step */
-function putPrevious({ key, event, revision, previous }) {
-  const headers = conditionOn(event === "put" ? revision : 0);
-  if (previous?.content_type) {
-    headers["Content-Type"] = previous.content_type;
+function putPrevious(step) {
+  const old = oldValueOf(step) ?? {};
+  const headers = conditionOn(step.event === "put" ? step.revision : 0);
+  if (old.content_type) {
+    headers["Content-Type"] = old.content_type;
   }
-  return write(keyPath(key), {}, { method: "PUT", headers, body: bytesOf(previous ?? {}) ?? undefined });
+  const options = { method: "PUT", headers, body: bytesOf(old) ?? undefined };
+  return write(keyPath(step.key), { ttl: ttlText(old.ttl) }, options);
 }
 
 /** @param {UndoProgress} progress */
@@ -159,28 +194,21 @@ function stepList(steps) {
   return make("ul", {}, ...items, rest > 0 && make("li", {}, `and ${counted(rest, "more key")}`));
 }
 
-/** One sentence for each kind of key that an undo does not write. @param {{leftAlone: number, dropped: number}} plan */
-function omissions({ leftAlone, dropped }) {
-  const sentences = [];
-  if (leftAlone > 0) {
-    const reasons =
-      "changed or undone since, with a time to live, without a kept value, or of a service or rollout";
-    sentences.push(`Left alone: ${counted(leftAlone, "key")} (${reasons}).`);
-  }
-  if (dropped > 0) {
-    sentences.push(
-      `Missing: ${counted(dropped, "key")} that the history has dropped. Only a backup has those.`,
-    );
-  }
-  return sentences;
+/** Says why an undo does not write some keys. @param {number} count */
+function leftAloneText(count) {
+  const reasons = "changed or undone since, a lock, with a time to live, or of a service or rollout";
+  return `Left alone: ${counted(count, "key")} (${reasons}).`;
 }
 
 /** @typedef {{key?: string, prefix?: string}} Scope Without both: all keys that the viewer may write. */
 
-/** Why these steps of an undo cannot run, or `null`. @param {Change[]} steps @param {number} revision */
-async function obstacleToUndo(steps, revision) {
+/** Why an undo cannot run, or `null`. @param {{steps: Change[], lacking: number}} plan @param {number} revision */
+async function obstacleToUndo({ steps, lacking }, revision) {
   if (steps.length === 0) {
     return "its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token got its right.";
+  }
+  if (lacking > 0) {
+    return `the history lacks the old values of ${counted(lacking, "key")}. To take back only the others, run keva undo --rev ${revision} --force.`;
   }
   if (await mayBeUsedByTool(steps.map(({ key }) => key))) {
     return `Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`;
@@ -192,12 +220,12 @@ async function obstacleToUndo(steps, revision) {
 export function undoWrite(revision, scope, refresh) {
   return act("undone", async () => {
     const plan = await planUndo(revision, scope);
-    const obstacle = await obstacleToUndo(plan.steps, revision);
+    const obstacle = await obstacleToUndo(plan, revision);
     if (obstacle) {
       tell(`Not undone: ${obstacle}`, "bad");
       return;
     }
-    const notes = omissions(plan).map((sentence) => make("p", {}, sentence));
+    const notes = plan.leftAlone > 0 ? [make("p", {}, leftAloneText(plan.leftAlone))] : [];
     if (!(await confirmAction(`Undo revision ${revision}?`, "Undo", stepList(plan.steps), ...notes))) {
       return;
     }
@@ -205,8 +233,12 @@ export function undoWrite(revision, scope, refresh) {
     // A value may have been forgotten while the dialog was open.
     const confirmed = new Set(plan.steps.map(({ key }) => key));
     const current = await planUndo(revision, scope);
+    if (current.lacking > 0) {
+      tell(`Not undone: ${await obstacleToUndo(current, revision)}`, "bad");
+      return;
+    }
     const stillPossible = current.steps.filter(({ key }) => confirmed.has(key));
-    const progress = { total: plan.steps.length + plan.leftAlone + plan.dropped, done: 0 };
+    const progress = { total: plan.steps.length + plan.leftAlone, done: 0 };
     try {
       await writeSteps(stillPossible, progress).finally(refresh);
     } catch (error) {
@@ -224,8 +256,7 @@ export function undoWrite(revision, scope, refresh) {
     if (progress.done === progress.total) {
       return `Undone for ${counted(progress.done, "key")}.`;
     }
-    const leftAlone = progress.total - progress.done - plan.dropped;
-    tell([progressText(progress), ...omissions({ ...plan, leftAlone })].join(" "), "bad");
+    tell(`${progressText(progress)} ${leftAloneText(progress.total - progress.done)}`, "bad");
   });
 }
 

@@ -35,7 +35,8 @@ function valueAfter(change, changes, item) {
   if (change.revision === item.revision) {
     return item.bytes;
   }
-  return bytesOf(replacedValue(change, changes) ?? {});
+  const replaced = replacedValue(change, changes);
+  return bytesOf(replaced?.expiring ?? replaced ?? {});
 }
 
 /** What a change has written, if a later one has replaced it. @param {Change} change @param {Change[]} changes */
@@ -55,7 +56,8 @@ function restoreButton(value, item, refresh) {
 
 /** What a change did, as far as its values are kept. @param {Change} change @param {Change[]} changes @param {Item} item */
 function changeView(change, changes, item) {
-  const before = change.previous === null ? new Uint8Array() : bytesOf(change.previous ?? {});
+  const before =
+    change.previous === null ? new Uint8Array() : bytesOf(change.previous?.expiring ?? change.previous ?? {});
   const after = valueAfter(change, changes, item);
   if (before && after) {
     return [diffView(before, after)];
@@ -104,7 +106,7 @@ function versionCard(change, changes, item, refresh) {
 /** @param {Change[]} changes @param {Item} item @param {() => void} refresh */
 export function versionList(changes, item, refresh) {
   if (item.ttl !== null && changes.length === 1 && changes[0].previous === undefined) {
-    return make("p", { class: "quiet" }, "Keys with a time to live, such as locks, have no history.");
+    return make("p", { class: "quiet" }, "Locks and most other keys with a time to live have no history.");
   }
 
   const entries = [];

@@ -73,7 +73,7 @@ async function describeFolder(prefix, count) {
   }
   if (await hasKeyWithTtl(prefix)) {
     warnings.push(
-      "Some keys have a time to live, as locks do. Their clients lose them, and no undo brings them back.",
+      "Some keys have a time to live, as locks do. Their clients lose them, and no undo brings a lock back.",
     );
   }
   if (names.some(isStatusKey)) {

@@ -19,7 +19,7 @@ use crate::common::services::{Kind, Reason, short_checksum};
 use crate::tools::duration::{duration_or_zero, ttl};
 use crate::tools::failover::lock::deletion::deletion_timeout;
 use crate::tools::failover::lock::once::clock_check::check_clock;
-use crate::tools::failover::lock::once::period::{Period, local_zone};
+use crate::tools::failover::lock::once::period::Period;
 use crate::tools::failover::lock::once::renewer::{Renewer, finish};
 use crate::tools::failover::lock::once::skip::{explain_busy, explain_taken};
 use crate::tools::failover::rules::{JOB_LEASE_TTL, JobEnd, JobPlan, JobRun, JobStart};
@@ -34,6 +34,7 @@ use crate::tools::process::shutdown::{Leftovers, Shutdown};
 use crate::tools::process::signals::Signals;
 use crate::tools::process::worker::IdleWorker;
 use crate::tools::reporting::{ServiceOption, extend_exit_wait, report};
+use crate::tools::time_zone::local_zone;
 
 /// The default of `--ttl`.
 const TTL_DEFAULT: Duration = Duration::from_hours(20);

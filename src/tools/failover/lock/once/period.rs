@@ -3,16 +3,12 @@
 //! Each period has its own key, so no run depends on an expiry. The host's own clock names the period, because cron
 //! goes by the same clock: at a period's edge, a host that is a little early or late still means the same one.
 
-use std::env;
-use std::path::Path;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::common::util::files::read_small;
 use crate::tools::duration::duration;
-use crate::tools::terminal::output::warn;
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
@@ -109,34 +105,6 @@ impl Period {
 /// How long a job may go without a success, if its runs start at most `gap` apart.
 pub(in crate::tools) fn limit_for(gap: Duration) -> Duration {
     gap + gap.min(Duration::from_hours(2))
-}
-
-/// The time zone of systemd and its units.
-pub(in crate::tools) fn system_zone() -> TimeZone {
-    read_zone("/etc/localtime").unwrap_or(TimeZone::UTC)
-}
-
-/// The time zone that the C library would use: tzset(3).
-pub(in crate::tools) fn local_zone() -> TimeZone {
-    let Ok(variable) = env::var("TZ") else { return system_zone() };
-    let name = variable.trim_start_matches(':');
-    if name.is_empty() || name == "UTC" {
-        return TimeZone::UTC;
-    }
-    if let Some(zone) = read_zone(name) {
-        return zone;
-    }
-    TimeZone::posix(name).unwrap_or_else(|_| {
-        warn(&format!("the time zone {name:?} is unknown, so UTC is used; correct TZ, or install tzdata"));
-        TimeZone::UTC
-    })
-}
-
-/// Reads a time zone from its file. `name` is relative to the zoneinfo directory, or an absolute path.
-pub(in crate::tools) fn read_zone(name: &str) -> Option<TimeZone> {
-    let folder = env::var_os("TZDIR").unwrap_or_else(|| "/usr/share/zoneinfo".into());
-    let bytes = read_small(&Path::new(&folder).join(name)).ok()?;
-    TimeZone::tzif(name, &bytes).ok()
 }
 
 #[cfg(test)]

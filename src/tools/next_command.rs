@@ -8,7 +8,7 @@ pub(super) fn undo(revision: u64, scope: Scope<'_>) -> String {
     with_scope(&format!("keva undo --rev {revision}"), scope)
 }
 
-pub(in crate::tools) fn undo_to(revision: u64, scope: Scope<'_>) -> String {
+pub(super) fn undo_to(revision: u64, scope: Scope<'_>) -> String {
     with_scope(&format!("keva undo --to-rev {revision}"), scope)
 }
 
@@ -27,7 +27,7 @@ fn with_scope(command: &str, scope: Scope<'_>) -> String {
     }
 }
 
-pub(in crate::tools) fn get_at(revision: u64, key: &str) -> String {
+pub(super) fn get_at(revision: u64, key: &str) -> String {
     format!("keva get --at {revision} {}", key_argument(key))
 }
 

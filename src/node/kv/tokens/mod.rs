@@ -1,18 +1,22 @@
 //! The tokens that the cluster stores (`keva access`): their names, hashes and rights.
 
+mod change;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::common::limits::levels::{CONDITIONAL_RIGHTS_LEVEL, RIGHTS_AGE_LEVEL, RIGHTS_LEVEL, TOKENS_LEVEL};
+use crate::common::limits::levels::RIGHTS_AGE_LEVEL;
 use crate::common::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
 use crate::common::util::pack::{pack, unpack_compact};
+use crate::common::util::time::LogicalTime;
 use crate::node::kv::outcome::Refusal;
+use crate::node::kv::token_limits::{LimitsTable, TokenLimits};
 use crate::node::raft::types::Index;
 
-/// The hash that marks a logged `Put` as a [`TokenChange::SetRights`]. No token may have it.
-const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";
+pub use change::TokenChange;
+
 /// The administrator's token. It has all rights, and can be replaced but not removed.
 const ROOT: &str = crate::common::limits::ROOT_TOKEN_NAME;
 
@@ -31,88 +35,12 @@ pub struct StoredToken {
 }
 
 /// The rights of a token, as the lists that are stored.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct StoredRights {
     /// Prefixes that may be read.
     pub read: Vec<String>,
     /// Prefixes that may be read and written.
     pub write: Vec<String>,
-}
-
-/// A change to the stored tokens.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(from = "LoggedChange", into = "LoggedChange")]
-pub enum TokenChange {
-    /// Add a token, or set the rights of the one with this name and hash.
-    Put {
-        /// The token.
-        token: StoredToken,
-        /// Whether a stored token with this name and another hash may be replaced.
-        replace: bool,
-    },
-    /// Set the rights of an existing token. This change does not carry the token's hash, so it cannot bring back a
-    /// token that was removed in the meantime.
-    SetRights {
-        /// The token's name.
-        name: String,
-        /// Prefixes that may be read.
-        read: Vec<String>,
-        /// Prefixes that may be read and written.
-        write: Vec<String>,
-    },
-    /// Set the rights of an existing token, but only if it still has the expected ones (compare-and-swap).
-    SwapRights {
-        /// The token's name.
-        name: String,
-        /// The rights that the token must have, in the same order.
-        expected: StoredRights,
-        /// The rights that it gets.
-        new: StoredRights,
-    },
-    /// Remove a token.
-    Remove {
-        /// Its name.
-        name: String,
-    },
-}
-
-/// A [`TokenChange`] as the log has it. A change of rights is a `Put` with [`STORED_HASH`].
-#[derive(Serialize, Deserialize)]
-enum LoggedChange {
-    Put { token: StoredToken, replace: bool },
-    Remove { name: String },
-    SwapRights { name: String, expected: StoredRights, new: StoredRights },
-}
-
-impl From<TokenChange> for LoggedChange {
-    fn from(change: TokenChange) -> LoggedChange {
-        match change {
-            TokenChange::Put { token, replace } => LoggedChange::Put { token, replace },
-            TokenChange::SetRights { name, read, write } => {
-                let token = StoredToken { name, sha256: STORED_HASH, read, write };
-                LoggedChange::Put { token, replace: false }
-            }
-            TokenChange::SwapRights { name, expected, new } => {
-                LoggedChange::SwapRights { name, expected, new }
-            }
-            TokenChange::Remove { name } => LoggedChange::Remove { name },
-        }
-    }
-}
-
-impl From<LoggedChange> for TokenChange {
-    fn from(logged: LoggedChange) -> TokenChange {
-        match logged {
-            LoggedChange::Put { token: StoredToken { name, sha256: STORED_HASH, read, write }, .. } => {
-                TokenChange::SetRights { name, read, write }
-            }
-            LoggedChange::Put { token, replace } => TokenChange::Put { token, replace },
-            LoggedChange::SwapRights { name, expected, new } => {
-                TokenChange::SwapRights { name, expected, new }
-            }
-            LoggedChange::Remove { name } => TokenChange::Remove { name },
-        }
-    }
 }
 
 /// A token with the index of the entry that added its name, which tells it from an earlier token that had
@@ -135,6 +63,7 @@ struct Table {
     write_since: BTreeMap<String, Vec<Index>>,
     /// The encoded size of `write_since`.
     write_since_bytes: usize,
+    limits: LimitsTable,
 }
 
 impl Table {
@@ -166,6 +95,16 @@ impl Table {
             self.bytes -= pack(&*old).len();
         }
     }
+
+    /// Removes these tokens with all that belongs to their names.
+    fn remove_names(&mut self, names: &[String]) {
+        for name in names {
+            self.remove(name);
+            self.write_since.remove(name);
+        }
+        self.write_since_bytes = self.encode_write_since().len();
+        self.limits.retain(|name| self.by_name.contains_key(name));
+    }
 }
 
 fn is_valid_name(name: &str) -> bool {
@@ -186,30 +125,6 @@ impl StoredToken {
     }
 }
 
-impl TokenChange {
-    /// The format level that a cluster needs for this change.
-    pub(super) fn level(&self) -> u16 {
-        match self {
-            TokenChange::SetRights { .. } => RIGHTS_LEVEL,
-            TokenChange::SwapRights { .. } => CONDITIONAL_RIGHTS_LEVEL,
-            TokenChange::Put { .. } | TokenChange::Remove { .. } => TOKENS_LEVEL,
-        }
-    }
-
-    pub(super) fn is_valid(&self) -> bool {
-        match self {
-            // The log would give this hash back as another change.
-            TokenChange::Put { token, .. } => token.is_valid() && token.sha256 != STORED_HASH,
-            TokenChange::SetRights { name, read, write } => are_valid_rights(name, read, write),
-            TokenChange::SwapRights { name, expected, new } => {
-                are_valid_rights(name, &expected.read, &expected.write)
-                    && are_valid_rights(name, &new.read, &new.write)
-            }
-            TokenChange::Remove { name } => is_valid_name(name) && name != ROOT,
-        }
-    }
-}
-
 impl Tokens {
     /// The tokens, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = &AddedToken> {
@@ -221,6 +136,36 @@ impl Tokens {
     pub fn get(&self, name: &str) -> Option<&StoredToken> {
         let (_, token) = self.0.by_name.get(name)?.as_ref();
         Some(token)
+    }
+
+    /// The limits of the token with this name.
+    #[must_use]
+    pub fn limits(&self, name: &str) -> TokenLimits {
+        self.0.limits.get(name)
+    }
+
+    /// The names of the tokens that have a limit, in order, with their limits.
+    pub fn all_limits(&self) -> impl Iterator<Item = (&str, TokenLimits)> {
+        self.0.limits.iter()
+    }
+
+    /// The earliest end of any token.
+    #[must_use]
+    pub fn next_end(&self) -> Option<LogicalTime> {
+        self.0.limits.next_end
+    }
+
+    /// Whether an entry with this time removes a token.
+    pub(crate) fn has_ended_by(&self, time: LogicalTime) -> bool {
+        // Times are rounded down, so the whole millisecond of the end must have passed.
+        self.next_end().is_some_and(|end| end < time)
+    }
+
+    /// Removes the tokens whose end is before `time`.
+    pub(super) fn remove_ended(&mut self, time: LogicalTime) {
+        let ended = self.all_limits().filter(|(_, limits)| limits.ends_at.is_some_and(|end| end < time));
+        let names: Vec<String> = ended.map(|(name, _)| name.to_owned()).collect();
+        Arc::make_mut(&mut self.0).remove_names(&names);
     }
 
     /// For each of a token's `write` prefixes, the revision from which it has had that right without a break. A right
@@ -262,8 +207,12 @@ impl Tokens {
     /// With the reason why it cannot.
     pub fn check(&self, change: &TokenChange) -> Result<(), Refusal> {
         match change {
-            TokenChange::Put { token, replace } => self.check_put(token, *replace),
-            TokenChange::SetRights { name, .. } | TokenChange::Remove { name } => self.check_exists(name),
+            TokenChange::Put { token, replace } | TokenChange::PutWithLimits { token, replace, .. } => {
+                self.check_put(token, *replace)
+            }
+            TokenChange::SetRights { name, .. }
+            | TokenChange::SetLimits { name, .. }
+            | TokenChange::Remove { name } => self.check_exists(name),
             TokenChange::SwapRights { name, expected, .. } => self.check_rights(name, expected),
         }
     }
@@ -301,24 +250,46 @@ impl Tokens {
         if self.get(ROOT).is_some() { count - 1 } else { count }
     }
 
-    /// Applies the change of the entry at `index`, by the rules of this format level.
-    pub(super) fn apply(&mut self, index: Index, change: TokenChange, level: u16) -> Result<(), Refusal> {
+    /// Applies the change of the entry at `index` with the time `now`, by the rules of this format level.
+    pub(super) fn apply(
+        &mut self,
+        index: Index,
+        now: LogicalTime,
+        change: TokenChange,
+        level: u16,
+    ) -> Result<(), Refusal> {
         self.check(&change)?;
 
         match change {
             TokenChange::Put { token, .. } => self.put(index, token, level),
-            TokenChange::SetRights { name, read, write }
-            | TokenChange::SwapRights { name, new: StoredRights { read, write }, .. } => {
-                let (_, old) = self.0.by_name[&name].as_ref();
-                self.put(index, StoredToken { name, sha256: old.sha256, read, write }, level);
+            TokenChange::SetRights { name, read, write } => {
+                self.set_rights(index, name, StoredRights { read, write }, level);
             }
-            TokenChange::Remove { name } => {
-                let table = Arc::make_mut(&mut self.0);
-                table.remove(&name);
-                table.set_write_since(&name, None);
+            TokenChange::SwapRights { name, new, .. } => self.set_rights(index, name, new, level),
+            TokenChange::Remove { name } => Arc::make_mut(&mut self.0).remove_names(&[name]),
+            TokenChange::PutWithLimits { token, limits, .. } => {
+                Arc::make_mut(&mut self.0).limits.change(&token.name, limits, now);
+                self.put(index, token, level);
+            }
+            TokenChange::SetLimits { name, rights, limits } => {
+                Arc::make_mut(&mut self.0).limits.change(&name, limits, now);
+                if let Some(rights) = rights {
+                    self.set_rights(index, name, rights, level);
+                }
             }
         }
         Ok(())
+    }
+
+    fn set_rights(
+        &mut self,
+        index: Index,
+        name: String,
+        StoredRights { read, write }: StoredRights,
+        level: u16,
+    ) {
+        let (_, old) = self.0.by_name[&name].as_ref();
+        self.put(index, StoredToken { name, sha256: old.sha256, read, write }, level);
     }
 
     /// Stores a token. If its name exists, it keeps its age, and so does each right that an earlier one includes.
@@ -368,6 +339,25 @@ impl Tokens {
         self.encode_ages() == bytes
     }
 
+    /// The limits as a snapshot holds them. Empty if no token has any.
+    pub(super) fn encode_limits(&self) -> Vec<u8> {
+        self.0.limits.encode()
+    }
+
+    /// The length of [`Tokens::encode_limits`].
+    pub(super) fn limits_len(&self) -> usize {
+        self.0.limits.encoded_len
+    }
+
+    /// Loads the limits from a snapshot. Returns whether a valid log could have produced these bytes.
+    pub(super) fn load_limits(&mut self, bytes: &[u8]) -> bool {
+        let Some(limits) = LimitsTable::decode(bytes, |name| name != ROOT && self.get(name).is_some()) else {
+            return false;
+        };
+        Arc::make_mut(&mut self.0).limits = limits;
+        true
+    }
+
     /// The tokens as a snapshot holds them: a MessagePack list. Empty if there are none.
     pub(super) fn encode(&self) -> Vec<u8> {
         if self.0.by_name.is_empty() {
@@ -408,35 +398,5 @@ impl Tokens {
             return None;
         }
         Some(tokens)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_change_of_rights_keeps_its_bytes() {
-        let change = TokenChange::SetRights { name: "web".into(), read: vec!["a".into()], write: Vec::new() };
-        let bytes = b"\x81\xa3Put\x92\x94\xa3web\xc4\x20the hash that the cluster stores\x91\xa1a\x90\xc2";
-        assert_eq!(pack(&change), bytes);
-        assert_eq!(unpack_compact(bytes).unwrap(), Some(change));
-    }
-
-    #[test]
-    fn a_swap_of_rights_keeps_its_bytes() {
-        let expected = StoredRights { read: vec!["a".into()], write: Vec::new() };
-        let new = StoredRights { read: Vec::new(), write: vec!["b".into()] };
-        let change = TokenChange::SwapRights { name: "web".into(), expected, new };
-        let bytes = b"\x81\xaaSwapRights\x93\xa3web\x92\x91\xa1a\x90\x92\x90\x91\xa1b";
-        assert_eq!(pack(&change), bytes);
-        assert_eq!(unpack_compact(bytes).unwrap(), Some(change));
-    }
-
-    #[test]
-    fn no_token_may_have_the_hash_that_marks_a_change_of_rights() {
-        let token =
-            StoredToken { name: "web".into(), sha256: STORED_HASH, read: Vec::new(), write: Vec::new() };
-        assert!(!TokenChange::Put { token, replace: false }.is_valid());
     }
 }
