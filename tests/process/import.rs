@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::program::{HOLDER, outcome, write};
 use crate::used::{Age, test_on_both_ages};
-use support::caller::{Caller, Running, check_end};
+use support::caller::{Caller, Running};
 use support::cluster::{Cluster, ClusterOptions};
 use support::launch;
 
@@ -142,12 +142,10 @@ fn an_export_of_many_batches_is_copied_through_a_pipe_while_a_node_is_down() {
     write(caller.directory.join("export"), export(&caller, "a/"));
     let mut copy = caller.keva(&["import", "-", "--strip-prefix", "a/", "--prefix", "b/", "--timeout", "4m"]);
     copy.stdin(File::open(caller.directory.join("export")).expect("it was written"));
-    check_end(
-        Running(copy.spawn().expect("it starts")),
-        0,
-        "1102\n",
-        "created b/../large again, with a time to live",
-    );
+    let (code, output, errors) = Running(copy.spawn().expect("it starts")).end();
+    assert_eq!((code, output.as_str()), (Some(0), "1102\n"), "{errors}");
+    assert!(errors.lines().count() == 2 && errors.contains("created b/../large again"), "{errors}");
+    assert!(errors.contains("to take all of it back: keva undo --to-rev"), "{errors}");
     assert!(original.len() == 1102 && keys(&caller, "b/") == original);
 }
 

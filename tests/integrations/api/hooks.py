@@ -86,7 +86,8 @@ def before_load_schema(context: object, raw_schema: JsonObject) -> None:
         if left_out and not is_apart:
             parameters = [parameter for parameter in parameters if name_of(parameter) != left_out]
         if operation["operationId"] == "putToken":
-            # These exclude each other, so each half of a run has one. `rights` takes the same fields as `limits`.
+            # These exclude each other, so each half of a run has one.
+            # `rights` takes the same fields as `limits`.
             dropped = ("limits", "replace" if is_apart else "rights")
             parameters = [parameter for parameter in parameters if parameter.get("name") not in dropped]
         if operation["operationId"] in ("listTokens", "headTokens"):

@@ -148,10 +148,13 @@ fn a_push_that_is_refused_changes_nothing(age: Age) {
     create(&caller, "clash/folder", "1");
     caller.check(&["push", "clash", "p/"], 1, "", "the key p/folder is also the folder of p/folder/key");
 
+    assert_eq!(revision(&cluster), before);
+
+    // This push exceeds a transaction, so it writes and deletes its mark.
     create(&caller, "large/b", vec![b'x'; (1 << 20) + 1]);
     let (code, _, errors) = outcome(&mut caller.keva(&["push", "large", "p/", "--delete", "--force"]));
     assert!(code == 1 && errors.contains("the value of p/b is too large; raise max_value_size"), "{errors}");
-    assert_eq!(revision(&cluster), before);
+    caller.check(&["ls", "p/"], 0, "p/folder/key\n", "");
 }
 
 fn a_pull_changes_only_what_differs(age: Age) {

@@ -6,7 +6,7 @@ use crate::common::limits::levels::{
     CONDITIONAL_RIGHTS_LEVEL, RIGHTS_LEVEL, TOKEN_LIMITS_LEVEL, TOKENS_LEVEL,
 };
 use crate::node::kv::token_limits::LimitsChange;
-use crate::node::kv::tokens::{ROOT, StoredRights, StoredToken, are_valid_rights, is_valid_name};
+use crate::node::kv::tokens::stored::{ROOT, StoredRights, StoredToken, are_valid_rights, is_valid_name};
 
 /// The hash that marks a logged `Put` as a [`TokenChange::SetRights`]. No token may have it.
 const STORED_HASH: [u8; 32] = *b"the hash that the cluster stores";

@@ -1,14 +1,13 @@
 //! The tokens that the cluster stores (`keva access`): their names, hashes and rights.
 
 mod change;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
 use crate::common::limits::levels::RIGHTS_AGE_LEVEL;
-use crate::common::limits::{IDENTITY_BYTES_MAX, TOKEN_PREFIX_BYTES_MAX, TOKEN_PREFIXES_MAX, TOKENS_MAX};
+use crate::common::limits::TOKENS_MAX;
 use crate::common::util::pack::{pack, unpack_compact};
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::outcome::Refusal;
@@ -16,32 +15,8 @@ use crate::node::kv::token_limits::{LimitsTable, TokenLimits};
 use crate::node::raft::types::Index;
 
 pub use change::TokenChange;
-
-/// The administrator's token. It has all rights, and can be replaced but not removed.
-const ROOT: &str = crate::common::limits::ROOT_TOKEN_NAME;
-
-/// One token. The token itself is known only to its client.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct StoredToken {
-    /// The token's name: 1 to `IDENTITY_BYTES_MAX` bytes.
-    pub name: String,
-    /// The hash of the token.
-    #[serde(with = "serde_bytes")]
-    pub sha256: [u8; 32],
-    /// Prefixes that may be read.
-    pub read: Vec<String>,
-    /// Prefixes that may be read and written.
-    pub write: Vec<String>,
-}
-
-/// The rights of a token, as the lists that are stored.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
-pub struct StoredRights {
-    /// Prefixes that may be read.
-    pub read: Vec<String>,
-    /// Prefixes that may be read and written.
-    pub write: Vec<String>,
-}
+use stored::ROOT;
+pub use stored::{StoredRights, StoredToken};
 
 /// A token with the index of the entry that added its name, which tells it from an earlier token that had
 /// this name and was removed.
@@ -104,24 +79,6 @@ impl Table {
         }
         self.write_since_bytes = self.encode_write_since().len();
         self.limits.retain(|name| self.by_name.contains_key(name));
-    }
-}
-
-fn is_valid_name(name: &str) -> bool {
-    (1..=IDENTITY_BYTES_MAX).contains(&name.len())
-}
-
-/// Whether a token may have this name and these rights.
-fn are_valid_rights(name: &str, read: &[String], write: &[String]) -> bool {
-    let count_max = if name == ROOT { 0 } else { TOKEN_PREFIXES_MAX };
-    let count = read.len() + write.len();
-    let bytes: usize = read.iter().chain(write).map(String::len).sum();
-    is_valid_name(name) && count <= count_max && bytes <= TOKEN_PREFIX_BYTES_MAX
-}
-
-impl StoredToken {
-    fn is_valid(&self) -> bool {
-        are_valid_rights(&self.name, &self.read, &self.write)
     }
 }
 

@@ -1,6 +1,7 @@
 //! The views Locks and Changes.
 
 use super::{Console, get, put, url};
+use keva::common::limits::KEY_VERSIONS_MAX;
 use support::cluster::Cluster;
 use support::http_client::Request;
 
@@ -104,7 +105,7 @@ fn an_undo_brings_back_only_what_was_not_written_since() {
 fn the_filters_of_the_changes_are_kept_in_the_url() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
-    for number in 0..11 {
+    for number in 0..=KEY_VERSIONS_MAX {
         put(&mut client, "busy", &number.to_string());
     }
     put(&mut client, "quiet", "1");

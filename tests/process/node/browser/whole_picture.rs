@@ -1,6 +1,7 @@
 //! The console shows each difference, draft, name and gap.
 
 use super::{Console, put, put_many, url};
+use keva::common::limits::KEY_VERSIONS_MAX;
 use support::cluster::Cluster;
 
 fn open_key(cluster: &Cluster, key: &str) -> Option<Console> {
@@ -70,7 +71,7 @@ fn a_draft_is_marked_and_can_be_discarded() {
 fn the_oldest_version_has_its_value_and_marks_the_gap() {
     let cluster = Cluster::start(1);
     let mut client = cluster.client(0);
-    for number in 1..=15 {
+    for number in 1..=KEY_VERSIONS_MAX + 5 {
         put(&mut client, "a", &format!("value-{number}"));
     }
     let Some(mut console) = open_key(&cluster, "a") else { return };
@@ -106,8 +107,8 @@ fn an_undo_and_a_filter_name_what_the_history_has_dropped() {
     let Some(mut console) = Console::open(&format!("{}#/changes", url(&cluster, 0))) else { return };
 
     console.click(&format!("Undo revision {}", deletion.revision().expect("a write has one")));
-    console.answer("that the history has dropped. Only a backup has those.", "Undo");
-    console.sees(" of 10 keys. Missing:");
+    console.sees("the history lacks the old values of");
+    console.sees("To take back only the others, run keva undo --rev");
     console.check_view();
 
     console.fill("Search names", "no such key");
@@ -207,5 +208,5 @@ fn a_key_with_a_time_to_live_has_no_versions() {
     let cluster = Cluster::start(1);
     put(&mut cluster.client(0), "a?ttl=1h", "1");
     let Some(mut console) = open_key(&cluster, "a") else { return };
-    console.sees("Keys with a time to live, such as locks, have no history.");
+    console.sees("Locks and most other keys with a time to live have no history.");
 }
