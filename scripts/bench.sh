@@ -67,6 +67,13 @@ Options:
                        call of the clients, beside etcdctl, rsync or another baseline. Needs strace, and
                        takes about five minutes. It takes --other-keys, --factor, --rounds, --directory and
                        --no-install. --only chooses rows by their first words, as in 'pull,node list'
+  --counts             instead of the report: the instructions and function calls of the nodes for one request
+                       of each kind. They hardly depend on other load. Needs valgrind, and takes three
+                       minutes. It takes --directory [default: /dev/shm], --no-install, and the next two.
+                       --only chooses rows, as in get64,put64
+  --functions          for --counts: also list the functions with the most instructions. They have names
+                       only in a program that is built with CARGO_PROFILE_RELEASE_STRIP=false
+  --check              for --counts: fail if a count is 5 % above the one that is recorded
   --no-install         when programs are missing, print the command that installs them instead of running it
   --seconds N          seconds per measurement under load [default: 10]
   --idle-seconds N     seconds per measurement without requests [default: 60]
@@ -127,7 +134,7 @@ usage_error() {
 }
 
 check_options "$@"
-arguments=() programs=(rust cc) clients='' commands='' is_busy='' is_beside=''
+arguments=() programs=(rust cc) reports=() is_busy='' is_beside=''
 while (($# > 0)); do
     case $1 in
     --beside)
@@ -149,11 +156,12 @@ while (($# > 0)); do
         if [[ ,${2:-}, == *,busy,* ]]; then is_busy=1; fi
         arguments+=("$1")
         ;;
-    --clients) clients=1 programs+=(etcd node openssl python3) ;;
+    --clients) reports+=(clients) programs+=(etcd node openssl python3) ;;
     --commands)
-        commands=1 programs+=(etcd node python3 rsync strace)
+        reports+=(commands) programs+=(etcd node python3 rsync strace)
         has etcdctl || programs+=(etcd-client)
         ;;
+    --counts) reports+=(counts) programs+=(python3 valgrind) ;;
     --no-install) install= ;;
     --directory)
         (($# > 1)) || usage_error "$1 takes a value"
@@ -166,22 +174,23 @@ while (($# > 0)); do
     shift
 done
 
-if [[ -n $clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
-if [[ -n $clients && -n $commands ]]; then usage_error "--clients does not take --commands"; fi
+if ((${#reports[@]} > 1)); then usage_error "--${reports[0]} does not take --${reports[1]}"; fi
+report=${reports[0]:-}
+if [[ $report == clients ]] && ((${#arguments[@]} > 0)); then usage_error "--clients does not take ${arguments[0]}"; fi
 if [[ -n $is_busy && -z $is_beside ]]; then programs+=(etcd); fi
 if [[ -f ${KEVA_BIN:-} ]]; then KEVA_BIN=$(realpath -- "$KEVA_BIN"); fi
 # nft and tc are there, and on Debian only root has it in PATH.
 PATH=$PATH:/usr/sbin
 need "${programs[@]}"
 cd -- "$ROOT"
-if [[ -n $clients$commands && -z ${KEVA_BIN:-} ]]; then
+if [[ -n $report && -z ${KEVA_BIN:-} ]]; then
     cargo build --locked --quiet --release --bin keva
     export KEVA_BIN=$CARGO_TARGET_DIR/release/keva
 fi
-if [[ -n $commands ]]; then
-    PYTHONPATH=$ROOT/tests:$ROOT/tests/bench exec python3 -B -m commands "${arguments[@]}"
+if [[ $report == commands || $report == counts ]]; then
+    PYTHONPATH=$ROOT/tests:$ROOT/tests/bench exec python3 -B -m "$report" "${arguments[@]}"
 fi
-if [[ -n $clients ]]; then
+if [[ $report == clients ]]; then
     tools=$CARGO_TARGET_DIR/bench-clients
     install_python_tools tests/bench/clients/requirements.txt "$tools"
     PYTHONPATH=$ROOT/src/packages/python:$ROOT/tests:$ROOT/tests/integrations/packages exec "$tools/bin/python" -B tests/bench/clients/measure_clients.py

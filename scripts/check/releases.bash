@@ -36,6 +36,19 @@ check_release() {
     fi
 }
 
+stage counts tier=all \
+    help='a read and a write take at most 5 % more instructions than recorded (bench.sh --counts); only on x86-64' \
+    inputs="$FOR_SYSTEMS scripts/bench.sh tests/bench/counts except *README.md"
+check_counts() {
+    if [[ $(uname -m) != x86_64 ]]; then
+        skip 'the recorded counts are those of x86-64, so instructions were NOT counted'
+        return
+    fi
+    require 'the counts of instructions' python3 valgrind
+    build_optimized
+    KEVA_BIN=$TARGET/release/keva scripts/bench.sh --no-install --counts --only get64,put64 --check
+}
+
 # Compares the answers with those of the last release. That is enough, because each release was compared with the one before.
 stage compare tier=all \
     help='the answers of the optimized program differ from those of the last release only as recorded (compare.sh)' \
