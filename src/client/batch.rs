@@ -247,7 +247,7 @@ impl Call<'_> {
         Err(Error::new(ErrorKind::Refused(Refusal::ConditionFailed), mark::taken_over(key)))
     }
 
-    fn apply_for_revision(&mut self, write: Request) -> Result<Option<u64>, Error> {
+    pub(crate) fn apply_for_revision(&mut self, write: Request) -> Result<Option<u64>, Error> {
         Ok(self.apply(write)?.map(|reply| Written::of(reply).revision))
     }
 

@@ -68,10 +68,16 @@ impl Reply {
     }
 
     fn is_problem(&self) -> bool {
-        let Ok(problem) = serde_json::from_slice::<ProblemJson>(&self.body) else { return false };
-        let has_kevas_fields =
-            problem.code.is_some() && problem.detail.is_some() && problem.applied.is_some();
-        self.head.status >= 400 && has_kevas_fields
+        let Some(problem) = self.problem() else { return false };
+        problem.code.is_some() && problem.detail.is_some() && problem.applied.is_some()
+    }
+
+    /// The body of an error, if it is JSON. The body of a success is a user's data, and may be long.
+    fn problem(&self) -> Option<ProblemJson> {
+        if self.head.status < BAD_REQUEST {
+            return None;
+        }
+        serde_json::from_slice(&self.body).ok()
     }
 
     /// Whether the write's condition was false. A `412` counts only if it comes from Keva.
@@ -217,7 +223,7 @@ impl Reply {
         if self.is_foreign() {
             return None;
         }
-        serde_json::from_slice::<ProblemJson>(&self.body).ok()?.code
+        self.problem()?.code
     }
 
     fn has_passing_code(&self) -> bool {

@@ -9,9 +9,9 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::client::Client;
 use crate::client::listing::{ListedKey, Probe};
 use crate::client::scan::Targets;
+use crate::client::{Client, Error};
 use crate::common::limits::KEY_BYTES_MAX;
 use crate::common::live_keys::{Directories, LIVE_KEYS, Locks, ToolKeys};
 use crate::tools::bulk::origin::Origin;
@@ -243,9 +243,9 @@ impl Directories {
             if beside.len() > KEY_BYTES_MAX {
                 continue;
             }
-            let is_readable = client.call().may_list(&beside)?;
-            if is_readable {
-                members.extend(self.live_members(client, &beside, Targets::All)?);
+            match self.live_members(client, &beside, Targets::All) {
+                Err(error) if error.is_denied() => {}
+                result => members.extend(result?),
             }
         }
 
@@ -281,7 +281,7 @@ impl Directories {
         client: &mut Client,
         prefix: &str,
         targets: Targets<'_>,
-    ) -> Result<BTreeMap<String, String>, Failure> {
+    ) -> Result<BTreeMap<String, String>, Error> {
         let mut members = BTreeMap::new();
         client.call().scan_keys(prefix, targets, |page| {
             for ListedKey { key, ttl, .. } in page {

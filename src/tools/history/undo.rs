@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::{ArgGroup, Args, value_parser};
 
-use crate::client::Client;
 use crate::client::history::{Changes, HistoryChange, Previous, Query, Scope};
 use crate::client::scan::common_prefix;
+use crate::client::{Client, Refusal};
 use crate::common::util::columns::aligned;
 use crate::common::util::shell::shell_word;
 use crate::tools::bulk::commit::{Ending, Span};
@@ -17,7 +17,7 @@ use crate::tools::failure::Failure;
 use crate::tools::history::changes::{nothing_found, scope_of, warn_of_dropped};
 use crate::tools::history::moment::Moment;
 use crate::tools::history::rewind::{self, Target};
-use crate::tools::history::undo_plan::{Merged, Selection, Step, StepState, has_value, old_value};
+use crate::tools::history::undo_plan::{Merged, Selection, Step, StepState, old_value};
 use crate::tools::history::undo_report::{Counts, WAS_HELD, describe, explain};
 use crate::tools::history::{large_change, last_change, undo_file};
 use crate::tools::mistakes::force::Force;
@@ -122,7 +122,7 @@ impl Undo {
             }
             refuse_only_key(&selection.subject, steps)?;
             if is_one_write && let Some(step) = steps.first() {
-                remarks = self.remarks(client, step.change)?;
+                remarks = self.remarks(client, step)?;
             }
             Ok(())
         })?;
@@ -205,14 +205,15 @@ impl Undo {
 
     /// Notes for a user who has given a key but no revision: the write to undo has changed nothing, was itself an undo,
     /// or has changed other keys too.
-    fn remarks(&self, client: &mut Client, change: &HistoryChange) -> Result<String, Failure> {
+    fn remarks(&self, client: &mut Client, step: &Step<'_>) -> Result<String, Failure> {
         let mut remarks = String::new();
         if self.rev.is_some() {
             return Ok(remarks);
         }
 
+        let change = step.change;
         let revision = change.revision;
-        if has_kept_value(client, change)? {
+        if has_kept_value(step) {
             let command = next_command::undo_last_change(&change.key);
             remarks += &format!(
                 "note: revision {revision} did not change the value; to undo the last change: {command}\n"
@@ -256,26 +257,31 @@ fn leave_out_marks(client: &mut Client, selection: &mut Selection) -> Result<(),
     )))
 }
 
-/// Whether the key's last change has written the same value again.
-fn has_kept_value(client: &mut Client, change: &HistoryChange) -> Result<bool, Failure> {
-    let Previous::Kept(old) = &change.previous else { return Ok(false) };
-    Ok(change.latest && change.size == Some(old.size) && has_value(client, &change.key, old)?)
+/// Whether the key's last change has written the same value again, with or without a time to live as before.
+fn has_kept_value(step: &Step<'_>) -> bool {
+    let has_replaced_value = matches!(step.change.previous, Previous::Kept(_));
+    step.change.latest && has_replaced_value && matches!(step.state, StepState::AlreadyUndone)
 }
 
 /// The revision that `change` has itself undone, if any. That is the key's preceding change, if the key now has the
 /// value that it had before both.
 fn undone_by(client: &mut Client, change: &HistoryChange) -> Result<Option<u64>, Failure> {
-    let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: true };
+    let query = Query { scope: Scope::Key(&change.key), revision: None, limit: Some(2), with_values: false };
     let changes = client.call().history(&query)?.changes;
     let [last, earlier] = &changes[..] else { return Ok(None) };
+    // Deleting a new key is usually no undo.
+    let Previous::Kept(old) = &earlier.previous else { return Ok(None) };
+    if last.revision != change.revision || last.size != Some(old.size) {
+        return Ok(None);
+    }
 
-    let is_as_before = match &earlier.previous {
-        Previous::Kept(old) => last.size == Some(old.size) && has_value(client, &change.key, old)?,
-        // Deleting a new key is usually no undo.
-        Previous::Absent | Previous::Unknown | Previous::NotKept { .. } => false,
+    let before = match client.call().get_at(&change.key, old.revision, false) {
+        Err(error) if error.is_refused(Refusal::VersionGone) => return Ok(None),
+        result => result?,
     };
-    let is_same_change = last.revision == change.revision;
-    Ok(if is_same_change && is_as_before { Some(earlier.revision) } else { None })
+    let Some(now) = client.call().get(&change.key)? else { return Ok(None) };
+    let is_as_before = now.value == before.value && now.content_type == before.content_type;
+    Ok(if is_as_before { Some(earlier.revision) } else { None })
 }
 
 /// Fails if the undo has a single key, and cannot write it.

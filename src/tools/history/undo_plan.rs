@@ -248,12 +248,6 @@ fn survey<'a>(client: &mut Client, keys: &'a [&'a str]) -> Result<(Vec<&'a str>,
     Ok((prefixes, in_use))
 }
 
-/// Whether the key has this value now.
-pub(super) fn has_value(client: &mut Client, key: &str, value: &OldValue) -> Result<bool, Failure> {
-    let Some(item) = client.call().get(key)? else { return Ok(false) };
-    Ok(is_same_value(&item, value))
-}
-
 /// Whether the value and the type of an item are those of `old`. Without a type, a value is served with the guessed one.
 pub(super) fn is_same_value(item: &Item, old: &OldValue) -> bool {
     if old.bytes.as_ref() != Some(&item.value) {

@@ -117,10 +117,16 @@ impl Reporter {
         let condition = keys.record_key.map_or(Condition::Absent, |key| Condition::Revision(key.revision));
         let conditions = vec![condition.to_json(&self.key(&self.host))];
         self.written = None;
-        if if_condition_met(call.apply(transaction(conditions, &Vec::from_iter(&operations))))?.is_some() {
+        let write = transaction(conditions, &Vec::from_iter(&operations));
+        if let Some(revision) = if_condition_met(call.apply_for_revision(write))? {
             self.has_written = true;
             self.recorded_ends = status.end_count();
+            let is_current = newest() == status;
             self.written = Some(status);
+            if is_current && let Some(revision) = revision {
+                self.renew_record(call, revision)?;
+                return Ok(idle);
+            }
         }
         // With an unchanged status, the write only repaired the keys. The listing may never show that repair, so an
         // immediate repeat could become a busy loop.
@@ -170,16 +176,21 @@ impl Reporter {
     }
 
     fn renew(&mut self, call: &mut Call<'_>, keys: &HostKeys) -> Result<(), Error> {
-        // The record is renewed once, because the leader logs the time each minute while any key with a time to live
-        // has never been renewed.
-        if let Some(record) = &keys.record_key
-            && self.renewed_revision != Some(record.revision)
-        {
-            if_condition_met(call.renew(&record.key, RECORD_TTL, Some(record.revision)))?;
-            self.renewed_revision = Some(record.revision);
+        if let Some(record) = &keys.record_key {
+            self.renew_record(call, record.revision)?;
         }
         if keys.has_report {
             if_condition_met(call.renew(&self.key(&self.process), REPORT_TTL, None))?;
+        }
+        Ok(())
+    }
+
+    /// Renews each revision of the record once, because the leader logs the time each minute while any key with a time
+    /// to live has never been renewed.
+    fn renew_record(&mut self, call: &mut Call<'_>, revision: u64) -> Result<(), Error> {
+        if self.renewed_revision != Some(revision) {
+            if_condition_met(call.renew(&self.key(&self.host), RECORD_TTL, Some(revision)))?;
+            self.renewed_revision = Some(revision);
         }
         Ok(())
     }
@@ -248,7 +259,7 @@ mod tests {
 
         let status = || OwnStatus::new(host.now(), Kind::Hold, true);
         let round = Reporter::new(&host, "web").advance(&mut host.client(&[A]).call(), &status);
-        assert_eq!(round, Ok(Round::Again));
+        assert_eq!(round, Ok(Round::Pause));
         let sent = host.world().requests.concat();
         for name in names {
             let deletion = json!({"delete": key_of(name)}).to_string();
