@@ -22,7 +22,7 @@ pub(crate) fn is_storable(name: &[u8]) -> bool {
 
 /// Guesses the type of a value that was stored without one: a JSON object or array, other text, or bytes.
 pub(crate) fn guessed_content_type(value: &[u8]) -> &'static str {
-    match std::str::from_utf8(value) {
+    match simdutf8::basic::from_utf8(value) {
         Ok(text) if is_json_container(text) => JSON,
         Ok(_) => TEXT,
         Err(_) => "application/octet-stream",

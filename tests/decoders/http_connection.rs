@@ -6,7 +6,7 @@ use keva::common::config::Rights;
 use keva::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_MAX, REQUEST_HEAD_BYTES_MAX, TRANSACTION_BODY_BYTES};
 use keva::common::secrets::TokenHash;
 use keva::common::util::rng::Rng;
-use keva::node::api::action::{Action, Submission};
+use keva::node::api::action::Action;
 use keva::node::api::auth::access::Access;
 use keva::node::kv::command::{Command, CommandError};
 use keva::node::replica::io::{HistoryScope, Listing, Request};
@@ -113,7 +113,7 @@ struct Outcome {
 }
 
 fn check_action(action: &Action) {
-    let Action::Submit(Submission { request, .. }) = action else { return };
+    let Some(request) = action.request() else { return };
     match request {
         Request::Write(command) => {
             let checked = command.check();
@@ -122,7 +122,8 @@ fn check_action(action: &Action) {
             let bytes_max = if is_transaction { 2 * TRANSACTION_BODY_BYTES } else { VALUE_BYTES_MAX };
             assert!(command.command.value_len() <= bytes_max);
         }
-        Request::Read { key, .. } | Request::ReadAt { key, .. } | Request::Waiters { key, .. } => {
+        Request::Read { key, .. } => assert_eq!(keva::node::kv::command::check_key(key), Ok(())),
+        Request::ReadAt { key, .. } | Request::Waiters { key, .. } => {
             assert_eq!(keva::node::kv::command::check_key(key), Ok(()));
         }
         Request::List { range, listing, .. } => {

@@ -1,11 +1,11 @@
 //! The API: the meaning of requests, and the form of responses, byte by byte where it matters.
 
-use keva::node::api::action::{Action, Submission};
 use keva::node::kv::command::{Command, Condition, Matcher, Write};
 use keva::node::raft::types::Index;
 use keva::node::replica::io::{NotApplied, Outcome, Request};
 
 use support::http::{self, Client, request};
+use support::http_connection::submitted;
 use support::http_connection::understood;
 
 const K: &str = "/v1/storage/key/k";
@@ -138,14 +138,9 @@ fn content_types() {
 
 #[test]
 fn conditions_of_writes() {
-    let condition = |target: &str, headers: &str| {
-        let Action::Submit(Submission { request, .. }) = understood("PUT", target, headers, "v") else {
-            panic!("{target} is not submitted")
-        };
-        match request {
-            Request::Write(Write { command: Command::Put { condition, .. }, .. }) => condition,
-            other => panic!("{other:?}"),
-        }
+    let condition = |target: &str, headers: &str| match submitted("PUT", target, headers, "v").request {
+        Request::Write(Write { command: Command::Put { condition, .. }, .. }) => condition,
+        other => panic!("{other:?}"),
     };
     let rev = |if_match, if_none_match| Condition { if_match, if_none_match };
     let any = Some(Matcher::Any);

@@ -2,7 +2,7 @@
 
 use keva::common::limits::{KEY_BYTES_MAX, PAGE_KEYS_DEFAULT, PAGE_KEYS_MAX};
 use keva::common::util::percent::percent_encoded as encoded;
-use keva::node::api::action::{Action, Submission};
+use keva::node::api::action::Submission;
 use keva::node::kv::command::Command;
 use keva::node::kv::store::PAGE_BYTES_MAX;
 use keva::node::replica::io::{Consistency, KeyRange, Listing, NotApplied, Outcome, Request};
@@ -10,7 +10,7 @@ use proptest::collection::btree_set;
 use proptest::prelude::*;
 
 use support::http::{Answer, Client, VALUE_BYTES_MAX};
-use support::http_connection::understood;
+use support::http_connection::submitted;
 
 const KEYS: &str = "/v1/storage/keys";
 const JSON: &str = "Accept: application/json\r\n";
@@ -33,10 +33,8 @@ fn list(client: &mut Client, query: &str, headers: &str) -> Answer {
 }
 
 fn request(query: &str) -> (Request, Option<u64>) {
-    match understood("GET", &format!("{KEYS}?{query}"), JSON, "") {
-        Action::Submit(Submission { request, timeout_ms, .. }) => (request, timeout_ms),
-        other => panic!("{other:?}"),
-    }
+    let Submission { request, timeout_ms, .. } = submitted("GET", &format!("{KEYS}?{query}"), JSON, "");
+    (request, timeout_ms)
 }
 
 #[test]
@@ -339,8 +337,8 @@ fn deletion_by_prefix() {
         assert_eq!(answer.problem(), (400, code.into()), "{query} {headers}");
         assert!(answer.member("detail").contains(part), "{}", answer.member("detail"));
     }
-    match understood("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
-        Action::Submit(Submission { request: Request::Write(write), timeout_ms: Some(1_000), .. }) => {
+    match submitted("DELETE", &format!("{KEYS}?all&timeout=1s"), "", "") {
+        Submission { request: Request::Write(write), timeout_ms: Some(1_000), .. } => {
             assert_eq!(write.command, Command::DeletePrefix { prefix: String::new() });
         }
         other => panic!("{other:?}"),

@@ -2,7 +2,6 @@
 
 use keva::common::content_type::TEXT;
 use keva::common::limits::PIPELINED_REQUESTS_MAX;
-use keva::node::api::action::{Action, Submission};
 use keva::node::http::response::Response;
 use keva::node::http::status::Status;
 use keva::node::replica::io::Request;
@@ -32,10 +31,10 @@ proptest! {
         let mut steps = steps.iter().cycle();
         loop {
             while let Some(call) = client.next_call() {
-                let Action::Submit(Submission { request: Request::Read { key, .. }, .. }) = call.action else {
+                let Some(Request::Read { key, .. }) = call.action.request() else {
                     panic!("a read")
                 };
-                waiting.push((call.id, key));
+                waiting.push((call.id, key.to_string()));
             }
             let (pick, amount, answers) = steps.next().expect("an endless iterator");
             let output = client.connection.output();

@@ -359,11 +359,8 @@ fn not_every_idempotency_key_is_separated() {
         let head = format!("{}Idempotency-Key: nightly\r\n", bearer(&token));
         let body = r#"{"then":[{"get":"n"}]}"#;
         connection.receive(Millis(0), request("POST", "/v1/storage/txn", &head, body).as_bytes());
-        let Some(Call { action: Action::Submit(Submission { request: Request::Write(write), .. }), .. }) =
-            connection.next_call(Millis(0))
-        else {
-            panic!("a write")
-        };
+        let call = connection.next_call(Millis(0)).expect("it is complete");
+        let Some(Request::Write(write)) = call.action.request() else { panic!("a write") };
         assert_eq!(write.idempotency_key.as_deref(), expected, "{name}");
     }
 }
@@ -434,7 +431,7 @@ fn a_client_without_rights_proposes_nothing_for_the_leader() {
         Command::DropWaiters { origin: NodeId(1), incarnation: Incarnation(1) },
     ] {
         let Action::Submit(public) = understood("GET", "/readyz", "", "") else { panic!("a barrier") };
-        let action = Action::Submit(Submission { request: Request::Write(command.into()), ..public });
+        let action = Action::from(Submission { request: Request::Write(command.into()), ..*public });
         assert!(ClientRights::default().check(&action).is_err(), "{action:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use keva::common::limits::{KEY_BYTES_MAX, TRANSACTION_BODY_BYTES, TRANSACTION_OPERATIONS_MAX, TTL_MS_MAX};
-use keva::node::api::action::{Action, Submission};
+use keva::node::api::action::Submission;
 use keva::node::api::keys::transaction_json::parse_transaction;
 use keva::node::http::status::Status;
 use keva::node::kv::command::{Command, Operation, Requirement, Transaction, Ttl};
@@ -11,7 +11,7 @@ use keva::node::raft::types::Index;
 use keva::node::replica::io::Request;
 
 use support::http::{Answer, Client, VALUE_BYTES_MAX, context};
-use support::http_connection::understood;
+use support::http_connection::submitted;
 
 const TXN: &str = "/v1/storage/txn";
 
@@ -289,8 +289,8 @@ fn the_first_condition_that_failed_is_named() {
 #[test]
 fn heads_of_transactions() {
     let body = "{\"then\":[]}";
-    match understood("POST", &format!("{TXN}?timeout=2s"), "Content-Type: text/plain\r\n", body) {
-        Action::Submit(Submission { request: Request::Write(write), timeout_ms: Some(2_000), .. }) => {
+    match submitted("POST", &format!("{TXN}?timeout=2s"), "Content-Type: text/plain\r\n", body) {
+        Submission { request: Request::Write(write), timeout_ms: Some(2_000), .. } => {
             assert_eq!(write.command, Command::Transaction(Transaction::default()));
         }
         other => panic!("{other:?}"),

@@ -1,13 +1,13 @@
 //! Writes of one key beyond the plain ones: append, add, TTLs, idempotency keys.
 
 use keva::common::util::time::LogicalTime;
-use keva::node::api::action::{Action, Submission};
+use keva::node::api::action::Submission;
 use keva::node::kv::command::Write;
 use keva::node::raft::types::Index;
 use keva::node::replica::io::{Applied, Item, Outcome, Refusal, Request};
 
 use support::http::{Client, VALUE_BYTES_MAX};
-use support::http_connection::understood;
+use support::http_connection::submitted;
 
 const K: &str = "/v1/storage/key/k";
 
@@ -16,8 +16,8 @@ fn at(query: &str) -> String {
 }
 
 fn write(method: &str, target: &str, headers: &str, body: &str) -> Write {
-    match understood(method, target, headers, body) {
-        Action::Submit(Submission { request: Request::Write(write), .. }) => write,
+    match submitted(method, target, headers, body) {
+        Submission { request: Request::Write(write), .. } => write,
         other => panic!("{other:?}"),
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use keva::common::content_type::TEXT;
 use keva::common::util::time::Millis;
-use keva::node::api::action::{Action, Effect};
+use keva::node::api::action::{Action, Effect, Submission};
 use keva::node::http::response::{Body, Response};
 use keva::node::http::status::Status;
 use keva::node::server::client::{Call, ClientConnection, ClientContext};
@@ -27,6 +27,14 @@ pub struct BareConnection {
 pub fn understood(method: &str, target: &str, headers: &str, body: &str) -> Action {
     let mut calls = BareConnection::new().receive(request(method, target, headers, body));
     calls.pop().unwrap_or_else(|| panic!("{method} {target} is no call")).action
+}
+
+/// What a valid request submits to the replica.
+pub fn submitted(method: &str, target: &str, headers: &str, body: &str) -> Submission {
+    match understood(method, target, headers, body) {
+        Action::Submit(submission) => *submission,
+        other => panic!("{other:?} is not submitted"),
+    }
 }
 
 impl BareConnection {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use keva::common::util::time::Millis;
-use keva::node::api::action::{Action, Delivery, Stream, StreamSource, Submission};
+use keva::node::api::action::{Action, Delivery, Stream, StreamSource};
 use keva::node::api::responder::Answer;
 use keva::node::http::response::Response;
 use keva::node::raft::types::Index;
@@ -39,10 +39,9 @@ fn drain(client: &mut BareConnection) -> &str {
 }
 
 fn stream_of(call: &Call) -> &Stream {
-    match &call.action {
-        Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) => stream,
-        action => panic!("{action:?} is no stream"),
-    }
+    let Action::Submit(submission) = &call.action else { panic!("{call:?} is not submitted") };
+    let Delivery::Stream(stream) = &submission.delivery else { panic!("{call:?} is no stream") };
+    stream
 }
 
 fn stream(call: &Call) -> Answer {

@@ -105,5 +105,5 @@ pub(crate) fn pattern_hint(prefix: &str) -> Option<String> {
 }
 
 fn is_within(prefix: &str, rights: &[String]) -> bool {
-    rights.iter().any(|right| prefix.starts_with(right))
+    rights.iter().any(|right| right.is_empty() || prefix.starts_with(right))
 }

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::common::util::hash::fnv1a_64;
 
+/// The most elements for which an emptied queue keeps its memory.
+const SPARE_CAPACITY_MAX: usize = 256;
+
 /// Stands for a client: all requests with one token, or those without a token from one address. The default is
 /// the node itself, or a client that is not known.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -23,11 +26,13 @@ pub(crate) struct FairQueue<T> {
     queues: BTreeMap<ClientId, VecDeque<T>>,
     /// The clients of `queues`, the next one first.
     order: VecDeque<ClientId>,
+    /// An emptied queue, whose memory the next client gets.
+    spare: VecDeque<T>,
 }
 
 impl<T> Default for FairQueue<T> {
     fn default() -> FairQueue<T> {
-        FairQueue { queues: BTreeMap::new(), order: VecDeque::new() }
+        FairQueue { queues: BTreeMap::new(), order: VecDeque::new(), spare: VecDeque::new() }
     }
 }
 
@@ -37,11 +42,13 @@ impl<T> FairQueue<T> {
     }
 
     pub(crate) fn push(&mut self, client: ClientId, element: T) {
-        let queue = self.queues.entry(client).or_default();
-        if queue.is_empty() {
-            self.order.push_back(client);
+        if let Some(queue) = self.queues.get_mut(&client) {
+            return queue.push_back(element);
         }
+        let mut queue = std::mem::take(&mut self.spare);
         queue.push_back(element);
+        self.queues.insert(client, queue);
+        self.order.push_back(client);
     }
 
     /// The element that [`FairQueue::pop`] returns next.
@@ -49,20 +56,17 @@ impl<T> FairQueue<T> {
         self.queues[self.order.front()?].front()
     }
 
-    /// Up to `count` of the next elements: an equal share of each client's. They are not in their order.
-    pub(crate) fn peek(&self, count: usize) -> impl Iterator<Item = &T> {
-        let share = count.div_ceil(self.order.len().max(1));
-        self.order.iter().flat_map(move |client| self.queues[client].iter().take(share)).take(count)
-    }
-
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<T> {
         let client = self.order.pop_front()?;
         let queue = self.queues.get_mut(&client).expect("a client in the order has a queue");
         let element = queue.pop_front();
-        if queue.is_empty() {
-            self.queues.remove(&client);
-        } else {
+        if !queue.is_empty() {
             self.order.push_back(client);
+        } else if let Some(emptied) = self.queues.remove(&client)
+            && emptied.capacity() <= SPARE_CAPACITY_MAX
+        {
+            self.spare = emptied;
         }
         element
     }

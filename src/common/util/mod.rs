@@ -1,7 +1,6 @@
 //! Small helpers that do not depend on the rest of Keva.
 
 pub(crate) mod bytes;
-pub(crate) mod cache;
 pub(crate) mod cache_folder;
 pub(crate) mod columns;
 pub(crate) mod compressed;
@@ -15,6 +14,7 @@ pub(crate) mod holder_name;
 pub(crate) mod json_syntax;
 pub mod lookup;
 pub(crate) mod loopback;
+pub(crate) mod numbered_queue;
 pub mod pack;
 pub mod percent;
 pub mod rng;

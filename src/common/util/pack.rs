@@ -72,7 +72,9 @@ pub(crate) fn pack_in_pieces(value: &impl Serialize, visit: impl FnMut(&[u8])) {
 /// The bytes that an element adds to [`pack_elements`].
 #[must_use]
 pub(crate) fn element_len(element: &impl Serialize) -> usize {
-    LENGTH_BYTES + pack(element).len()
+    let mut length = LENGTH_BYTES;
+    pack_in_pieces(element, |piece| length += piece.len());
+    length
 }
 
 /// Encodes a list.

@@ -84,8 +84,8 @@ pub(crate) fn has_byte_order_mark(bytes: &[u8]) -> bool {
 
 /// Refuses a zero byte. No editor writes one, and many programs take it for the end of the text.
 pub(crate) fn check_zero_bytes(text: &str) -> Result<(), TextError> {
-    match text.split_once('\0') {
-        Some((before, _)) => Err(TextError::after(before, TextDefect::ZeroByte)),
+    match memchr::memchr(0, text.as_bytes()) {
+        Some(position) => Err(TextError::after(&text[..position], TextDefect::ZeroByte)),
         None => Ok(()),
     }
 }

@@ -1,5 +1,6 @@
 //! The actions that a route can ask the node to carry out. The server sees only these, and knows no API protocol.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use crate::node::api::auth::access::Denial;
@@ -21,7 +22,6 @@ pub(crate) const DONE: &str = "{\"done\":\"true\"}";
 
 /// The result of routing the head of a request.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "most requests are the large variant")]
 pub(crate) enum Routed {
     /// The head alone determines the action. A body, if there is one, is skipped.
     Ready(Action),
@@ -33,15 +33,18 @@ pub(crate) enum Routed {
 pub(crate) struct BodyReader {
     /// The maximum size of the body, in bytes.
     pub bytes_max: usize,
-    pub(super) finish: Box<dyn FnOnce(Vec<u8>) -> Result<Action, Problem>>,
+    pub(super) finish: Box<BodyRoute>,
 }
+
+/// Turns a body into an action. A body that has arrived with its head is borrowed from the connection's input.
+type BodyRoute = dyn FnOnce(Cow<'_, [u8]>) -> Result<Action, Problem>;
 
 impl Routed {
     /// Asks for the request's body, of up to `bytes_max` bytes. Before calling this, check the rights that can be
     /// judged from the head alone, so that a client without them need not send its body.
     pub(crate) fn needs_body(
         bytes_max: usize,
-        finish: impl FnOnce(Vec<u8>) -> Result<Action, Problem> + 'static,
+        finish: impl FnOnce(Cow<'_, [u8]>) -> Result<Action, Problem> + 'static,
     ) -> Routed {
         Routed::NeedsBody(BodyReader { bytes_max, finish: Box::new(finish) })
     }
@@ -59,16 +62,15 @@ impl fmt::Debug for BodyReader {
     }
 }
 
-/// What the node has to do for a complete request.
+/// What the node has to do for a complete request. It is only a pointer, because every layer passes it on.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "most actions are the large variant")]
 pub enum Action {
     /// Submit a request to the replica.
-    Submit(Submission),
+    Submit(Box<Submission>),
     /// Describe the node and its cluster, without asking the replica.
     Describe(Box<dyn Page>),
     /// Send this answer. It does not depend on the node's state, and needs no right.
-    Answer(Answer),
+    Answer(Box<Answer>),
     /// Refuse the request because of its token, but only if this node's tokens prove to be up to date.
     Deny(Box<Denial>),
 }
@@ -215,24 +217,45 @@ pub struct RequestOptions {
     pub error_form: Option<ErrorForm>,
 }
 
+impl From<Submission> for Action {
+    #[inline]
+    fn from(submission: Submission) -> Action {
+        Action::Submit(Box::new(submission))
+    }
+}
+
 impl Action {
+    /// Sends this answer.
+    #[must_use]
+    pub fn answer(answer: Answer) -> Action {
+        Action::Answer(Box::new(answer))
+    }
+
+    /// The request for the replica, if the action has one.
+    #[must_use]
+    pub fn request(&self) -> Option<&Request> {
+        let Action::Submit(submission) = self else { return None };
+        Some(&submission.request)
+    }
+
     /// Submits `request`, and answers once.
+    #[inline]
     pub fn once(request: Request, timeout_ms: Option<u64>, responder: impl Responder + 'static) -> Action {
-        Action::Submit(Submission::once(request, timeout_ms, responder))
+        Submission::once(request, timeout_ms, responder).into()
     }
 
     /// Submits `request`, and then starts the stream.
     #[must_use]
     pub fn stream(request: Request, timeout_ms: Option<u64>, stream: Stream) -> Action {
         let delivery = Delivery::Stream(Box::new(stream));
-        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None })
+        Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None }.into()
     }
 
     /// Submits `request`, and then waits for a change if the reply does not satisfy the client.
     #[must_use]
     pub fn wait(request: Request, timeout_ms: Option<u64>, wait: Wait) -> Action {
         let delivery = Delivery::Wait(Box::new(wait));
-        Action::Submit(Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None })
+        Submission { request, timeout_ms, delivery, subject: Subject::Request, if_long: None }.into()
     }
 
     /// Makes `stream` answer the client instead, if this listing turns out to exceed one page.

@@ -1,5 +1,7 @@
 //! The routing table: turns the head of a request into an [`Action`], and checks the client's rights.
 
+use std::borrow::Cow;
+
 use crate::node::api::action::{Action, BodyReader, Routed};
 use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::auth::{tokens, whoami};
@@ -82,14 +84,13 @@ pub(crate) fn route(request: &HttpRequest<'_>, hosts: &HostNames) -> Result<Rout
     Ok(routed)
 }
 
-/// Completes a request when its body has been read.
-///
-/// # Errors
-/// The body is invalid. The request had no effect.
-pub(crate) fn complete(routed: Routed, body: Vec<u8>) -> Result<Action, Problem> {
+/// Completes a request when its body has been read. An invalid body makes it a refusal.
+pub(crate) fn complete(routed: Routed, body: Cow<'_, [u8]>) -> Action {
     match routed {
-        Routed::Ready(action) => Ok(action),
-        Routed::NeedsBody(BodyReader { finish, .. }) => finish(body),
+        Routed::Ready(action) => action,
+        Routed::NeedsBody(BodyReader { finish, .. }) => {
+            finish(body).unwrap_or_else(|problem| Action::answer(Err(problem)))
+        }
     }
 }
 
@@ -142,5 +143,5 @@ fn https_location(
 
 fn redirect(location: String) -> Action {
     let response = Response::empty(Status::TEMPORARY_REDIRECT);
-    Action::Answer(Ok(Response { location: Some(location), is_negotiated: true, ..response }))
+    Action::answer(Ok(Response { location: Some(location), is_negotiated: true, ..response }))
 }

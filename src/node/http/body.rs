@@ -97,6 +97,12 @@ impl BodyDecoder {
         self.state == BodyState::Done
     }
 
+    /// The body, if it has a known length, and `input` begins with all of it. It then needs no decoding.
+    #[inline]
+    pub(crate) fn whole_in<'a>(&self, input: &'a [u8]) -> Option<&'a [u8]> {
+        if matches!(self.state, BodyState::Plain | BodyState::Done) { input.get(..self.left()) } else { None }
+    }
+
     /// Memory used for the body, in bytes.
     #[must_use]
     pub(crate) fn capacity(&self) -> usize {

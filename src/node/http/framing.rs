@@ -63,7 +63,7 @@ fn check_host(head: &RequestHead<'_, '_>) -> Result<(), Problem> {
 
 /// Whether the byte may be part of a host and port (RFC 3986, section 3.2.2).
 pub(crate) fn is_host_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=:[]".contains(&byte)
+    matches!(byte, b'!' | b'$'..=b'+' | b'-' | b'.' | b'0'..=b';' | b'=' | b'A'..=b'[' | b']' | b'_' | b'a'..=b'z' | b'~')
 }
 
 /// Determines the body's length from `Content-Length` and `Transfer-Encoding`. This is stricter than RFC 9112,

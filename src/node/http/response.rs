@@ -43,7 +43,7 @@ pub struct Response {
     /// `Keva-TTL`: the key's remaining time to live, in seconds.
     pub ttl_s: Option<u64>,
     /// `Keva-Writer`: who wrote the key.
-    pub writer: Option<String>,
+    pub writer: Option<Arc<str>>,
     /// `Keva-Written`: when the key was written, in seconds since 1970.
     pub written_s: Option<u64>,
     /// `Keva-Next`: the last key of the page, percent-encoded, if another page follows.
@@ -129,26 +129,36 @@ impl Response {
     /// the header lines `Keva-Node` and `Keva-Leader`.
     pub(crate) fn write_head(&self, persistence: Persistence, date: &str, names: &[u8], out: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
-        write_all(["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date], out);
+        if self.status.code == Status::OK.code {
+            write_all(["HTTP/1.1 200 OK\r\n", date], out);
+        } else {
+            write_all(
+                ["HTTP/1.1 ", digits.format(self.status.code), " ", self.status.reason, "\r\n", date],
+                out,
+            );
+        }
         if !self.status.is_bodiless() {
             self.write_content_headers(out);
         }
 
         if let Some(etag) = self.etag {
-            let weak = if self.is_negotiated { "W/" } else { "" };
-            write_all(["ETag: ", weak, "\"", digits.format(etag.0), "\"\r\n"], out);
+            if self.is_negotiated {
+                write_all(["ETag: W/\"", digits.format(etag.0), "\"\r\n"], out);
+            } else {
+                write_all(["ETag: \"", digits.format(etag.0), "\"\r\n"], out);
+            }
         }
         if let Some(revision) = self.revision {
-            write_header("Keva-Revision", digits.format(revision.0), out);
+            write_line("Keva-Revision: ", digits.format(revision.0), out);
         }
         if let Some((name, value)) = self.other_header.as_deref() {
-            write_header(name, value, out);
+            write_all([name, ": ", value, "\r\n"], out);
         }
         if let Some(seconds) = self.ttl_s {
-            write_header("Keva-TTL", digits.format(seconds), out);
+            write_line("Keva-TTL: ", digits.format(seconds), out);
         }
         if let Some(writer) = &self.writer {
-            write_header("Keva-Writer", writer, out);
+            write_line("Keva-Writer: ", writer, out);
         }
         if let Some(time_s) = self.written_s {
             out.extend_from_slice(b"Keva-Written: ");
@@ -156,7 +166,7 @@ impl Response {
             out.extend_from_slice(b"\r\n");
         }
         if let Some(next) = &self.next {
-            write_header("Keva-Next", next, out);
+            write_line("Keva-Next: ", next, out);
         }
 
         // A client that fails authentication must not learn the names of nodes.
@@ -167,12 +177,11 @@ impl Response {
         }
         self.write_advice_headers(out);
 
-        let end_of_head: &[u8] = match persistence {
-            Persistence::Implied => b"\r\n",
-            Persistence::KeepAlive => b"Connection: keep-alive\r\n\r\n",
-            Persistence::Close => b"Connection: close\r\n\r\n",
-        };
-        out.extend_from_slice(end_of_head);
+        match persistence {
+            Persistence::Implied => out.extend_from_slice(b"\r\n"),
+            Persistence::KeepAlive => out.extend_from_slice(b"Connection: keep-alive\r\n\r\n"),
+            Persistence::Close => out.extend_from_slice(b"Connection: close\r\n\r\n"),
+        }
     }
 
     /// The headers that tell a client or a cache what to do next.
@@ -180,17 +189,17 @@ impl Response {
     fn write_advice_headers(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(CACHE_CONTROL);
         if self.is_negotiated {
-            write_header("Vary", "Accept", out);
+            write_line("Vary: ", "Accept", out);
         }
         if let Some(location) = &self.location {
-            write_header("Location", location, out);
+            write_line("Location: ", location, out);
         }
         if let Some(allow) = self.allow {
-            write_header("Allow", allow, out);
+            write_line("Allow: ", allow, out);
         }
         // A 503 is temporary.
         if self.status == Status::SERVICE_UNAVAILABLE {
-            write_header("Retry-After", "1", out);
+            write_line("Retry-After: ", "1", out);
         }
     }
 
@@ -199,29 +208,28 @@ impl Response {
         // An empty value and a stream have a content type too; they are recognized by their `policy`. Other
         // empty responses have no content type.
         if length > 0 || self.policy.is_some() {
-            write_header("Content-Type", &self.content_type, out);
+            write_line("Content-Type: ", &self.content_type, out);
         }
 
         if let Body::Stream(stream) = self.body {
             if stream.is_chunked {
-                write_header("Transfer-Encoding", "chunked", out);
+                write_line("Transfer-Encoding: ", "chunked", out);
             }
             // Proxies must pass every piece on at once.
-            write_header("X-Accel-Buffering", "no", out);
+            write_line("X-Accel-Buffering: ", "no", out);
         } else {
-            write_header("Content-Length", itoa::Buffer::new().format(length), out);
+            write_line("Content-Length: ", itoa::Buffer::new().format(length), out);
         }
 
         if let Some(policy) = self.policy {
-            write_header("X-Content-Type-Options", "nosniff", out);
-            write_header("Content-Security-Policy", policy, out);
+            write_line("X-Content-Type-Options: nosniff\r\nContent-Security-Policy: ", policy, out);
         }
     }
 }
 
 #[inline(always)]
-fn write_header(name: &str, value: &str, out: &mut Vec<u8>) {
-    write_all([name, ": ", value, "\r\n"], out);
+fn write_line(start: &str, value: &str, out: &mut Vec<u8>) {
+    write_all([start, value, "\r\n"], out);
 }
 
 /// Appends the strings to `out`. This avoids `write!`, which would take a twelfth of all instructions of a read

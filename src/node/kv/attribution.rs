@@ -32,31 +32,53 @@ pub struct Attribution {
 /// each change holds two names.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub struct Writer(Arc<String>);
+pub struct Writer(Arc<WriterName>);
+
+/// A writer's name, and what each of its changes must know about it.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct WriterName {
+    text: Arc<str>,
+    is_address: bool,
+}
+
+impl Writer {
+    /// The name, without a copy.
+    pub(crate) fn shared_name(&self) -> Arc<str> {
+        Arc::clone(&self.0.text)
+    }
+
+    /// Whether the client had no token, and is named by its IP address.
+    pub(super) fn is_address(&self) -> bool {
+        self.0.is_address
+    }
+}
 
 impl Deref for Writer {
     type Target = str;
 
     fn deref(&self) -> &str {
-        &self.0
+        &self.0.text
     }
 }
 
 impl From<String> for Writer {
     fn from(name: String) -> Writer {
-        Writer(Arc::new(name))
+        Writer::from(name.as_str())
     }
 }
 
 impl From<&str> for Writer {
     fn from(name: &str) -> Writer {
-        Writer::from(name.to_owned())
+        let is_ipv4 = name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) && name.contains('.');
+        // No token has a colon in its name.
+        let is_address = is_ipv4 || name.contains(':');
+        Writer(Arc::new(WriterName { text: name.into(), is_address }))
     }
 }
 
 impl From<Writer> for String {
     fn from(writer: Writer) -> String {
-        Arc::unwrap_or_clone(writer.0)
+        String::from(&*writer)
     }
 }
 

@@ -130,16 +130,20 @@ impl Payload {
     /// # Errors
     /// When the payload is invalid. Never panics, whatever the input.
     pub fn decode(payload: &[u8]) -> Result<Payload, PayloadError> {
-        Payload::decode_with(payload, &SharedWriters::default(), None)
+        Payload::decode_with(payload, &SharedWriters::default())
     }
 
-    /// Like [`Payload::decode`], with fewer allocations. It shares the writer's name if that is cached, and reuses
-    /// `command` if the caller still has the one from which the payload was encoded.
-    pub(crate) fn decode_with(
-        payload: &[u8],
-        writers: &SharedWriters,
-        command: Option<Command>,
-    ) -> Result<Payload, PayloadError> {
+    /// What [`Payload::decode`] returns, for a caller that still has the write from which `payload` was encoded.
+    #[inline]
+    pub(crate) fn of_known(payload: &[u8], mut write: Write) -> Payload {
+        if let Some(attribution) = &mut write.attribution {
+            attribution.time_s = u64_at(payload, wall_clock_field(payload).start);
+        }
+        Payload { id: id_of(payload), time: LogicalTime(u64_at(payload, TIME.start)), write }
+    }
+
+    /// Like [`Payload::decode`], but shares the writer's name if that is cached.
+    pub(crate) fn decode_with(payload: &[u8], writers: &SharedWriters) -> Result<Payload, PayloadError> {
         let length_error = || PayloadError::Length(payload.len());
         ensure((HEADER_BYTES..=PAYLOAD_BYTES_MAX).contains(&payload.len()), length_error())?;
 
@@ -159,11 +163,7 @@ impl Payload {
         let (attribution, body) = split_attribution(body, version, writers).ok_or(PayloadError::Header)?;
         let (is_recorded, body) = split_flags(body, version).ok_or(PayloadError::Header)?;
 
-        let command = match command {
-            Some(command) => command,
-            None => decode_command(body)?,
-        };
-
+        let command = decode_command(body)?;
         let idempotency_key = if key.is_empty() { None } else { Some(key.to_owned()) };
         let write = Write { command, idempotency_key, attribution, is_recorded };
         ensure(write.level() == u16::from(version), PayloadError::Header)?;
@@ -316,8 +316,10 @@ pub(crate) fn idempotency_key_of(payload: &[u8]) -> &[u8] {
 #[must_use]
 pub fn is_same_write(payload: &[u8], other: &[u8]) -> bool {
     let wall_clock = wall_clock_field(payload);
-    let parts = [0..TIME.start, TIME.end..wall_clock.start, wall_clock.end..payload.len()];
-    payload.len() == other.len() && parts.into_iter().all(|part| payload[part.clone()] == other[part])
+    payload.len() == other.len()
+        && payload[..TIME.start] == other[..TIME.start]
+        && payload[TIME.end..wall_clock.start] == other[TIME.end..wall_clock.start]
+        && payload[wall_clock.end..] == other[wall_clock.end..]
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec::Drain;
 
-use crate::common::util::cache::touch;
 use crate::node::kv::attribution::Attribution;
 use crate::node::kv::item::Item;
 use crate::node::kv::key_marks::{KeyMarks, Keys};
@@ -308,16 +307,6 @@ impl RecentChanges {
         }
         if self.changes.capacity() > 3 * self.changes.len() {
             self.changes.shrink_to_fit();
-        }
-    }
-
-    /// Loads the `count` oldest changes into the CPU cache before they are dropped: see [`cache`](crate::common::util::cache).
-    pub(crate) fn prefetch_oldest(&self, count: usize) {
-        for change in self.changes.iter().take(count) {
-            touch((change.revision, Arc::strong_count(&change.key)));
-            if let ChangeKind::Put(item) = &change.kind {
-                touch(Arc::strong_count(&item.value));
-            }
         }
     }
 

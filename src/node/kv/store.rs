@@ -7,7 +7,6 @@ use std::vec::Drain;
 
 use crate::common::limits::levels::FAIR_HISTORY_LEVEL;
 use crate::common::limits::{PAGE_KEYS_MAX, WHOLE_RANGE_BYTES_MAX};
-use crate::common::util::cache::Batch;
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::attribution::{Attribution, SharedWriters};
 use crate::node::kv::idempotency::{Idempotency, RecordId};
@@ -309,23 +308,9 @@ impl Store {
         self.items.get(key)
     }
 
-    /// Loads these keys into the CPU cache before they are read: see [`cache`](crate::common::util::cache).
-    pub(crate) fn prefetch_reads(&mut self, keys: &Batch<&[u8]>) {
-        let found = self.items.prefetch(keys);
-        if found < keys.len() {
-            self.items.add_hints(keys);
-        }
-    }
-
-    /// Whether [`Store::prefetch_writes`] can gain anything. It cannot with very few keys, or very many.
-    pub(crate) fn can_prefetch(&self) -> bool {
-        self.items.has_hints()
-    }
-
-    /// Loads what writes of these keys will need into the CPU cache.
-    pub(crate) fn prefetch_writes(&self, keys: &Batch<&[u8]>) {
-        self.items.prefetch(keys);
-        self.versions.prefetch(keys);
+    /// Like [`Store::get`], and remembers where the key is, so that the next read of it needs no search.
+    pub(crate) fn get_and_remember(&mut self, key: &str) -> Option<Item> {
+        self.items.get_and_remember(key)
     }
 
     /// The number of keys.
@@ -546,61 +531,5 @@ impl Store {
     #[must_use]
     pub(crate) fn has_discarded(&self) -> bool {
         !self.views.discarded.is_empty() || !self.views.discarded_versions.is_empty()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::common::limits::levels::REPEATS_LEVEL;
-    use crate::common::util::cache::BATCH_LEN_MAX;
-    use crate::common::util::rng::Rng;
-    use crate::node::kv::command::{Command, Condition, Ttl, Write};
-    use crate::node::raft::types::{Incarnation, NodeId};
-
-    /// A random command. Such commands leave versions of every kind: packed and long ones, repeats,
-    /// deletions, and some without a value.
-    fn random_command(key: String, rng: &mut Rng) -> Command {
-        let condition = Condition::default();
-        let value_len = match rng.range(0, 19) {
-            0 => return Command::Delete { key, condition },
-            1 => return Command::Forget { key, condition },
-            2 => return Command::KeepVersions { bytes: rng.range(0, 1 << 20) },
-            3 => 5_000,
-            kind => kind as usize % 3 * 150,
-        };
-        Command::Put {
-            key,
-            value: vec![b'v'; value_len].into(),
-            content_type: None,
-            condition,
-            ttl: Ttl::Unset,
-        }
-    }
-
-    #[test]
-    fn a_prefetch_changes_no_result() {
-        let mut rng = Rng::new(1);
-        let mut plain = Store::default();
-        plain.set_level(REPEATS_LEVEL);
-        let mut prefetching = plain.clone();
-        for _ in 0..100 {
-            let keys: Vec<String> =
-                (0..BATCH_LEN_MAX).map(|_| format!("key/{}", rng.range(0, 300))).collect();
-            let batch = keys.iter().map(String::as_bytes).collect();
-            prefetching.prefetch_reads(&batch);
-            prefetching.prefetch_writes(&batch);
-            for key in &keys {
-                assert_eq!(prefetching.get(key), plain.get(key));
-                let index = plain.applied_index().next();
-                let id = WriteId { origin: NodeId(1), incarnation: Incarnation(1), seq: index.0 };
-                let attribution = Some(Attribution { time_s: 1, writer: "web".into() });
-                let write = Write { attribution, ..random_command(key.clone(), &mut rng).into() };
-                let payload = Payload { id, time: LogicalTime(0), write };
-                assert_eq!(prefetching.apply(index, payload.clone()), plain.apply(index, payload));
-            }
-        }
-        assert!(prefetching.can_prefetch());
-        assert!(prefetching == plain);
     }
 }

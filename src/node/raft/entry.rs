@@ -70,9 +70,17 @@ pub fn encode_entry<'a>(id: EntryId, kind: EntryKind, payload: &[u8], out: &'a m
     let start = out.len();
     out.extend_from_slice(&encode_header(id, kind, payload));
     out.extend_from_slice(payload);
+    fill_crc(&mut out[start..]);
     Entry { bytes: &out[start..] }
 }
 
+/// Computes the checksum of an entry that is otherwise complete.
+fn fill_crc(entry: &mut [u8]) {
+    let crc = crc32c::crc32c(&entry[4..]);
+    entry[..4].copy_from_slice(&crc.to_le_bytes());
+}
+
+/// The header without its checksum.
 fn encode_header(id: EntryId, kind: EntryKind, payload: &[u8]) -> [u8; ENTRY_HEADER_BYTES] {
     assert!(payload.len() <= PAYLOAD_BYTES_MAX, "a payload of {} bytes is over the limit", payload.len());
 
@@ -82,9 +90,6 @@ fn encode_header(id: EntryId, kind: EntryKind, payload: &[u8]) -> [u8; ENTRY_HEA
     header[16..24].copy_from_slice(&id.term.0.to_le_bytes());
     header[24] = kind as u8;
     header[26..28].copy_from_slice(&VERSION.to_le_bytes());
-
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&header[4..]), payload);
-    header[..4].copy_from_slice(&crc.to_le_bytes());
     header
 }
 
@@ -223,6 +228,7 @@ impl Entries {
         payload.extend_from_slice(&header);
         payload.copy_within(..payload_len, ENTRY_HEADER_BYTES);
         payload[..ENTRY_HEADER_BYTES].copy_from_slice(&header);
+        fill_crc(&mut payload);
         Entries { bytes: EntryBytes::Own(payload), last: id }
     }
 

@@ -5,7 +5,6 @@ use crate::common::limits::memory::Share;
 use crate::common::limits::{
     APPLY_BYTES_PER_CHANGED_KEY, APPLY_BYTES_PER_SCANNED_KEY, APPLY_BYTES_PER_TURN_MAX,
 };
-use crate::common::util::cache::Batch;
 use crate::common::util::time::Millis;
 use crate::node::kv::attribution::Writer;
 use crate::node::kv::command::{Command, Write};
@@ -116,21 +115,17 @@ impl<S: NodeStorage> Replica<S> {
     fn apply_within_budget(&mut self, now: Millis) -> Result<(), StorageError> {
         // All that has waited for a long entry is served before the next one begins.
         if !self.store.is_settled() {
-            self.apply_next(now, None)?;
+            self.apply_next(now)?;
             return Ok(());
         }
 
         let bytes_max = APPLY_BYTES_PER_TURN_MAX.min(self.shares.bytes(Share::Changes) / 2);
         let mut bytes = 0;
-        let mut decoded = Batch::new();
         while self.store.applied_index() < self.raft.commit_index()
             && bytes < bytes_max
             && !self.waits_for_snapshot()
         {
-            if decoded.is_empty() {
-                self.prefetch_writes(&mut decoded);
-            }
-            let Some(work) = self.apply_next(now, decoded.pop())? else { break };
+            let Some(work) = self.apply_next(now)? else { break };
             bytes += work.max(APPLY_BYTES_PER_ENTRY_MIN);
         }
         Ok(())
@@ -154,8 +149,8 @@ impl<S: NodeStorage> Replica<S> {
     }
 
     /// Applies one entry, and returns the bytes written and read for it. `None`: the entry needs another
-    /// turn. `decoded` is its payload, if that is known.
-    fn apply_next(&mut self, now: Millis, decoded: Option<Payload>) -> Result<Option<usize>, StorageError> {
+    /// turn.
+    fn apply_next(&mut self, now: Millis) -> Result<Option<usize>, StorageError> {
         let index = self.store.applied_index().next();
         let entry = self.raft.storage().entry(index)?;
         let bytes = entry.bytes().len();
@@ -165,14 +160,8 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(Some(bytes));
         }
 
-        self.writes.on_committed(entry.payload());
-        let payload = match decoded {
-            Some(payload) => payload,
-            None => self
-                .writes
-                .decode(entry.payload(), &self.store)
-                .map_err(|error| cannot_apply(entry, &error))?,
-        };
+        let decoded = self.writes.decode_committed(entry.payload(), &self.store);
+        let payload = decoded.map_err(|error| cannot_apply(entry, &error))?;
         self.raft.storage().release(entry);
         let id = payload.id;
         let traits = CommandTraits::of(&payload.write);
@@ -203,7 +192,7 @@ impl<S: NodeStorage> Replica<S> {
                 self.renewals.counts.logged += 1;
             }
             if let Some(step) = traits.queue_step {
-                let take_client = || self.writes.take_client(seq, entry.payload());
+                let take_client = || self.writes.take_client(seq);
                 self.waits.on_applied(now, seq, step, &applied, take_client);
                 // The key was free at once.
                 if matches!(step, QueueStep::Join { .. }) && applied == Applied::Written {

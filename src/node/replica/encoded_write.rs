@@ -7,7 +7,7 @@ use crate::common::util::time::Millis;
 use crate::node::kv::attribution::Writer;
 use crate::node::kv::command::{Command, Condition, Ttl, Write};
 use crate::node::kv::outcome_expiry::record_bytes_max;
-use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of, is_same_write};
+use crate::node::kv::payload::{PAYLOAD_HEAD_BYTES, Payload, id_of, idempotency_key_of};
 use crate::node::kv::queues::waiter_memory_bytes;
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
@@ -78,8 +78,11 @@ impl EncodedWrite {
     }
 
     pub(super) fn idempotency_key(&self) -> Option<&str> {
-        let key = std::str::from_utf8(idempotency_key_of(&self.payload)).expect("it was checked on arrival");
-        if key.is_empty() { None } else { Some(key) }
+        let key = idempotency_key_of(&self.payload);
+        if key.is_empty() {
+            return None;
+        }
+        Some(std::str::from_utf8(key).expect("it was checked on arrival"))
     }
 
     /// Decodes the write. This copies the value, which may have megabytes.
@@ -95,7 +98,7 @@ pub(crate) enum PayloadBytes {
     Own(Vec<u8>),
     /// The payload inside its log entry, which is the only one in this batch.
     InEntry(Entries),
-    /// Only the head of the payload. Its entry is being applied, so the write is never sent to a leader again.
+    /// The payload of a write whose entry is being applied, or only its head if it is large.
     Committed(Vec<u8>),
 }
 
@@ -112,14 +115,23 @@ impl PayloadBytes {
         }
     }
 
-    /// Whether `applied`, the payload of the entry that is being applied under this write's ID, is really this write.
-    pub(crate) fn is_applied_as(&self, applied: &[u8]) -> bool {
-        matches!(self, PayloadBytes::Committed(_)) || is_same_write(self, applied)
+    /// Whether the entry that is being applied is this write. Its ID alone does not tell.
+    pub(crate) fn is_committed(&self) -> bool {
+        matches!(self, PayloadBytes::Committed(_))
     }
 
-    /// Frees all of the payload but its head, because its entry is committed.
-    pub(crate) fn set_committed(&mut self) {
-        *self = PayloadBytes::Committed(self[..PAYLOAD_HEAD_BYTES].to_vec());
+    /// Notes that the write's entry is being applied, and frees a large value. Returns the number of freed bytes.
+    pub(crate) fn set_committed(&mut self) -> usize {
+        let bytes_before = self.len();
+        let kept = match self {
+            PayloadBytes::Committed(_) => return 0,
+            PayloadBytes::Own(bytes) if bytes.len() < LARGE_PAYLOAD_BYTES_MIN => std::mem::take(bytes),
+            PayloadBytes::Own(_) | PayloadBytes::InEntry(_) => {
+                self[..bytes_before.min(PAYLOAD_HEAD_BYTES)].to_vec()
+            }
+        };
+        *self = PayloadBytes::Committed(kept);
+        bytes_before - self.len()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The types that the server and the replica exchange: requests, replies and status.
 
+use std::sync::Arc;
+
 use crate::common::util::time::Millis;
 pub use crate::node::kv::attribution::Attribution;
 use crate::node::kv::command::Write;
@@ -42,8 +44,8 @@ pub enum Request {
     Write(Write),
     /// Read one key.
     Read {
-        /// The key.
-        key: String,
+        /// The key. The request shares it with its responder.
+        key: Arc<str>,
         /// How fresh the answer must be.
         consistency: Consistency,
     },
@@ -105,7 +107,7 @@ impl Request {
             Consistency::Linearizable => Request::Barrier,
             // A dummy read: the replica answers it as soon as no entry is partly applied. It needs no right
             // that the scan does not need.
-            Consistency::Stale => Request::Read { key: range.prefix.clone(), consistency },
+            Consistency::Stale => Request::Read { key: range.prefix.as_str().into(), consistency },
         }
     }
 

@@ -31,7 +31,6 @@ pub mod leader;
 mod level;
 mod look_ahead;
 mod needs_space;
-mod prefetch;
 mod proposals;
 mod queues;
 pub mod read_replies;

@@ -1,7 +1,6 @@
 //! Answers the reads that are ready. Each turn has a budget, and a long count spans several turns, so no turn
 //! is long.
 
-use crate::common::util::cache::BATCH_LEN_MAX;
 use crate::node::kv::key_marks::Keys;
 use crate::node::raft::storage::NodeStorage;
 use crate::node::raft::types::Index;
@@ -48,14 +47,9 @@ impl<S: NodeStorage> Replica<S> {
         // discarded keys seem to be missing.
         if self.store.is_settled() {
             let applied = self.store.applied_index();
-            let mut count = 0;
             while bytes < READ_BYTES_PER_TURN_MAX {
                 let Some(read) = self.reads.take_ready(applied) else { break };
-                if count % BATCH_LEN_MAX == 0 {
-                    self.prefetch_reads();
-                }
                 bytes += self.answer_read(read, applied);
-                count += 1;
             }
             self.advance_count();
         }
@@ -99,7 +93,7 @@ impl<S: NodeStorage> Replica<S> {
     fn answer_read(&mut self, read: Read, revision: Index) -> usize {
         let (outcome, bytes) = match read.request {
             Request::Barrier | Request::OwnBarrier => (Outcome::Reached, 0),
-            Request::Read { key, .. } => value_reply(self.store.get(&key)),
+            Request::Read { key, .. } => value_reply(self.store.get_and_remember(&key)),
             Request::List { range, listing: Listing::Page { limit, with_values }, .. } => {
                 let page = self.store.page(&range, limit, with_values);
                 let bytes = page.bytes();

@@ -11,11 +11,11 @@
 //! arrival, so a query covers a range of numbers. A context is never used twice: the response to an old query
 //! says nothing about reads that arrived after it was sent.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use crate::common::limits::READ_CONTEXTS_ASKED_MAX;
-use crate::common::util::cache::Batch;
 use crate::common::util::fair_queue::FairQueue;
+use crate::common::util::numbered_queue::{NumberedQueue, QueueIndex};
 use crate::common::util::rng::Rng;
 use crate::common::util::time::Millis;
 use crate::node::raft::message::ReadContext;
@@ -44,13 +44,13 @@ pub(crate) struct Reads {
     /// Unanswered `ReadIndex` requests, oldest first. At most [`READ_CONTEXTS_ASKED_MAX`].
     queries: VecDeque<Query>,
     /// The reads by number.
-    waiting: BTreeMap<u64, Read>,
+    waiting: NumberedQueue<Read>,
     /// The confirmed reads by read index, except those in `ready` and `counting`.
-    by_index: BTreeSet<(Index, u64)>,
+    by_index: QueueIndex<Index>,
     /// All reads in `waiting`, ordered by deadline.
-    by_deadline: BTreeSet<(Millis, u64)>,
+    by_deadline: QueueIndex<Millis>,
     /// The number of each read in `waiting`, by its ticket.
-    by_ticket: BTreeMap<Ticket, u64>,
+    by_ticket: QueueIndex<Ticket>,
     /// The reads whose index is applied.
     ready: FairQueue<u64>,
     /// Count requests that are ready. The first one is being counted.
@@ -116,11 +116,11 @@ impl Reads {
         let mut confirmed = None;
         if request.is_stale() {
             confirmed = Some(self.answered_to);
-            self.by_index.insert((self.answered_to, number));
+            self.by_index.insert(self.answered_to, number);
         }
         self.by_ticket.insert(ticket, number);
-        self.by_deadline.insert((deadline, number));
-        self.waiting.insert(number, Read { ticket, request, deadline, caller, is_queued: false, confirmed });
+        self.by_deadline.insert(deadline, number);
+        self.waiting.push(number, Read { ticket, request, deadline, caller, is_queued: false, confirmed });
         Ok(())
     }
 
@@ -133,12 +133,14 @@ impl Reads {
 
         if self.queries.len() >= READ_CONTEXTS_ASKED_MAX {
             // A query whose reads have all ended needs no response.
-            let waiting = &self.waiting;
-            self.queries.retain(|query| waiting.range(query.first..=query.last).next().is_some());
+            self.queries.retain(|query| {
+                self.waiting.iter_from(query.first).next().is_some_and(|(number, _)| number <= query.last)
+            });
         }
 
-        let mut rest = self.waiting.range(self.covered_number + 1..);
-        let Some((&first, _)) = rest.find(|(_, read)| read.confirmed.is_none()) else {
+        let uncovered =
+            self.waiting.iter_from(self.covered_number + 1).find(|(_, read)| read.confirmed.is_none());
+        let Some((first, _)) = uncovered else {
             self.covered_number = self.last_number;
             return;
         };
@@ -182,13 +184,16 @@ impl Reads {
         };
         let query = self.queries.remove(position).expect("just found");
 
-        for (number, read) in self.waiting.range_mut(query.first..=query.last) {
+        for (number, read) in self.waiting.iter_mut_from(query.first) {
+            if number > query.last {
+                break;
+            }
             if read.confirmed.is_none() {
                 // A transfer only needs the leader confirmed; it does not read the state.
                 let is_transfer = matches!(read.request, Request::TransferLeader { .. });
                 let index = if is_transfer { Index(0) } else { index };
                 read.confirmed = Some(index);
-                self.by_index.insert((index, *number));
+                self.by_index.insert(index, number);
             }
         }
     }
@@ -196,11 +201,11 @@ impl Reads {
     /// Takes a read that can be answered from the state at `applied`. Clients are served round robin. Count
     /// requests are not returned but queued for [`Reads::counting`].
     pub(crate) fn take_ready(&mut self, applied: Index) -> Option<Read> {
-        while let Some(&(index, number)) = self.by_index.first()
+        while let Some((index, number)) = self.by_index.first()
             && index <= applied
         {
-            self.by_index.pop_first();
-            let read = self.waiting.get_mut(&number).expect("a confirmed read waits");
+            self.by_index.remove(index, number);
+            let read = &mut self.waiting[number];
             read.is_queued = true;
             let is_count = matches!(read.request, Request::List { listing: Listing::Count, .. });
             let queue = if is_count { &mut self.counting } else { &mut self.ready };
@@ -210,25 +215,14 @@ impl Reads {
         Some(self.remove_unqueued(number))
     }
 
-    /// The keys that the next ready reads ask for. Listings are left out.
-    pub(crate) fn ready_keys(&self) -> Batch<&[u8]> {
-        let mut keys = Batch::new();
-        for number in self.ready.peek(keys.capacity()) {
-            if let Request::Read { key, .. } = &self.waiting[number].request {
-                keys.push(key.as_bytes());
-            }
-        }
-        keys
-    }
-
     /// Takes a read that passes `is_wanted` and may be answered at `index`, which is not applied yet. Each call
     /// continues the previous search. Returns `None` at the end, and the next call starts from the beginning.
     pub(crate) fn take_ahead(&mut self, index: Index, is_wanted: impl Fn(&Request) -> bool) -> Option<Read> {
-        let found = self.waiting.range(self.ahead_cursor + 1..).find(|(_, read)| {
+        let found = self.waiting.iter_from(self.ahead_cursor + 1).find(|(_, read)| {
             let is_covered = read.confirmed.is_some_and(|confirmed| confirmed <= index);
             is_covered && read.caller.needs_only_reply && is_wanted(&read.request)
         });
-        let Some((&number, _)) = found else {
+        let Some((number, _)) = found else {
             self.ahead_cursor = 0;
             return None;
         };
@@ -242,13 +236,13 @@ impl Reads {
         if !self.ready.is_empty() || !self.counting.is_empty() {
             return true;
         }
-        self.by_index.first().is_some_and(|(index, _)| *index <= applied)
+        self.by_index.first().is_some_and(|(index, _)| index <= applied)
     }
 
     /// The sequence number and key range of the count request in progress.
     pub(crate) fn counting(&self) -> Option<(u64, &KeyRange)> {
         let number = *self.counting.front()?;
-        let Request::List { range, .. } = &self.waiting[&number].request else {
+        let Request::List { range, .. } = &self.waiting[number].request else {
             unreachable!("only count requests are queued for counting")
         };
         Some((number, range))
@@ -265,7 +259,7 @@ impl Reads {
 
     /// Fails the reads whose index is above `committed`.
     pub(crate) fn give_up(&mut self, committed: Index, revision: Index, replies: &mut Vec<Reply>) {
-        while let Some(&(index, number)) = self.by_index.last()
+        while let Some((index, number)) = self.by_index.last()
             && index > committed
         {
             let ticket = self.remove(number).ticket;
@@ -275,7 +269,7 @@ impl Reads {
 
     /// Fails the reads whose deadline has passed.
     pub(crate) fn expire(&mut self, now: Millis, revision: Index, replies: &mut Vec<Reply>) {
-        while let Some(&(deadline, number)) = self.by_deadline.first()
+        while let Some((deadline, number)) = self.by_deadline.first()
             && deadline <= now
         {
             let read = self.remove(number);
@@ -288,7 +282,7 @@ impl Reads {
 
     /// Drops the read of a client that has gone, if the ticket belongs to a read.
     pub(crate) fn cancel(&mut self, ticket: Ticket) {
-        if let Some(&number) = self.by_ticket.get(&ticket) {
+        if let Some(number) = self.by_ticket.get(ticket) {
             self.remove(number);
         }
     }
@@ -299,16 +293,16 @@ impl Reads {
             self.ready.remove(read.caller.client, &number);
             self.counting.remove(read.caller.client, &number);
         } else if let Some(index) = read.confirmed {
-            self.by_index.remove(&(index, number));
+            self.by_index.remove(index, number);
         }
         read
     }
 
     /// Removes a read that is not in `by_index`, `ready` or `counting`.
     fn remove_unqueued(&mut self, number: u64) -> Read {
-        let read = self.waiting.remove(&number).expect("only waiting reads end");
-        self.by_deadline.remove(&(read.deadline, number));
-        self.by_ticket.remove(&read.ticket);
+        let read = self.waiting.remove(number).expect("only waiting reads end");
+        self.by_deadline.remove(read.deadline, number);
+        self.by_ticket.remove(read.ticket, number);
         read
     }
 
@@ -320,7 +314,7 @@ impl Reads {
     }
 
     pub(crate) fn next_deadline(&self) -> Millis {
-        let expiry = self.by_deadline.first().map_or(Millis::NEVER, |(deadline, _)| *deadline);
+        let expiry = self.by_deadline.first().map_or(Millis::NEVER, |(deadline, _)| deadline);
         expiry.min(self.retry_deadline())
     }
 
@@ -330,6 +324,6 @@ impl Reads {
     }
 
     pub(crate) fn has_ticket(&self, ticket: Ticket) -> bool {
-        self.by_ticket.contains_key(&ticket)
+        self.by_ticket.get(ticket).is_some()
     }
 }

@@ -458,10 +458,17 @@ impl<S: NodeStorage> Replica<S> {
         self.renewals.expire(now, revision, &mut self.replies);
         self.doubt_refusals(now)?;
 
-        let replies = self.replies.split_off(0);
-        self.replies.shrink_to(REPLIES_KEPT_MAX);
+        let replies = std::mem::take(&mut self.replies);
         let renewed = std::mem::take(&mut self.renewed);
         Ok(TurnOutput { messages: synced.messages, replies, renewed })
+    }
+
+    /// Takes back the emptied list of [`TurnOutput::replies`], so that the next turn needs no new one.
+    pub(crate) fn reuse_replies(&mut self, mut emptied: Vec<Reply>) {
+        if self.replies.is_empty() && emptied.capacity() <= REPLIES_KEPT_MAX {
+            emptied.clear();
+            self.replies = emptied;
+        }
     }
 
     /// The current state, without any guarantee of freshness. For status pages and checks.

@@ -36,7 +36,9 @@ impl UnansweredPreVotes {
     }
 
     pub(super) fn clear(&mut self) {
-        self.asked_at.clear();
+        if !self.asked_at.is_empty() {
+            self.asked_at.clear();
+        }
     }
 
     /// The peers that have not answered for an election timeout.

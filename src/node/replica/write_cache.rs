@@ -1,34 +1,42 @@
-//! A cache that saves allocations for the small writes of this node's clients. It keeps their decoded commands until
-//! they are applied, and then their buffers for reuse. It affects only speed.
+//! A cache for the small writes of this node's clients. It keeps each until it or a later one is applied, so that
+//! their entries need no decoding, and then keeps their buffers for reuse. It affects only speed.
 
 use std::collections::VecDeque;
 
-use crate::node::kv::command::Command;
+use crate::node::kv::command::{Command, Write};
 
-/// The maximum number of cached commands, and also of cached buffers. Together they stay below 512 KiB, which counts as
+/// The maximum number of cached writes, and also of cached buffers. Together they stay below 512 KiB, which counts as
 /// the program's own memory.
 const WRITES_MAX: usize = 128;
-/// The maximum number of bytes in the value of a cached command, and in a cached buffer.
+/// The maximum number of bytes in the values of a cached write, and in a cached buffer.
 const BYTES_MAX: usize = 1 << 10;
 
-/// The decoded commands and the reusable buffers of this node's small writes.
+/// The small writes of this node, and the buffers in which they were encoded.
 #[derive(Default, Debug)]
 pub(super) struct WriteCache {
-    /// The cached commands with their sequence numbers, in rising order.
-    commands: VecDeque<(u64, Command)>,
+    /// The cached writes with their sequence numbers, in rising order.
+    writes: VecDeque<(u64, Write)>,
     buffers: Vec<Vec<u8>>,
 }
 
 impl WriteCache {
-    pub(super) fn keep_command(&mut self, seq: u64, command: Command) {
-        if self.commands.len() < WRITES_MAX && command.key().is_some() && command.value_len() <= BYTES_MAX {
-            self.commands.push_back((seq, command));
+    #[inline]
+    pub(super) fn keep_write(&mut self, seq: u64, write: Write) {
+        let command = &write.command;
+        let changes_keys =
+            command.key().is_some() || matches!(command, Command::Transaction(_) | Command::Acquire(_));
+        if self.writes.len() < WRITES_MAX && changes_keys && command.value_len() <= BYTES_MAX {
+            self.writes.push_back((seq, write));
         }
     }
 
-    pub(super) fn take_command(&mut self, seq: u64) -> Option<Command> {
-        let position = self.commands.binary_search_by_key(&seq, |(kept, _)| *kept).ok()?;
-        self.commands.remove(position).map(|(_, command)| command)
+    /// Takes the write whose entry is being applied. Drops the earlier ones, which can no longer take effect.
+    #[inline]
+    pub(super) fn take_write(&mut self, seq: u64) -> Option<Write> {
+        while self.writes.front()?.0 < seq {
+            self.writes.pop_front();
+        }
+        self.writes.pop_front_if(|(oldest, _)| *oldest == seq).map(|(_, write)| write)
     }
 
     pub(super) fn keep_buffer(&mut self, buffer: Vec<u8>) {

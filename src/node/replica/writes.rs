@@ -7,23 +7,23 @@
 //! effect.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::common::limits::{
     FORWARD_BYTES_MAX, REQUEST_TIMEOUT_MS_DEFAULT, SMALL_WRITE_BYTES_MAX, WRITES_IN_FLIGHT_BYTES_MAX,
     WRITES_IN_FLIGHT_MAX,
 };
+use crate::common::util::numbered_queue::{NumberedQueue, QueueIndex};
 use crate::common::util::time::{LogicalTime, Millis};
 use crate::node::kv::command::Write;
 use crate::node::kv::payload::{
-    HEADER_BYTES, PAYLOAD_HEAD_BYTES, Payload, PayloadError, id_of, idempotency_key_of, is_same_write,
-    stamp_deadline,
+    HEADER_BYTES, Payload, PayloadError, id_of, idempotency_key_of, is_same_write, stamp_deadline,
 };
 use crate::node::kv::session::WriteId;
 use crate::node::kv::store::Store;
 use crate::node::raft::entry::Entries;
 use crate::node::raft::types::{Incarnation, Index, NodeId};
-use crate::node::replica::encoded_write::{EncodedWrite, LARGE_PAYLOAD_BYTES_MIN, PayloadBytes};
+use crate::node::replica::encoded_write::{EncodedWrite, PayloadBytes};
 use crate::node::replica::io::{NotApplied, Outcome, Reply, Ticket};
 use crate::node::replica::rejection::Rejection;
 use crate::node::replica::unapplied_work::UnappliedWork;
@@ -48,11 +48,11 @@ pub(crate) struct Writes {
     /// one.
     pub(super) is_next_delayed: bool,
     /// The writes by sequence number. At most [`WRITES_IN_FLIGHT_MAX`].
-    waiting: BTreeMap<u64, PendingWrite>,
+    waiting: NumberedQueue<PendingWrite>,
     /// All writes in `waiting`, ordered by deadline.
-    by_deadline: BTreeSet<(Millis, u64)>,
+    by_deadline: QueueIndex<Millis>,
     /// The sequence number of each waiting write whose client is still connected, by its ticket.
-    by_ticket: BTreeMap<Ticket, u64>,
+    by_ticket: QueueIndex<Ticket>,
     /// The payload bytes of `waiting`. At most [`WRITES_IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
     /// The idempotency keys of the latest writes that ended with an unknown outcome. At most
@@ -93,9 +93,9 @@ impl Writes {
             last_seq: first_seq,
             offered_seq: first_seq,
             is_next_delayed: false,
-            waiting: BTreeMap::new(),
-            by_deadline: BTreeSet::new(),
-            by_ticket: BTreeMap::new(),
+            waiting: NumberedQueue::default(),
+            by_deadline: QueueIndex::default(),
+            by_ticket: QueueIndex::default(),
             bytes: 0,
             unknown_keys: VecDeque::new(),
             cache: WriteCache::default(),
@@ -139,14 +139,13 @@ impl Writes {
         }
         self.last_seq = seq;
         self.bytes += payload.len();
-        self.by_deadline.insert((deadline, seq));
+        self.by_deadline.insert(deadline, seq);
         let encoded = EncodedWrite::new(payload, &decoded.write, store, arrived_at);
         if encoded.work_bytes > SMALL_WRITE_BYTES_MAX {
             self.unapplied.add(seq, encoded.work_bytes, arrived_at.after(REQUEST_TIMEOUT_MS_DEFAULT));
         }
-        let write = PendingWrite { ticket, deadline, encoded, may_be_in_log: false };
-        self.waiting.insert(seq, write);
-        self.cache.keep_command(seq, decoded.write.command);
+        self.waiting.push(seq, PendingWrite { ticket, deadline, encoded, may_be_in_log: false });
+        self.cache.keep_write(seq, decoded.write);
         Ok(seq)
     }
 
@@ -173,7 +172,7 @@ impl Writes {
     pub(crate) fn offer_again(&mut self) {
         self.offered_seq = 0;
         self.is_next_delayed = false;
-        self.unapplied.remove_while(|seq, _| !self.waiting.contains_key(&seq));
+        self.unapplied.remove_while(|seq, _| !self.waiting.contains(seq));
     }
 
     /// The next write to propose, or to forward to the leader. A write past its deadline is skipped: it ends in this
@@ -184,19 +183,19 @@ impl Writes {
             return None;
         }
 
-        let mut rest = self.waiting.range(self.offered_seq + 1..);
-        let is_open = |write: &PendingWrite| !matches!(write.encoded.payload, PayloadBytes::Committed(_));
-        rest.find(|(_, write)| write.deadline > now && is_open(write)).map(|(seq, _)| *seq)
+        let mut rest = self.waiting.iter_from(self.offered_seq + 1);
+        rest.find(|(_, write)| write.deadline > now && !write.encoded.payload.is_committed())
+            .map(|(seq, _)| seq)
     }
 
     /// Whether the write waits, and the current leader has yet to get it.
     pub(crate) fn awaits_offer(&self, seq: u64) -> bool {
-        seq > self.offered_seq && self.waiting.contains_key(&seq)
+        seq > self.offered_seq && self.waiting.contains(seq)
     }
 
     /// Stops waiting for a write that has no client. It may still take effect.
     pub(crate) fn forget(&mut self, seq: u64) {
-        if self.waiting.contains_key(&seq) {
+        if self.waiting.contains(seq) {
             self.remove(seq);
         }
     }
@@ -205,12 +204,12 @@ impl Writes {
     /// queue: a renewal that becomes a write keeps its original arrival time.
     pub(crate) fn oldest_arrival(&self, now: Millis) -> Option<Millis> {
         let next = self.next_to_offer(now)?;
-        self.waiting.range(next..).map(|(_, write)| write.encoded.arrived_at).min()
+        self.waiting.iter_from(next).map(|(_, write)| write.encoded.arrived_at).min()
     }
 
     /// The payload of the write, if it still waits.
     pub(crate) fn payload(&self, seq: u64) -> Option<&[u8]> {
-        self.waiting.get(&seq).map(|write| &*write.encoded.payload)
+        self.waiting.get(seq).map(|write| &*write.encoded.payload)
     }
 
     /// Replaces the payload of the waiting write `seq` with a reference to `entry`, to save a copy. Does nothing if
@@ -225,14 +224,14 @@ impl Writes {
 
     /// A waiting write.
     pub(crate) fn get_mut(&mut self, seq: u64) -> &mut EncodedWrite {
-        &mut self.waiting.get_mut(&seq).expect("only waiting writes are offered").encoded
+        &mut self.waiting[seq].encoded
     }
 
     /// Skips the next write because this node's disk has no space for it. If no other node has seen the
     /// write, it ends here and its ticket is returned. Otherwise it may be in some log, and keeps waiting.
     pub(crate) fn refuse_offer(&mut self, seq: u64) -> Option<Ticket> {
         self.offered_seq = seq;
-        if self.waiting[&seq].may_be_in_log {
+        if self.waiting[seq].may_be_in_log {
             return None;
         }
 
@@ -253,20 +252,20 @@ impl Writes {
 
     /// The idempotency keys of the writes that have left this node, and whose outcome it has not seen.
     pub(crate) fn offered_keys(&self) -> impl Iterator<Item = &[u8]> {
-        let offered = self.waiting.values().filter(|write| write.may_be_in_log);
-        let waiting = offered.map(|write| idempotency_key_of(&write.encoded.payload));
+        let offered = self.waiting.iter_from(0).filter(|(_, write)| write.may_be_in_log);
+        let waiting = offered.map(|(_, write)| idempotency_key_of(&write.encoded.payload));
         waiting.chain(self.unknown_keys.iter().map(|key| &**key))
     }
 
     /// Whether the write may be in some log.
     pub(crate) fn may_be_in_log(&self, seq: u64) -> bool {
-        self.waiting.get(&seq).is_some_and(|write| write.may_be_in_log)
+        self.waiting.get(seq).is_some_and(|write| write.may_be_in_log)
     }
 
     /// Records that the next write is in this node's log, or was sent to the leader.
     pub(crate) fn mark_offered(&mut self, seq: u64) {
         self.offered_seq = seq;
-        self.waiting.get_mut(&seq).expect("only waiting writes are offered").may_be_in_log = true;
+        self.waiting[seq].may_be_in_log = true;
     }
 
     /// The payloads for the next `Forward` message: at most [`FORWARD_BYTES_MAX`] bytes, but at least one
@@ -276,7 +275,7 @@ impl Writes {
         let mut payloads = Vec::new();
         let mut bytes = 0;
         while let Some(seq) = self.next_to_offer(now) {
-            let PendingWrite { encoded, deadline, .. } = &self.waiting[&seq];
+            let PendingWrite { encoded, deadline, .. } = &self.waiting[seq];
             let payload = &encoded.payload;
             if !payloads.is_empty() && bytes + payload.len() > FORWARD_BYTES_MAX {
                 break;
@@ -292,22 +291,22 @@ impl Writes {
         payloads
     }
 
-    /// Frees the value of a large write of this process whose entry is about to be applied, before the state
-    /// machine makes its own copy.
-    pub(crate) fn on_committed(&mut self, payload: &[u8]) {
-        if payload.len() >= LARGE_PAYLOAD_BYTES_MIN
-            && let Some(seq) = self.seq_of_entry(payload)
-        {
-            self.get_mut(seq).payload.set_committed();
-            self.bytes -= payload.len() - PAYLOAD_HEAD_BYTES;
+    /// Decodes the payload of the committed entry that is about to be applied. If it is a waiting write, that write is
+    /// never offered again. A large one frees its value before the state machine makes its own copy.
+    pub(crate) fn decode_committed(
+        &mut self,
+        payload: &[u8],
+        store: &Store,
+    ) -> Result<Payload, PayloadError> {
+        if let Some(seq) = self.seq_of_entry(payload) {
+            self.bytes -= self.waiting[seq].encoded.payload.set_committed();
+            if let Some(write) = self.cache.take_write(seq) {
+                let known = Payload::of_known(payload, write);
+                debug_assert!(Payload::decode(payload).as_ref() == Ok(&known), "other nodes decode the same");
+                return Ok(known);
+            }
         }
-    }
-
-    /// Decodes the payload of an entry. If the entry is a waiting write of this node whose command is cached, that
-    /// command is reused.
-    pub(crate) fn decode(&mut self, payload: &[u8], store: &Store) -> Result<Payload, PayloadError> {
-        let command = self.seq_of_entry(payload).and_then(|seq| self.cache.take_command(seq));
-        Payload::decode_with(payload, store.writers(), command)
+        Payload::decode_with(payload, store.writers())
     }
 
     /// The sequence number of the waiting write that matches this payload. The payload need not be valid.
@@ -316,14 +315,14 @@ impl Writes {
         if is_same_write(self.payload(seq)?, payload) { Some(seq) } else { None }
     }
 
-    /// Takes the client of the write whose entry has this payload, so that the write ends without a reply.
-    pub(crate) fn take_client(&mut self, seq: u64, payload: &[u8]) -> Option<WriteClient> {
-        let write = self.waiting.get_mut(&seq)?;
-        if !write.encoded.payload.is_applied_as(payload) {
+    /// Takes the client of the write that is being applied, so that the write ends without a reply.
+    pub(crate) fn take_client(&mut self, seq: u64) -> Option<WriteClient> {
+        let write = self.waiting.get_mut(seq)?;
+        if !write.encoded.payload.is_committed() {
             return None;
         }
         let ticket = write.ticket.take()?;
-        self.by_ticket.remove(&ticket);
+        self.by_ticket.remove(ticket, seq);
         Some(WriteClient { ticket, submitted_at: write.encoded.arrived_at, deadline: write.deadline })
     }
 
@@ -342,9 +341,11 @@ impl Writes {
         replies: &mut Vec<Reply>,
     ) {
         self.unapplied.remove_while(|other, _| other <= seq);
-        while let Some((&oldest, write)) = self.waiting.range(..=seq).next() {
+        while let Some((oldest, write)) = self.waiting.first()
+            && oldest <= seq
+        {
             let has_same_id = oldest == seq;
-            let is_applied = has_same_id && write.encoded.payload.is_applied_as(payload);
+            let is_applied = has_same_id && write.encoded.payload.is_committed();
             // The outcome may have megabytes, so it is moved, not cloned.
             let applied_outcome = if is_applied { outcome.take() } else { None };
             let write = self.remove(oldest);
@@ -362,7 +363,7 @@ impl Writes {
             if let Some(ticket) = write.ticket {
                 replies.push(Reply { ticket, revision, outcome });
             }
-            if let PayloadBytes::Own(buffer) = write.encoded.payload {
+            if let PayloadBytes::Committed(buffer) = write.encoded.payload {
                 self.cache.keep_buffer(buffer);
             }
         }
@@ -384,15 +385,17 @@ impl Writes {
         };
 
         self.unapplied.remove_while(|seq, _| seq <= covered);
-        while let Some((&oldest, _)) = self.waiting.range(..=covered).next() {
+        while let Some((oldest, _)) = self.waiting.first()
+            && oldest <= covered
+        {
             self.end(oldest, NotApplied::TooLate, revision, replies);
         }
     }
 
     /// Ends the writes that may be in some log: this node will not learn their outcome.
     pub(crate) fn give_up(&mut self, revision: Index, replies: &mut Vec<Reply>) {
-        let offered = self.waiting.iter().filter(|(_, write)| write.may_be_in_log);
-        let offered_seqs: Vec<u64> = offered.map(|(seq, _)| *seq).collect();
+        let offered = self.waiting.iter_from(0).filter(|(_, write)| write.may_be_in_log);
+        let offered_seqs: Vec<u64> = offered.map(|(seq, _)| seq).collect();
         for seq in offered_seqs {
             self.end(seq, NotApplied::Behind, revision, replies);
         }
@@ -406,8 +409,8 @@ impl Writes {
         revision: Index,
         replies: &mut Vec<Reply>,
     ) {
-        self.unapplied.remove_while(|seq, lost_at| lost_at <= now && !self.waiting.contains_key(&seq));
-        while let Some(&(deadline, seq)) = self.by_deadline.first()
+        self.unapplied.remove_while(|seq, lost_at| lost_at <= now && !self.waiting.contains(seq));
+        while let Some((deadline, seq)) = self.by_deadline.first()
             && deadline <= now
         {
             self.end(seq, reason, revision, replies);
@@ -438,8 +441,9 @@ impl Writes {
     /// A write that no other node has seen is dropped; the gap is harmless, because only the order of
     /// sequence numbers matters. A write that may be in a log is still offered, and ends like any other.
     pub(crate) fn cancel(&mut self, ticket: Ticket) {
-        let Some(seq) = self.by_ticket.remove(&ticket) else { return };
-        let write = self.waiting.get_mut(&seq).expect("every ticket has its write");
+        let Some(seq) = self.by_ticket.get(ticket) else { return };
+        self.by_ticket.remove(ticket, seq);
+        let write = &mut self.waiting[seq];
         write.ticket = None;
         if !write.may_be_in_log {
             self.remove(seq);
@@ -447,26 +451,25 @@ impl Writes {
     }
 
     fn remove(&mut self, seq: u64) -> PendingWrite {
-        let write = self.waiting.remove(&seq).expect("only waiting writes end");
-        self.cache.take_command(seq);
-        self.by_deadline.remove(&(write.deadline, seq));
+        let write = self.waiting.remove(seq).expect("only waiting writes end");
+        self.by_deadline.remove(write.deadline, seq);
         if !write.may_be_in_log {
             self.unapplied.remove(seq);
         }
         self.bytes -= write.encoded.payload.len();
         if let Some(ticket) = write.ticket {
-            self.by_ticket.remove(&ticket);
+            self.by_ticket.remove(ticket, seq);
         }
         write
     }
 
     pub(crate) fn next_deadline(&self) -> Millis {
-        self.by_deadline.first().map_or(Millis::NEVER, |(deadline, _)| *deadline)
+        self.by_deadline.first().map_or(Millis::NEVER, |(deadline, _)| deadline)
     }
 
     /// The sequence numbers of the waiting writes.
     pub(crate) fn seqs(&self) -> impl Iterator<Item = u64> {
-        self.waiting.keys().copied()
+        self.waiting.iter_from(0).map(|(seq, _)| seq)
     }
 
     /// Whether a client waits for an answer.
@@ -480,6 +483,6 @@ impl Writes {
     }
 
     pub(crate) fn has_ticket(&self, ticket: Ticket) -> bool {
-        self.by_ticket.contains_key(&ticket)
+        self.by_ticket.get(ticket).is_some()
     }
 }

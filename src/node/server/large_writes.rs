@@ -30,7 +30,7 @@ struct WaitingWrite {
     client: ClientId,
     since: Millis,
     deadline: Millis,
-    submission: Submission,
+    submission: Box<Submission>,
 }
 
 impl LargeWrites {
@@ -85,7 +85,7 @@ impl<S: NodeStorage> Node<S> {
         self.replica.store().work_of(&write.command)
     }
 
-    fn start_large_write(&mut self, ticket: Ticket, submission: Submission, work: usize) {
+    fn start_large_write(&mut self, ticket: Ticket, submission: Box<Submission>, work: usize) {
         self.admit(ticket, Action::Submit(submission));
         if self.revocation.at_barrier.contains_key(&ticket) {
             self.large_writes.at_barrier.insert(ticket, work);
@@ -113,11 +113,11 @@ impl<S: NodeStorage> Node<S> {
         while let Some(&(deadline, ticket)) = self.large_writes.by_deadline.first()
             && deadline <= self.now
         {
-            let Some(Submission { request, delivery, .. }) = self.end_waiting(ticket) else { continue };
+            let Some(submission) = self.end_waiting(ticket) else { continue };
             let has_leader = self.replica.raft().leader().is_some();
             let reason = if has_leader { NotApplied::Overloaded } else { NotApplied::NoLeader };
-            self.clients.expect_reply(ticket, delivery);
-            self.answer_at_once(ticket, request, Outcome::NotApplied(reason));
+            self.clients.expect_reply(ticket, submission.delivery);
+            self.answer_at_once(ticket, submission.request, Outcome::NotApplied(reason));
         }
 
         while self.may_start_large_write() {
@@ -129,7 +129,7 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// Takes a write out of the queue. `None` if its connection has closed in this turn.
-    fn end_waiting(&mut self, ticket: Ticket) -> Option<Submission> {
+    fn end_waiting(&mut self, ticket: Ticket) -> Option<Box<Submission>> {
         let write = self.large_writes.remove(ticket)?;
         self.clients.set_paused(ticket, false);
         // The time in the queue counts towards the request's timeout.

@@ -324,7 +324,8 @@ impl<S: NodeStorage> Node<S> {
 
     fn sync(&mut self) -> Result<(), StorageError> {
         let output = self.replica.sync(self.now)?;
-        self.replies.extend(output.replies);
+        assert!(self.replies.is_empty(), "each turn answers all its replies");
+        self.replies = output.replies;
         self.messages.extend(output.messages);
         for key in output.renewed {
             self.hub.on_renewed(&key);

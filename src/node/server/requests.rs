@@ -36,21 +36,18 @@ impl<S: NodeStorage> Node<S> {
         match action {
             Action::Submit(submission) => self.submit(ticket, submission),
             Action::Describe(page) => self.respond(ticket, page.describe(&self.view_for(ticket))),
-            Action::Answer(answer) => self.respond(ticket, answer),
+            Action::Answer(answer) => self.respond(ticket, *answer),
             Action::Deny(denial) => self.settle(ticket, &denial, false),
         }
     }
 
     fn resolve(&self, action: &mut Action) -> Result<(), Problem> {
-        match action {
-            Action::Submit(Submission { request, delivery: Delivery::Once(responder), .. }) => {
-                responder.resolve(request, self.replica.store(), self)
-            }
-            _ => Ok(()),
-        }
+        let Action::Submit(submission) = action else { return Ok(()) };
+        let Delivery::Once(responder) = &mut submission.delivery else { return Ok(()) };
+        responder.resolve(&mut submission.request, self.replica.store(), self)
     }
 
-    fn submit(&mut self, ticket: Ticket, submission: Submission) {
+    fn submit(&mut self, ticket: Ticket, mut submission: Box<Submission>) {
         let pending = &self.clients.waiting[&ticket];
         let waited_ms = if pending.effect == Effect::None { 0 } else { pending.waited_ms };
         let deadline = self.deadline(submission.timeout_ms, waited_ms);
@@ -59,28 +56,27 @@ impl<S: NodeStorage> Node<S> {
         // A probe shows no keys, so it need not wait for a long entry either.
         let reads_no_other_keys = submission.subject == Subject::Request || submission.subject.is_probe();
         let needs_only_reply = matches!(submission.delivery, Delivery::Once(_)) && reads_no_other_keys;
-        let mut caller = self.caller(ticket, needs_only_reply);
+        let mut caller = Caller { client: pending.client_id, needs_only_reply, later_bytes: 0 };
         if submission.reads_store() {
             caller.needs_only_reply = false;
             caller.later_bytes = JUDGED_BYTES_MAX;
         }
-        let Submission { mut request, mut delivery, if_long, .. } = submission;
-        if if_long.is_some() {
-            self.clients.waiting.get_mut(&ticket).expect("the request is pending").if_long = if_long;
-        }
-        if let Request::Write(write) = &mut request {
-            let writer = self.replica.store().writers().named(self.clients.waiting[&ticket].writer());
+        if let Request::Write(write) = &mut submission.request {
+            let writer = self.replica.store().writers().named(pending.writer());
             // The leader sets the time.
             write.attribution = Some(Attribution { writer, time_s: 0 });
         }
-        if let Delivery::Wait(wait) = &mut delivery {
+        if let Delivery::Wait(wait) = &mut submission.delivery {
             wait.subscription.until = self.now.after(wait.wait_ms);
         }
-        self.clients.expect_reply(ticket, delivery);
+        if let Some(stream) = submission.if_long.take() {
+            self.clients.waiting.get_mut(&ticket).expect("the request is pending").if_long = Some(stream);
+        }
+        self.clients.expect_reply(ticket, submission.delivery);
 
         match immediate_outcome {
-            Some(outcome) => self.answer_at_once(ticket, request, outcome),
-            None => self.replica.submit(caller, self.now, ticket, request, deadline),
+            Some(outcome) => self.answer_at_once(ticket, submission.request, outcome),
+            None => self.replica.submit(caller, self.now, ticket, submission.request, deadline),
         }
     }
 
@@ -134,11 +130,14 @@ impl<S: NodeStorage> Node<S> {
 
     /// Turns the replica's replies into responses.
     pub(super) fn answer_all(&mut self) {
-        for reply in std::mem::take(&mut self.replies) {
-            if let Some(reply) = self.screen_reply(reply) {
+        let mut replies = std::mem::take(&mut self.replies);
+        for reply in replies.drain(..) {
+            let is_for_client = self.screen_reply(&reply);
+            if is_for_client {
                 self.answer(reply);
             }
         }
+        self.replica.reuse_replies(replies);
     }
 
     fn answer(&mut self, reply: Reply) {

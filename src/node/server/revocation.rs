@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 
 use crate::common::limits::TOKENS_TRUSTED_MS;
 use crate::common::util::time::Millis;
-use crate::node::api::action::{Action, Delivery, Effect, Submission};
+use crate::node::api::action::{Action, Delivery, Effect};
 use crate::node::api::auth::access::Denial;
 use crate::node::api::auth::client_rights::ClientRights;
 use crate::node::api::failure::{outcome_withheld, tokens_unconfirmed};
@@ -113,9 +113,10 @@ impl<S: NodeStorage> Node<S> {
 
         let may_be_revoked = is_in_doubt && self.may_store_tokens();
         let needs_barrier = match action {
-            Action::Submit(Submission { request, delivery, .. }) => {
+            Action::Submit(submission) => {
                 let applied = self.replica.store().applied_index();
-                may_be_revoked && (request.is_stale() || delivery.begins_at_once(applied))
+                may_be_revoked
+                    && (submission.request.is_stale() || submission.delivery.begins_at_once(applied))
             }
             Action::Describe(_) => may_be_revoked,
             Action::Deny(_) => true,
@@ -135,18 +136,15 @@ impl<S: NodeStorage> Node<S> {
     /// Whether this node uses its own state to interpret or refuse the change. If so, a read barrier must first confirm
     /// that the state is up to date.
     fn depends_on_state(&self, action: &Action) -> bool {
-        match action {
-            // The cluster's level may just have risen.
-            Action::Submit(Submission { request: Request::Write(write), .. })
-                if write.command.level() > self.replica.level() =>
-            {
-                true
-            }
-            Action::Submit(Submission { delivery: Delivery::Once(responder), .. }) => {
-                responder.depends_on_state(self)
-            }
-            _ => false,
+        let Action::Submit(submission) = action else { return false };
+        // The cluster's level may just have risen.
+        if let Request::Write(write) = &submission.request
+            && write.command.level() > self.replica.level()
+        {
+            return true;
         }
+        let Delivery::Once(responder) = &submission.delivery else { return false };
+        responder.depends_on_state(self)
     }
 
     /// Makes the request wait for a read barrier. The later requests of its connection wait too.
@@ -173,7 +171,7 @@ impl<S: NodeStorage> Node<S> {
     pub(super) fn deny(&mut self, ticket: Ticket, problem: Problem) {
         let token = self.clients.waiting[&ticket].revocable().and_then(ClientRights::token);
         match self.context.access.refusal(token, problem) {
-            Action::Answer(answer) => self.respond(ticket, answer),
+            Action::Answer(answer) => self.respond(ticket, *answer),
             denial => self.admit(ticket, denial),
         }
     }
@@ -200,27 +198,27 @@ impl<S: NodeStorage> Node<S> {
     }
 
     /// Consumes the replies to this module's read barriers, and withholds a write's outcome whose data the client may
-    /// no longer see. Returns any other reply to the caller.
-    pub(super) fn screen_reply(&mut self, reply: Reply) -> Option<Reply> {
+    /// no longer see. Returns whether the reply is left for its client.
+    pub(super) fn screen_reply(&mut self, reply: &Reply) -> bool {
         let ticket = reply.ticket;
         if ticket == TRUST_TICKET {
             if let Some(since) = self.revocation.renewing_since.take() {
                 self.on_barrier(since, &reply.outcome);
             }
-            return None;
+            return false;
         }
         if let Some(request) = self.revocation.at_barrier.remove(&ticket) {
-            self.release(request, reply);
-            return None;
+            self.release(ticket, request, &reply.outcome);
+            return false;
         }
 
         // A write may outlast its token, because it may take effect. Its outcome may hold values.
         let has_data = matches!(&reply.outcome, Outcome::Applied(applied) if *applied != Applied::Written);
         if has_data && self.check_undiminished(ticket).is_err() {
             self.refuse(ticket, outcome_withheld());
-            return None;
+            return false;
         }
-        Some(reply)
+        true
     }
 
     fn check_undiminished(&self, ticket: Ticket) -> Result<(), Problem> {
@@ -230,11 +228,10 @@ impl<S: NodeStorage> Node<S> {
         }
     }
 
-    /// Starts or refuses a request that has waited for a read barrier. `reply` is the barrier's result.
-    fn release(&mut self, request: RequestAtBarrier, reply: Reply) {
+    /// Starts or refuses a request that has waited for a read barrier. `outcome` is the barrier's result.
+    fn release(&mut self, ticket: Ticket, request: RequestAtBarrier, outcome: &Outcome) {
         let RequestAtBarrier { since, action } = request;
-        let Reply { ticket, outcome, .. } = reply;
-        let is_confirmed = self.on_barrier(since, &outcome);
+        let is_confirmed = self.on_barrier(since, outcome);
         self.clients.set_paused(ticket, false);
         self.large_writes.forget(ticket);
         // The connection may have closed in this turn.
@@ -243,32 +240,32 @@ impl<S: NodeStorage> Node<S> {
         pending.waited_ms += self.now - since;
 
         if let Action::Deny(denial) = &action {
-            self.settle(ticket, denial, outcome == Outcome::Reached);
+            self.settle(ticket, denial, *outcome == Outcome::Reached);
         } else if is_confirmed || matches!(action, Action::Describe(_)) {
             self.start_request(ticket, action);
         } else {
-            self.release_unconfirmed(ticket, action, &outcome);
+            self.release_unconfirmed(ticket, action, outcome);
         }
     }
 
     /// Refuses a change or read whose read barrier has failed with `outcome`. As an exception, a node that cannot catch
     /// up still serves the read.
     fn release_unconfirmed(&mut self, ticket: Ticket, action: Action, outcome: &Outcome) {
-        if let Outcome::NotApplied(reason) = outcome
-            && let Action::Submit(Submission { request: Request::Write(write), delivery, .. }) = action
-        {
-            self.clients.expect_reply(ticket, delivery);
-            self.replica.refuse_write(ticket, &write, *reason);
-            return;
+        if action.effect() == Effect::None {
+            if self.is_stuck() {
+                return self.start_request(ticket, action);
+            }
+            return self.refuse(ticket, tokens_unconfirmed());
         }
 
-        if action.effect() != Effect::None {
-            self.refuse(ticket, failure(outcome, self));
-        } else if self.is_stuck() {
-            self.start_request(ticket, action);
-        } else {
-            self.refuse(ticket, tokens_unconfirmed());
+        if let Outcome::NotApplied(reason) = outcome
+            && let Action::Submit(submission) = action
+            && let Request::Write(write) = &submission.request
+        {
+            self.replica.refuse_write(ticket, write, *reason);
+            return self.clients.expect_reply(ticket, submission.delivery);
         }
+        self.refuse(ticket, failure(outcome, self));
     }
 
     /// Handles the outcome of a read barrier. Returns whether the tokens are confirmed as of `since`, when the barrier

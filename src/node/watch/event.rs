@@ -12,9 +12,10 @@
 //! `"more":true`. JSON escapes newlines in strings, so the data of an event is always one line. Events have no
 //! content types, so the put of a [mark](crate::common::mark) has `"mark":true`.
 
-use std::collections::HashMap;
 use std::io::Write as _;
 use std::sync::Arc;
+
+use rustc_hash::FxHashMap;
 
 use crate::common::mark::is_mark;
 use crate::node::http::json::{write_attribution, write_string, write_value};
@@ -170,7 +171,7 @@ pub(super) fn prepend_id(revision: Index, event: &[u8]) -> Arc<[u8]> {
 /// memory.
 #[derive(Default, Debug)]
 pub(super) struct SharedEvents {
-    events: HashMap<(u64, Format, WriterVisibility, Resume), Arc<[u8]>>,
+    events: FxHashMap<(u64, Format, WriterVisibility, Resume), Arc<[u8]>>,
     bytes: usize,
 }
 
@@ -199,7 +200,7 @@ impl SharedEvents {
 
     /// Empties the cache and frees its memory.
     pub(super) fn clear(&mut self) {
-        self.events = HashMap::new();
+        self.events = FxHashMap::default();
         self.bytes = 0;
     }
 }

@@ -63,7 +63,9 @@ def print_table(cases: list[Case], directory: Path, shows_functions: bool) -> li
         if instructions == 0:
             raise Failure(f"Callgrind has counted nothing for {case.name}")
         recorded = "" if case.recorded is None else f"{case.recorded:10,}"
-        print(f"{case.name:14}{instructions:14,}{profile.calls.total() // case.count:8}{recorded}", flush=True)
+        print(
+            f"{case.name:14}{instructions:14,}{profile.calls.total() // case.count:8}{recorded}", flush=True
+        )
         if shows_functions:
             print_functions(case, profile)
         if case.recorded is not None and instructions >= case.recorded * RISE_MAX:
@@ -81,7 +83,9 @@ def main() -> None:
         risen = print_table(options.only, Path(scratch), options.functions)
     if options.check and risen:
         names = " and ".join(risen)
-        raise Failure(f"{names} rose by 5 % or more; find the cause with --functions, or record the new count")
+        raise Failure(
+            f"{names} rose by 5 % or more; find the cause with --functions, or record the new count"
+        )
 
 
 if __name__ == "__main__":

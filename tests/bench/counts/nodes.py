@@ -13,7 +13,9 @@ from harness.commands import WAIT_SECONDS_MAX, Failure, run, wait_for
 from .callgrind import Profile, read_profile
 from .connection import Connection, request
 
-CALLGRIND = "valgrind --tool=callgrind --instr-atstart=no --compress-strings=no --callgrind-out-file=counts.%p"
+CALLGRIND = (
+    "valgrind --tool=callgrind --instr-atstart=no --compress-strings=no --callgrind-out-file=counts.%p"
+)
 
 
 class Nodes:
@@ -70,7 +72,9 @@ class Nodes:
     def connect(self, count: int) -> list[Connection]:
         """Connections that are spread over all nodes."""
         ports = [self.ports[number % len(self.ports)] for number in range(count)]
-        return [self.stack.enter_context(contextlib.closing(Connection(port, self.has_tls))) for port in ports]
+        return [
+            self.stack.enter_context(contextlib.closing(Connection(port, self.has_tls))) for port in ports
+        ]
 
     def count(self, work: Callable[[], None]) -> Profile:
         """Counts what all nodes execute during `work`, and stops them."""

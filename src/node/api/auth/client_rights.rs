@@ -194,20 +194,24 @@ impl ClientRights {
         })
     }
 
+    #[inline]
     fn may(&self, verb: &str, prefix: &str, is_allowed: fn(&Rights, &str) -> bool) -> Result<(), Problem> {
-        let Some(rights) = &self.rights else { return Err(self.token_needed()) };
-        if is_allowed(rights, prefix) {
-            return Ok(());
+        match &self.rights {
+            Some(rights) if is_allowed(rights, prefix) => Ok(()),
+            _ => Err(self.not_allowed(verb, prefix)),
         }
-        let token = self.name.as_deref().unwrap_or_default();
-        if token.is_empty() {
-            return Err(self.token_needed());
-        }
+    }
+
+    #[cold]
+    fn not_allowed(&self, verb: &str, prefix: &str) -> Problem {
+        let (Some(rights), Some(token)) = (&self.rights, self.token_name()) else {
+            return self.token_needed();
+        };
 
         let what = if prefix.is_empty() { "all keys" } else { prefix };
         let detail =
             format!("the token {token} may not {verb} {what}; {} (see keva whoami)", describe_rights(rights));
-        Err(Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail))
+        Problem::new(Status::FORBIDDEN, NOT_ALLOWED, detail)
     }
 
     /// The error for a request without a token. It is a 401, which makes browsers prompt for a password and scripts

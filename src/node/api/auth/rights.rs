@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use crate::common::config::ROOT;
 use crate::common::secrets::TokenHash;
-use crate::node::api::action::{Action, Delivery, StreamSource, Subject, Submission};
+use crate::node::api::action::{Action, Delivery, StreamSource, Subject};
 use crate::node::api::auth::access::Access;
 use crate::node::api::auth::client_rights::{ClientRights, Source};
 use crate::node::http::problem::Problem;
@@ -68,7 +68,7 @@ impl Access {
         {
             return Action::Deny(Box::new(denial));
         }
-        Action::Answer(Err(problem))
+        Action::answer(Err(problem))
     }
 }
 
@@ -81,10 +81,10 @@ impl ClientRights {
         match action {
             Action::Answer(_) | Action::Deny(_) => Ok(()),
             Action::Describe(_) => self.check_known(),
-            Action::Submit(Submission { request, delivery, subject, .. }) => {
-                self.check_subject(*subject)?;
-                self.check_delivery(delivery)?;
-                self.check_request(request)
+            Action::Submit(submission) => {
+                self.check_subject(submission.subject)?;
+                self.check_delivery(&submission.delivery)?;
+                self.check_request(&submission.request)
             }
         }
     }
@@ -113,7 +113,8 @@ impl ClientRights {
     fn check_request(&self, request: &Request) -> Result<(), Problem> {
         match request {
             Request::Write(write) => self.check_command(&write.command),
-            Request::Read { key, .. } | Request::Waiters { key, .. } => self.may_read(key),
+            Request::Read { key, .. } => self.may_read(key),
+            Request::Waiters { key, .. } => self.may_read(key),
             Request::List { range, .. } => self.may_read(&range.prefix),
             Request::ReadAt { key, .. } => self.may_see_history(key),
             Request::History { query, .. } => match &query.scope {
@@ -191,7 +192,8 @@ impl ClientRights {
     /// either kind of node. A client without write rights can only read in a transaction, which is safe to
     /// retry. Its key is dropped, so that it cannot evict the outcomes of other clients.
     fn scope_idempotency_key(&self, action: &mut Action) {
-        let Action::Submit(Submission { request: Request::Write(write), .. }) = action else { return };
+        let Action::Submit(submission) = action else { return };
+        let Request::Write(write) = &mut submission.request else { return };
         let Some(name) = &self.name else { return };
         if name == ROOT {
             return;

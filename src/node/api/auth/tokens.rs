@@ -109,7 +109,7 @@ pub(crate) fn route_list(request: &HttpRequest<'_>, query: &str) -> Result<Actio
     } else {
         Submission::once(Request::Barrier, timeout_ms, ListResponder)
     };
-    Ok(Action::Submit(Submission { subject: Subject::Tokens, ..submission }))
+    Ok(Submission { subject: Subject::Tokens, ..submission }.into())
 }
 
 /// Reports the counts of this node for each token. They are the node's own, so it answers even if its read barrier

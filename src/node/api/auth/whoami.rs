@@ -58,7 +58,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Pr
     if client_rights.rights().is_some() {
         Ok(Action::Describe(Box::new(caller)))
     } else {
-        Ok(Action::Answer(Ok(caller.response())))
+        Ok(Action::answer(Ok(caller.response())))
     }
 }
 

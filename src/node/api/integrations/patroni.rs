@@ -137,7 +137,7 @@ fn read(
         let range = KeyRange::prefix(&format!("{key}/"));
         Request::List { range, listing: Listing::Whole, consistency }
     } else {
-        Request::Read { key: key.clone(), consistency }
+        Request::Read { key: key.as_str().into(), consistency }
     };
     Ok(Action::once(request, timeout_ms, Read { key }))
 }
@@ -146,7 +146,7 @@ fn read(
 /// or Patroni would conclude that the node has failed.
 fn wait_for_change(head: &RequestHead<'_, '_>, key: String, from: Index, timeout_ms: Option<u64>) -> Action {
     let consistency = Consistency::Linearizable;
-    let request = Request::Read { key: key.clone(), consistency };
+    let request = Request::Read { key: key.as_str().into(), consistency };
     let waiter = Box::new(WaitIndex { key: key.clone(), from });
 
     let kind = WatchKind::Wait(WaitFor::Write);

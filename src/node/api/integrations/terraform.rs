@@ -95,7 +95,7 @@ pub(super) fn route(request: &HttpRequest<'_>, target: Target<'_>) -> Result<Rou
         let timeout_ms = query.timeout_ms()?;
         let key = prefix + "state";
         let responder = ValueResponder::new(&key);
-        let read = Request::Read { key, consistency: Consistency::Linearizable };
+        let read = Request::Read { key: key.into(), consistency: Consistency::Linearizable };
         return Ok(Action::once(read, timeout_ms, responder).into());
     }
 
@@ -133,7 +133,7 @@ fn route_change(
 
     Ok(Routed::needs_body(bytes_max, move |body| {
         change.interpret(&body, verb_if_empty)?;
-        let command = Command::Transaction(transaction(&change, body));
+        let command = Command::Transaction(transaction(&change, body.into_owned()));
         check_transaction(&command)?;
         let idempotency_key = if change.verb == Verb::Store { save_key } else { None };
         let write = Write::new(command, idempotency_key);

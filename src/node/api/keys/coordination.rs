@@ -104,7 +104,7 @@ pub(super) fn acquire(request: &HttpRequest<'_>, key: String, query: &Query<'_>)
     let responder = AcquisitionResponder { write, awaited };
     Ok(Routed::needs_body(value_bytes_max, move |value| {
         refuse_form(without_value.content_type.as_deref(), &value)?;
-        let acquisition = Acquisition { value, ..without_value };
+        let acquisition = Acquisition { value: value.into_owned(), ..without_value };
         let write = Write::new(Command::Acquire(Box::new(acquisition)), idempotency_key);
         Ok(Action::once(Request::Write(write), timeout_ms, responder))
     }))

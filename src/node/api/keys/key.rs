@@ -1,5 +1,7 @@
 //! `/v1/storage/key/KEY`: reads and writes of one key.
 
+use std::sync::Arc;
+
 use crate::node::api::action::{Action, Routed, Wait, WaitTarget};
 use crate::node::api::keys::coordination::{acquire, list_waiters, renew_key};
 use crate::node::api::keys::follow::watch;
@@ -9,10 +11,10 @@ use crate::node::api::keys::write::{Precondition, PutResponder, WriteResponder};
 use crate::node::api::request::HttpRequest;
 use crate::node::api::request::condition::{condition, read_condition};
 use crate::node::api::request::headers::{
-    asks_for_record, check_body, check_method, idempotency_key, refuse_form, stored_content_type,
+    asks_for_record, check_body, idempotency_key, method_not_allowed, refuse_form, stored_content_type,
 };
 use crate::node::api::request::query::{Query, bad_parameter};
-use crate::node::api::request::target::{parse_key, shortened};
+use crate::node::api::request::target::{decode_key, parse_key, shortened};
 use crate::node::http::head::RequestHead;
 use crate::node::http::problem::Problem;
 use crate::node::kv::command::{Command, Condition, Matcher, Write};
@@ -25,16 +27,11 @@ pub(crate) const ALLOW: &str = "GET, HEAD, POST, PUT, DELETE";
 /// Parses a request for a key. `key` and `query` are still percent-encoded.
 pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result<Routed, Problem> {
     let head = request.head;
-    check_method(head, ALLOW)?;
-    if matches!(head.method, "GET" | "HEAD") {
-        let key = parse_key(key)?;
-        return read(request, key, query).map(Routed::Ready);
-    }
-
     let known: &[&str] = match head.method {
+        "GET" | "HEAD" => return read(request, &decode_key(key)?, query).map(Routed::Ready),
         "PUT" => &["if_absent", "if_rev", "slots", "timeout", "ttl", "wait"],
         "DELETE" => &["forget", "if_absent", "if_rev", "timeout"],
-        _ => &[
+        "POST" => &[
             "add",
             "append",
             "delete",
@@ -47,6 +44,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
             "ttl",
             "wait",
         ],
+        other => return Err(method_not_allowed(other, ALLOW)),
     };
     let query = Query::parse(query, known)?;
     if query.flag("forget")? {
@@ -61,9 +59,9 @@ pub(crate) fn route(request: &HttpRequest<'_>, key: &str, query: &str) -> Result
     write(request, key, &query)
 }
 
-fn read(request: &HttpRequest<'_>, key: String, query: &str) -> Result<Action, Problem> {
+fn read(request: &HttpRequest<'_>, key: &str, query: &str) -> Result<Action, Problem> {
     let head = request.head;
-    let known = [
+    let known = &[
         "after",
         "consistency",
         "history",
@@ -78,16 +76,16 @@ fn read(request: &HttpRequest<'_>, key: String, query: &str) -> Result<Action, P
         "waiters",
         "watch",
     ];
-    let query = Query::parse(query, &known)?;
+    let query = Query::parse(query, known)?;
     if query.flag("history")? {
-        return key_history(request, key, &query);
+        return key_history(request, key.to_owned(), &query);
     }
     query.refuse_without("history", &["after", "limit", "values"])?;
     if query.get("rev").is_some() {
-        return read_at(request, key, &query);
+        return read_at(request, key.to_owned(), &query);
     }
     if query.flag("waiters")? {
-        return list_waiters(head, key, &query);
+        return list_waiters(head, key.to_owned(), &query);
     }
 
     if let Some(status) = query.get("missing")
@@ -98,8 +96,9 @@ fn read(request: &HttpRequest<'_>, key: String, query: &str) -> Result<Action, P
     let missing_is_error = query.get("missing").is_some();
     let consistency = query.consistency()?;
     let timeout_ms = query.timeout_ms()?;
+    let key: Arc<str> = key.into();
     let responder =
-        ValueResponder { key: key.clone(), missing_is_error, condition: read_condition(head, &query)? };
+        ValueResponder { key: Arc::clone(&key), missing_is_error, condition: read_condition(head, &query)? };
 
     if query.flag("watch")? {
         query.refuse_with("watch", &["if_absent", "missing", "wait"])?;
@@ -117,7 +116,7 @@ fn read(request: &HttpRequest<'_>, key: String, query: &str) -> Result<Action, P
     let wait = Wait {
         subscription: Subscription::new(KeyRange::key(&key), WatchKind::Wait(wait_for), None, consistency),
         wait_ms,
-        target: WaitTarget::Key { key: key.clone(), waiter: Box::new(responder) },
+        target: WaitTarget::Key { key: key.to_string(), waiter: Box::new(responder) },
         head: None,
     };
     Ok(Action::wait(Request::Read { key, consistency }, timeout_ms, wait))
@@ -219,6 +218,7 @@ fn write(request: &HttpRequest<'_>, key: &str, query: &Query<'_>) -> Result<Rout
     Ok(Routed::needs_body(value_bytes_max, move |value| {
         refuse_form(content_type.as_deref(), &value)?;
         if kind == KeyOperation::Append {
+            let value = value.into_owned();
             let bytes_max = value_bytes_max as u64;
             return Ok(submit(Command::Append { key, value, content_type, condition, ttl, bytes_max }));
         }

@@ -1,6 +1,7 @@
 //! The response to a read of one key.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use crate::common::content_type::guessed_content_type;
 use crate::node::api::request::condition::check_read_conditions;
@@ -14,7 +15,7 @@ use crate::node::replica::io::{Item, Outcome, Reply};
 /// Answers a read: with the value, 204 or 404 for a missing key, or 304 or 412 from the conditions.
 #[derive(Debug)]
 pub(crate) struct ValueResponder {
-    pub(super) key: String,
+    pub(super) key: Arc<str>,
     /// A missing key is answered with 404 instead of 204.
     pub(super) missing_is_error: bool,
     /// `If-Match`: 412 when it does not match. `If-None-Match`: 304 when it matches.
@@ -24,13 +25,13 @@ pub(crate) struct ValueResponder {
 impl ValueResponder {
     /// Creates a responder for a read without conditions.
     pub(crate) fn new(key: &str) -> ValueResponder {
-        ValueResponder { key: key.to_owned(), missing_is_error: false, condition: Condition::default() }
+        ValueResponder { key: key.into(), missing_is_error: false, condition: Condition::default() }
     }
 }
 
 impl Responder for ValueResponder {
     fn respond(&self, reply: Reply, node: &dyn NodeState) -> Answer {
-        let Outcome::Value(item) = reply.outcome else { unreachable!("{reply:?} is not of a read") };
+        let Outcome::Value(mut item) = reply.outcome else { unreachable!("{reply:?} is not of a read") };
         // Conditions apply only to a request that would succeed without them (RFC 9110, section 13.2.1).
         if item.is_none() && self.missing_is_error {
             let detail = format!("key \"{}\" does not exist", self.key);
@@ -39,7 +40,7 @@ impl Responder for ValueResponder {
 
         let current = item.as_ref().map(|item| item.revision);
         let ttl_s = item.as_ref().and_then(|item| ttl_s(item.ms_left(node.time())));
-        let attribution = item.as_ref().and_then(|item| item.attribution.clone());
+        let attribution = item.as_mut().and_then(|item| item.attribution.take());
         let mut response = if let Some(refusal) = check_read_conditions(&self.condition, current, "key") {
             refusal
         } else if let Some(item) = item {
@@ -50,10 +51,15 @@ impl Responder for ValueResponder {
 
         if let Some(attribution) = attribution {
             let client_rights = node.client_rights(reply.ticket);
-            response.writer = client_rights.visible_writer(&self.key, &attribution).map(String::from);
             response.written_s = Some(attribution.time_s);
+            if client_rights.visible_writer(&self.key, &attribution).is_some() {
+                response.writer = Some(attribution.writer.shared_name());
+            }
         }
-        Ok(Response { etag: current, ttl_s, ..response.at(reply.revision) })
+        response.etag = current;
+        response.ttl_s = ttl_s;
+        response.revision = Some(reply.revision);
+        Ok(response)
     }
 }
 

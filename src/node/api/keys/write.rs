@@ -1,5 +1,7 @@
 //! The response to a write.
 
+use std::fmt;
+use std::io::Write as _;
 use std::sync::Arc;
 
 use crate::common::content_type::{JSON, TEXT};
@@ -14,6 +16,9 @@ use crate::node::http::status::Status;
 use crate::node::kv::command::{Condition, Matcher, Requirement};
 use crate::node::raft::types::Index;
 use crate::node::replica::io::{Applied, OperationResult, Outcome, ReadResult, Reply, TransactionResult};
+
+/// Most results of a transaction's operations are shorter than this, and so is the text around them.
+const USUAL_RESULT_BYTES: usize = 64;
 
 /// Answers a write. The form depends on the outcome and not on the command, because a retried write gets the
 /// outcome of its first attempt.
@@ -95,7 +100,9 @@ fn done() -> Response {
 
 fn transaction_done(result: &TransactionResult, revision: Index) -> Response {
     let TransactionResult { succeeded, results } = result;
-    let mut body = format!("{{\"succeeded\":{succeeded},\"revision\":{revision},\"results\":[").into_bytes();
+    let mut body = Vec::with_capacity(USUAL_RESULT_BYTES * (1 + results.len()));
+    write!(body, "{{\"succeeded\":{succeeded},\"revision\":{revision},\"results\":[")
+        .expect("writing to a Vec cannot fail");
     for (position, result) in results.iter().enumerate() {
         if position > 0 {
             body.push(b',');
@@ -108,25 +115,30 @@ fn transaction_done(result: &TransactionResult, revision: Index) -> Response {
 
 /// Writes one element of `results`.
 fn write_result(result: &OperationResult, revision: Index, out: &mut Vec<u8>) {
-    let (name, key, rest) = match result {
-        OperationResult::Put { key } => ("put", key, format!(",\"revision\":{revision}")),
-        OperationResult::Added { key, value } => ("add", key, format!(",\"value\":{value}")),
-        OperationResult::Deleted { key, existed } => ("delete", key, format!(",\"existed\":{existed}")),
+    let mut write_fields = |name: &str, key: &str, rest: fmt::Arguments<'_>| {
+        out.push(b'{');
+        write_string(name, out);
+        out.push(b':');
+        write_string(key, out);
+        out.write_fmt(rest).expect("writing to a Vec cannot fail");
+    };
+    match result {
+        OperationResult::Put { key } => write_fields("put", key, format_args!(",\"revision\":{revision}")),
+        OperationResult::Added { key, value } => write_fields("add", key, format_args!(",\"value\":{value}")),
+        OperationResult::Deleted { key, existed } => {
+            write_fields("delete", key, format_args!(",\"existed\":{existed}"));
+        }
         OperationResult::DeletedPrefix { prefix, count } => {
-            ("delete_prefix", prefix, format!(",\"deleted\":{count}"))
+            write_fields("delete_prefix", prefix, format_args!(",\"deleted\":{count}"));
         }
         OperationResult::Got { key, found } => match found {
-            ReadResult::Missing => ("get", key, String::from(",\"missing\":true")),
-            ReadResult::Forgotten => ("get", key, String::from(",\"forgotten\":true")),
-            ReadResult::Found { revision, .. } => ("get", key, format!(",\"revision\":{revision}")),
+            ReadResult::Missing => write_fields("get", key, format_args!(",\"missing\":true")),
+            ReadResult::Forgotten => write_fields("get", key, format_args!(",\"forgotten\":true")),
+            ReadResult::Found { revision, .. } => {
+                write_fields("get", key, format_args!(",\"revision\":{revision}"));
+            }
         },
-    };
-
-    out.push(b'{');
-    write_string(name, out);
-    out.push(b':');
-    write_string(key, out);
-    out.extend_from_slice(rest.as_bytes());
+    }
     if let Some((_, value)) = result.read_value() {
         write_value(value, out);
     }

@@ -152,6 +152,7 @@ pub(crate) fn check_read_conditions(
 }
 
 /// Returns the header `name` or the equivalent parameter. If both are given, they must agree.
+#[inline(always)]
 fn merge(
     head: &RequestHead<'_, '_>,
     name: &'static str,
@@ -171,20 +172,29 @@ fn contradiction(detail: &'static str) -> Problem {
     Problem::bad_request("contradicting-conditions", detail)
 }
 
+#[inline(always)]
 fn matcher(head: &RequestHead<'_, '_>, name: &'static str) -> Result<Option<Matcher>, Problem> {
     let Some(first_line) = head.values(name).next() else { return Ok(None) };
+    parse_matcher(head, name, first_line).map(Some)
+}
+
+fn parse_matcher(
+    head: &RequestHead<'_, '_>,
+    name: &'static str,
+    first_line: &[u8],
+) -> Result<Matcher, Problem> {
     if first_line == b"*" {
         if head.values(name).count() > 1 {
             return Err(malformed_tags(name));
         }
-        return Ok(Some(Matcher::Any));
+        return Ok(Matcher::Any);
     }
 
     let mut revisions = Vec::new();
     for line in head.values(name) {
         parse_tags(line, name, &mut revisions)?;
     }
-    Ok(Some(Matcher::Revisions(revisions)))
+    Ok(Matcher::Revisions(revisions))
 }
 
 /// Adds the revisions in a list of entity tags. A tag that is not a revision does not come from Keva and

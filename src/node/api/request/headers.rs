@@ -224,12 +224,15 @@ pub(crate) fn check_body(
 
 #[cfg(test)]
 mod tests {
+    use std::mem::MaybeUninit;
+
     use super::*;
 
     fn chosen(accept: &[&str], offered: &[&'static str]) -> &'static str {
-        let headers: Vec<httparse::Header<'_>> =
-            accept.iter().map(|value| httparse::Header { name: "Accept", value: value.as_bytes() }).collect();
-        let head = RequestHead { method: "GET", target: "/", is_http_10: false, headers: &headers };
+        let lines: Vec<String> = accept.iter().map(|value| format!("Accept: {value}\r\n")).collect();
+        let text = format!("GET / HTTP/1.1\r\n{}\r\n", lines.concat());
+        let mut slots = [const { MaybeUninit::uninit() }; _];
+        let head = RequestHead::parse(text.as_bytes(), &mut slots).unwrap();
         offered[preferred(&head, offered)]
     }
 

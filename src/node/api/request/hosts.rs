@@ -147,5 +147,5 @@ fn host_of(authority: &[u8]) -> &[u8] {
 fn is_address(host: &[u8]) -> bool {
     let last = host.rsplit(|byte| *byte == b'.').next().unwrap_or_default();
     let is_numeric = !last.is_empty() && last.iter().all(u8::is_ascii_digit);
-    host.contains(&b':') || is_numeric
+    is_numeric || host.contains(&b':')
 }

@@ -20,7 +20,12 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// A parameter is not in `known`, is given twice or is wrongly encoded.
+    #[inline]
     pub(crate) fn parse(text: &'a str, known: &[&str]) -> Result<Query<'a>, Problem> {
+        if text.is_empty() { Ok(Query(Vec::new())) } else { Query::parse_pairs(text, known) }
+    }
+
+    fn parse_pairs(text: &'a str, known: &[&str]) -> Result<Query<'a>, Problem> {
         let mut query = Query(Vec::new());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -57,13 +62,12 @@ impl<'a> Query<'a> {
     ///
     /// # Errors
     /// The flag has another value.
+    #[inline]
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.get(name) {
             None => Ok(false),
             Some("" | "true" | "1") => Ok(true),
-            Some(_) => Err(bad_parameter(format!(
-                "the query parameter {name} is a flag; write ?{name} or ?{name}=true, or leave it out"
-            ))),
+            Some(_) => Err(bad_flag(name)),
         }
     }
 
@@ -111,18 +115,10 @@ impl<'a> Query<'a> {
         self.duration_ms("wait", "30s", WAIT_MS_MAX)
     }
 
+    #[inline]
     fn duration_ms(&self, name: &str, example: &str, ms_max: u64) -> Result<Option<u64>, Problem> {
         let Some(text) = self.get(name) else { return Ok(None) };
-        if let Some(duration_ms) = parse_duration_ms(text)
-            && (1..=ms_max).contains(&duration_ms)
-        {
-            return Ok(Some(duration_ms));
-        }
-
-        let max = ms_max / 60_000;
-        Err(bad_parameter(format!(
-            "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
-        )))
+        bounded_duration_ms(text, name, example, ms_max).map(Some)
     }
 
     /// `limit`: the most items on a page.
@@ -184,6 +180,27 @@ impl<'a> Query<'a> {
         }
         self.ttl_ms().map(Ttl::from)
     }
+}
+
+/// The value `text` of the parameter `name`, from 1 to `ms_max`.
+fn bounded_duration_ms(text: &str, name: &str, example: &str, ms_max: u64) -> Result<u64, Problem> {
+    if let Some(duration_ms) = parse_duration_ms(text)
+        && (1..=ms_max).contains(&duration_ms)
+    {
+        return Ok(duration_ms);
+    }
+
+    let max = ms_max / 60_000;
+    Err(bad_parameter(format!(
+        "{name} must be like 500ms, {example} or 2m, from 1ms to {max}m, not \"{text}\""
+    )))
+}
+
+#[cold]
+fn bad_flag(name: &str) -> Problem {
+    bad_parameter(format!(
+        "the query parameter {name} is a flag; write ?{name} or ?{name}=true, or leave it out"
+    ))
 }
 
 /// The word in place of a time to live with which a write keeps the one that its key has.

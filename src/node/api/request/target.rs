@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use memchr::memchr2;
+
 use crate::common::limits::KEY_BYTES_MAX;
 use crate::node::http::framing::is_host_byte;
 use crate::node::http::head::RequestHead;
@@ -23,11 +25,13 @@ impl<'a> Target<'a> {
     /// # Errors
     /// The target has another form, or a fragment.
     pub(crate) fn parse(target: &'a str) -> Result<Target<'a>, Problem> {
-        if target.contains('#') {
+        let mark = memchr2(b'?', b'#', target.as_bytes()).unwrap_or(target.len());
+        let (before_query, from_mark) = target.split_at(mark);
+        if !from_mark.is_empty() && from_mark.contains('#') {
             return Err(bad_target("the request target contains #; in a key, write it as %23"));
         }
-        let rest = if target.starts_with('/') { target } else { split_absolute(target)?.1 };
-        let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let path = if target.starts_with('/') { before_query } else { split_absolute(before_query)?.1 };
+        let query = from_mark.strip_prefix('?').unwrap_or_default();
         let path = if path.is_empty() { "/" } else { path };
         Ok(Target { path, query })
     }
@@ -37,10 +41,12 @@ impl<'a> Target<'a> {
 /// `Host` (RFC 9112, section 3.2.2).
 #[must_use]
 pub(crate) fn authority<'b>(head: &RequestHead<'_, 'b>) -> &'b [u8] {
-    match split_absolute(head.target) {
-        Ok((authority, _)) => authority.as_bytes(),
-        Err(_) => head.values("host").next().unwrap_or_default(),
+    if !head.target.starts_with('/')
+        && let Ok((authority, _)) = split_absolute(head.target)
+    {
+        return authority.as_bytes();
     }
+    head.values("host").next().unwrap_or_default()
 }
 
 /// Splits an absolute target into its authority and the rest. Servers must accept this form (RFC 9112,
@@ -94,11 +100,12 @@ fn bad_target(detail: &'static str) -> Problem {
 /// # Errors
 /// A percent sign is not followed by two hexadecimal digits, or the result is not UTF-8; the detail names
 /// `what`.
+#[inline]
 pub(crate) fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, str>, Problem> {
-    if !text.contains('%') {
-        return Ok(Cow::Borrowed(text));
-    }
+    if text.contains('%') { decode_escapes(text, what).map(Cow::Owned) } else { Ok(Cow::Borrowed(text)) }
+}
 
+fn decode_escapes(text: &str, what: &str) -> Result<String, Problem> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut parts = text.split('%');
     let before_first_escape = parts.next().unwrap_or_default();
@@ -113,7 +120,6 @@ pub(crate) fn percent_decode<'a>(text: &'a str, what: &str) -> Result<Cow<'a, st
     }
 
     String::from_utf8(bytes)
-        .map(Cow::Owned)
         .map_err(|_| Problem::bad_request("not-utf8", format!("{what} is not UTF-8 after percent-decoding")))
 }
 
@@ -132,6 +138,11 @@ fn leading_hex_byte(text: &str) -> Option<u8> {
 /// # Errors
 /// It is empty, too long, not UTF-8 or wrongly encoded.
 pub(crate) fn parse_key(encoded: &str) -> Result<String, Problem> {
+    decode_key(encoded).map(Cow::into_owned)
+}
+
+/// Like [`parse_key`], but borrows a key that has no escapes.
+pub(crate) fn decode_key(encoded: &str) -> Result<Cow<'_, str>, Problem> {
     let key = percent_decode(encoded, "the key")?;
     if key.is_empty() {
         let detail = "the key is missing; the URL is /v1/storage/key/ followed by the key";
@@ -141,7 +152,7 @@ pub(crate) fn parse_key(encoded: &str) -> Result<String, Problem> {
         let detail = format!("the key has {} bytes; at most {KEY_BYTES_MAX} are allowed", key.len());
         return Err(Problem::bad_request("bad-key", detail));
     }
-    Ok(key.into_owned())
+    Ok(key)
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub(crate) fn limit_searches(head: &RequestHead<'_, '_>, responses: &Responses) 
 
 fn is_search(head: &RequestHead<'_, '_>) -> bool {
     // Reads and writes must not pay for a second parse.
-    if !head.target.contains("/help?") {
+    if head.target.starts_with("/v1/") {
         return false;
     }
     let Ok(Target { path: "/help", query }) = Target::parse(head.target) else { return false };

@@ -43,7 +43,7 @@ fn check_plain_read(head: &RequestHead<'_, '_>, query: &str, allow: &'static str
 
 fn constant(head: &RequestHead<'_, '_>, query: &str, response: Response) -> Result<Action, Problem> {
     check_plain_read(head, query, ALLOW_READ)?;
-    Ok(Action::Answer(Ok(response)))
+    Ok(Action::answer(Ok(response)))
 }
 
 fn status_page(head: &RequestHead<'_, '_>, query: &str, page: PageFunction) -> Result<Action, Problem> {
@@ -69,7 +69,7 @@ pub(crate) fn help_index(head: &RequestHead<'_, '_>, query: &str) -> Result<Acti
         None | Some("") => page::help_index(prefers_html(head)),
         Some(words) => help_search::results(words, prefers_html(head)),
     };
-    Ok(Action::Answer(Ok(response)))
+    Ok(Action::answer(Ok(response)))
 }
 
 /// The route for `/help/TOPIC`.
@@ -121,7 +121,7 @@ pub(crate) fn ready(head: &RequestHead<'_, '_>, query: &str) -> Result<Action, P
         Some(timeout_ms),
         Readiness { is_verbose, is_strict, is_heartbeat: has_heartbeat(head) },
     );
-    Ok(Action::Submit(Submission { subject, ..submission }))
+    Ok(Submission { subject, ..submission }.into())
 }
 
 /// Answers `/readyz`.

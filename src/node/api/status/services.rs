@@ -62,7 +62,7 @@ pub(crate) fn route(request: &HttpRequest<'_>, query: &str) -> Result<Action, Pr
         consistency: Consistency::default(),
     };
     let submission = Submission::once(barrier, query.timeout_ms()?, services);
-    Ok(Action::Submit(Submission { subject: Subject::Status, ..submission }))
+    Ok(Submission { subject: Subject::Status, ..submission }.into())
 }
 
 fn parse_names(query: &Query<'_>) -> Result<BTreeSet<String>, Problem> {

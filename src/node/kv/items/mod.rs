@@ -6,9 +6,7 @@ mod interner;
 mod packer;
 
 use std::ops::Bound;
-use std::sync::Arc;
 
-use crate::common::util::cache::{Batch, touch, touch_slice};
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::item::{Item, extra_bytes, item_bytes, lease_memory_bytes};
 use crate::node::kv::items::packer::{Body, ItemPacker, has_ttl, revision};
@@ -96,27 +94,10 @@ impl Items {
         self.map.get(key.as_bytes()).is_some()
     }
 
-    pub(super) fn has_hints(&self) -> bool {
-        self.map.has_hints()
-    }
-
-    /// Remembers where these keys are, to speed up lookups: see [`PackedMap::add_hints`].
-    pub(super) fn add_hints(&mut self, keys: &[&[u8]]) {
-        self.map.add_hints(keys);
-    }
-
-    /// Loads the items of these keys into the CPU cache: see [`PackedMap::prefetch`]. Returns for how many
-    /// keys the location was remembered.
-    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> usize {
-        let records = self.map.prefetch(keys);
-        let values: Batch<&Arc<[u8]>> = records.iter().filter_map(|record| record.attachment).collect();
-        for value in &values {
-            touch(Arc::strong_count(value));
-        }
-        for value in &values {
-            touch_slice(value);
-        }
-        records.len()
+    /// Like [`Items::get`]: see [`PackedMap::get_and_remember`].
+    pub(super) fn get_and_remember(&mut self, key: &str) -> Option<Item> {
+        let record = self.map.get_and_remember(key.as_bytes())?;
+        Some(self.packer.unpack(record.body, record.attachment.cloned()))
     }
 
     fn unpack(&self, record: Record<'_>) -> Item {

@@ -41,10 +41,6 @@ impl Hint {
 }
 
 impl Hints {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// The position of a key's location hints in the hash table. `None` if the table is empty.
     pub(super) fn row_of(&self, key: &[u8]) -> Option<usize> {
         let mask = self.0.len().checked_sub(1)?;

@@ -7,7 +7,6 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::common::util::cache::Batch;
 use crate::node::kv::packed::hints::{Hint, Hints};
 use crate::node::kv::packed::page::{PAGE_RECORDS_MAX, Page, Record, compare_keys, release_spare};
 
@@ -67,35 +66,19 @@ impl PackedMap {
         self.record_at(self.follow_hints(key).unwrap_or_else(|| self.locate(key)))
     }
 
-    pub(in crate::node::kv) fn has_hints(&self) -> bool {
-        !self.hints.is_empty()
-    }
-
-    /// Remembers the locations of those `keys` that exist, unless the map is too small or too large for
-    /// hints. Writes do that by themselves.
-    pub(in crate::node::kv) fn add_hints(&mut self, keys: &[&[u8]]) {
+    /// Like [`PackedMap::get`], and leaves a hint for the next lookup, as a write does.
+    pub(in crate::node::kv) fn get_and_remember(&mut self, key: &[u8]) -> Option<Record<'_>> {
         self.hints.grow_for(self.len);
-        for key in keys {
-            if self.has_hints() && self.follow_hints(key).is_none() {
-                let location = self.locate(key);
-                if location.is_occupied {
-                    self.add_hint(key, location);
-                }
-            }
+        if let Some(location) = self.follow_hints(key) {
+            return self.record_at(location);
         }
-    }
 
-    /// Loads the records of the keys that have a hint into the CPU cache, and returns them: see
-    /// [`cache`](crate::common::util::cache).
-    pub(in crate::node::kv) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Record<'_>> {
-        let rows: Batch<usize> = keys.iter().filter_map(|key| self.hints.row_of(key)).collect();
-        let hints: Batch<[Hint; 2]> = rows.iter().map(|row| self.hints.get(*row)).collect();
-        for hint in hints.as_flattened() {
-            if let Some(page) = self.page_at(Location::from(*hint)) {
-                page.prefetch(hint.record());
-            }
+        let location = self.locate(key);
+        // Polling for missing keys must not displace the hints of the others.
+        if location.is_occupied {
+            self.add_hint(key, location);
         }
-        keys.iter().filter_map(|key| self.record_at(self.follow_hints(key)?)).collect()
+        self.record_at(location)
     }
 
     pub(in crate::node::kv) fn first(&self) -> Option<Record<'_>> {
@@ -171,7 +154,12 @@ impl PackedMap {
     #[inline(always)]
     fn follow_hints(&self, key: &[u8]) -> Option<Location> {
         let hints = self.hints.get(self.hints.row_of(key)?);
-        hints.into_iter().map(Location::from).find(|location| self.is_at(*location, key))
+        for hint in hints {
+            if self.is_at(hint.into(), key) {
+                return Some(hint.into());
+            }
+        }
+        None
     }
 
     /// The page of a location that may no longer exist.
@@ -472,10 +460,8 @@ mod tests {
                 assert_compact(&map);
 
                 let key = key(run.first);
-                map.add_hints(&[&key]);
-                let prefetched = map.prefetch(&Batch::from_iter([key.as_slice()]));
-                if map.has_hints() {
-                    assert_eq!(prefetched.first().copied(), plain.get_key_value(&key).map(record));
+                for _ in 0..2 {
+                    assert_eq!(map.get_and_remember(&key), plain.get_key_value(&key).map(record));
                 }
             }
         }

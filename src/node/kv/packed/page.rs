@@ -11,7 +11,6 @@ use std::sync::Arc;
 use arrayvec::ArrayVec;
 
 use crate::common::util::bytes::u64_at;
-use crate::common::util::cache::touch;
 
 /// The maximum number of records in a page. An insertion moves half of them.
 pub(in crate::node::kv) const PAGE_RECORDS_MAX: usize = 32;
@@ -121,15 +120,6 @@ impl Page {
             attachment = Some(&self.attachments[self.attachments_before(position)]);
         }
         Record { key, body, attachment }
-    }
-
-    /// Loads both ends of a record into the CPU cache, if it exists: see [`cache`](crate::common::util::cache).
-    #[inline(always)]
-    pub(in crate::node::kv) fn prefetch(&self, position: usize) {
-        let span = self.span(position);
-        touch(self.bytes.get(span.start).copied());
-        touch(self.bytes[span].last().copied());
-        touch(self.attached);
     }
 
     pub(in crate::node::kv) fn records_from(&self, first: usize) -> impl Iterator<Item = Record<'_>> {

@@ -50,6 +50,7 @@ pub(in crate::node::kv) struct Sections<'a> {
 }
 
 impl Sections<'_> {
+    #[inline(always)]
     fn content_len(self, section: Section) -> usize {
         match section {
             Section::Tokens => self.tokens.encoded_len(),
@@ -81,7 +82,14 @@ impl Sections<'_> {
 
     /// The length of [`Sections::encode`].
     pub(in crate::node::kv) fn encoded_len(self) -> usize {
-        self.used().map(|section| SECTION_HEADER_BYTES + self.content_len(section)).sum()
+        let mut bytes = 0;
+        for section in SECTIONS {
+            let content_len = self.content_len(section);
+            if content_len > 0 {
+                bytes += SECTION_HEADER_BYTES + content_len;
+            }
+        }
+        bytes
     }
 
     pub(in crate::node::kv) fn encode(self) -> Vec<u8> {

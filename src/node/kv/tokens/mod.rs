@@ -6,8 +6,8 @@ mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::common::limits::levels::RIGHTS_AGE_LEVEL;
 use crate::common::limits::TOKENS_MAX;
+use crate::common::limits::levels::RIGHTS_AGE_LEVEL;
 use crate::common::util::pack::{pack, unpack_compact};
 use crate::common::util::time::LogicalTime;
 use crate::node::kv::outcome::Refusal;

@@ -40,10 +40,8 @@ pub(super) struct Accounts {
 }
 
 /// The name of a writer's account. A client without a token is named by its address, and can have many.
-pub(super) fn account_name(writer: &str) -> &str {
-    let is_ipv4 = writer.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.')) && writer.contains('.');
-    // No token has a colon in its name.
-    if is_ipv4 || writer.contains(':') { SHARED_ACCOUNT } else { writer }
+pub(super) fn account_name(writer: &Writer) -> &str {
+    if writer.is_address() { SHARED_ACCOUNT } else { writer }
 }
 
 impl Account {

@@ -7,7 +7,6 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use crate::common::limits::VERSION_OVERHEAD_BYTES;
-use crate::common::util::cache::{Batch, touch, touch_slice};
 use crate::node::kv::version::{Position, Version, VersionKind};
 use crate::node::kv::versions::format::{PackedVersion, encode_version};
 use crate::node::kv::versions::index::AccountId;
@@ -30,8 +29,6 @@ const INDEX_BYTES: usize = 72;
 const ROW_BYTES: usize = size_of::<Span>() + size_of::<AccountId>();
 /// The bytes of unused space that a chunk may have for each version that is stored outside its bytes.
 const LONG_HOLE_BYTES: usize = 8;
-/// About this many bytes of a version come before its value.
-const HEAD_BYTES: usize = 128;
 
 /// A run of consecutive versions in one allocation, oldest first. A clone shares the bytes.
 #[derive(Clone, Debug, Default)]
@@ -188,25 +185,6 @@ impl Chunk {
             return StoredVersion::Long(&self.long[self.count_long_before(span)]);
         }
         StoredVersion::Packed(PackedVersion { bytes: &self.bytes[span.range()] })
-    }
-
-    /// Loads versions into the CPU cache before each is removed from its chunk: see [`cache`](crate::common::util::cache).
-    pub(super) fn prefetch(chunks: &Batch<&Chunk>, positions: &Batch<Position>) {
-        for chunk in chunks {
-            touch((chunk.bytes.len(), chunk.spans.len(), chunk.counts[0]));
-        }
-        for chunk in chunks {
-            touch_slice(&chunk.spans);
-        }
-
-        let mut heads = Batch::new();
-        for (chunk, position) in chunks.iter().zip(positions) {
-            let version = &chunk.bytes[chunk.spans[chunk.count_before(*position)].range()];
-            heads.push(&version[..version.len().min(HEAD_BYTES)]);
-        }
-        for head in heads {
-            touch_slice(head);
-        }
     }
 
     fn count_long_before(&self, span: Span) -> usize {

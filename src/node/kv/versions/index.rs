@@ -10,7 +10,6 @@ use crate::common::limits::{
     VERSIONS_BYTES_MAX,
 };
 use crate::common::util::bytes::{u32_at, u64_at};
-use crate::common::util::cache::Batch;
 use crate::node::kv::packed::map::PackedMap;
 use crate::node::kv::packed::page::{RECORD_BYTES_MAX, Record};
 use crate::node::kv::version::{Position, Version, VersionKind};
@@ -164,20 +163,6 @@ impl VersionIndex {
 
     pub(super) fn count_with_prefix(&self, prefix: &str) -> usize {
         self.0.count_with_prefix(prefix.as_bytes())
-    }
-
-    /// Loads the summaries of these keys into the CPU cache. Returns the position of each one's oldest
-    /// version, apart from creations.
-    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) -> Batch<Position> {
-        let mut positions = Batch::new();
-        for record in self.0.prefetch(keys) {
-            let (packed, _) = record.body.as_chunks();
-            let mut summaries = packed.iter().map(Summary::decode);
-            if let Some(oldest) = summaries.find(|summary| summary.kind != VersionKind::Creation) {
-                positions.push(oldest.position);
-            }
-        }
-        positions
     }
 
     /// Lets `change` edit the summaries of a key.

@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 
-use crate::common::util::cache::Batch;
 use crate::node::kv::version::{Position, Version, VersionKind};
 use crate::node::kv::versions::chunk::{CHUNK_BYTES_MAX, Chunk};
 use crate::node::kv::versions::format::version_bytes;
@@ -166,13 +165,6 @@ impl VersionList {
 
     fn is_of(&self, place: Place, revision: Index) -> bool {
         self.position(place).is_some_and(|position| position.revision == revision)
-    }
-
-    /// Loads existing versions into the CPU cache before they are removed: see [`cache`](crate::common::util::cache).
-    pub(super) fn prefetch(&self, positions: &Batch<Position>) {
-        let chunks: Batch<&Chunk> =
-            positions.iter().map(|position| &self.chunks[self.chunk_of(*position)]).collect();
-        Chunk::prefetch(&chunks, positions);
     }
 
     fn chunk_of(&self, position: Position) -> usize {

@@ -24,12 +24,14 @@ pub(super) struct Losses {
     pub(super) since: Index,
     /// Keys or beginnings of keys, each with the newest revision of a dropped deletion.
     newest: BTreeMap<Vec<u8>, Index>,
+    /// The size of `newest` in a snapshot, in bytes. Each turn asks for it.
+    newest_bytes: usize,
 }
 
 impl Losses {
     /// Begins the list at the revision `since`. Any key may have lost a deletion up to `unknown_until`.
     pub(super) fn new(since: Index, unknown_until: Index) -> Losses {
-        Losses { since, newest: BTreeMap::from([(Vec::new(), unknown_until)]) }
+        Losses { since, newest: BTreeMap::from([(Vec::new(), unknown_until)]), newest_bytes: HEAD_BYTES }
     }
 
     pub(super) fn add(&mut self, key: &[u8], revision: Index) {
@@ -40,6 +42,9 @@ impl Losses {
     }
 
     fn raise(&mut self, name: Vec<u8>, revision: Index) {
+        if !self.newest.contains_key(&name) {
+            self.newest_bytes += HEAD_BYTES + name.len();
+        }
         let newest = self.newest.entry(name).or_default();
         *newest = revision.max(*newest);
     }
@@ -51,6 +56,7 @@ impl Losses {
             neighbours.map(|(one, next)| one.iter().zip(next).take_while(|(a, b)| a == b).count()).collect();
         // Two neighbours stay apart only if they differ within the length.
         let (_, &mut length, _) = common_lengths.select_nth_unstable(LOST_DELETIONS_MAX / 2 - 1);
+        self.newest_bytes = 0;
         for (mut name, revision) in std::mem::take(&mut self.newest) {
             name.truncate(length);
             self.raise(name, revision);
@@ -71,7 +77,7 @@ impl Losses {
 
     /// The length of [`Losses::encode`].
     pub(super) fn encoded_len(&self) -> usize {
-        size_of::<u64>() + self.newest.keys().map(|name| HEAD_BYTES + name.len()).sum::<usize>()
+        size_of::<u64>() + self.newest_bytes
     }
 
     /// Encodes the section of a snapshot: `since`, and for each name its revision, its length and its bytes.
@@ -88,7 +94,8 @@ impl Losses {
     /// Decodes the section of a snapshot up to `applied`. `None` if it is invalid.
     pub(super) fn decode(bytes: &[u8], applied: Index) -> Option<Losses> {
         let (since, mut rest) = bytes.split_first_chunk()?;
-        let mut losses = Losses { since: Index(u64::from_le_bytes(*since)), newest: BTreeMap::new() };
+        let since = Index(u64::from_le_bytes(*since));
+        let mut losses = Losses { since, newest: BTreeMap::new(), newest_bytes: 0 };
         while !rest.is_empty() {
             let head = rest.split_off(..HEAD_BYTES)?;
             let revision = Index(u64_at(head, 0));
@@ -134,6 +141,7 @@ mod tests {
 
         assert!(keys.iter().zip(2..).all(|(key, revision)| losses.of_key(key) >= Index(revision)));
         assert_eq!([b"teams/shop/", b"teams/blog/"].map(|prefix| losses.below(prefix).0), [1, 0]);
+        assert_eq!(losses.encode().len(), losses.encoded_len());
         assert_eq!(Losses::decode(&losses.encode(), Index(6_000)), Some(losses));
     }
 }

@@ -53,8 +53,8 @@ use crate::common::limits::{
     EXPIRIES_MAX, KEY_BYTES_MAX, KEY_VERSIONS_MAX, KEY_VERSIONS_MAX_BELOW_LEVEL_6, VERSIONS_BYTES_DEFAULT,
     VERSIONS_BYTES_MAX,
 };
-use crate::common::util::cache::Batch;
 use crate::common::util::time::LogicalTime;
+use crate::node::kv::attribution::Writer;
 use crate::node::kv::version::{After, Position, Version, VersionKind, VersionLimits};
 use crate::node::kv::versions::accounts::{SHARED_ACCOUNT, account_name};
 use crate::node::kv::versions::index::{NUMBER_MAX, Summary, VersionIndex};
@@ -186,7 +186,8 @@ impl Versions {
 
     /// The most bytes of `budget` that the versions of this token can get, or those of the clients without one.
     pub(super) fn room_of(&self, token: Option<&str>, budget: u64) -> u64 {
-        self.ledger.accounts.room_of(token.map_or(SHARED_ACCOUNT, account_name), budget)
+        let writer = token.map(Writer::from);
+        self.ledger.accounts.room_of(writer.as_ref().map_or(SHARED_ACCOUNT, account_name), budget)
     }
 
     /// The maximum number of versions of one key.
@@ -246,13 +247,6 @@ impl Versions {
     /// How many keys with this prefix have versions.
     pub(super) fn count_keys_with_prefix(&self, prefix: &str) -> usize {
         self.by_key.count_with_prefix(prefix)
-    }
-
-    /// Loads the versions of these keys into the CPU cache before new ones are added: see
-    /// [`cache`](crate::common::util::cache). Such a key usually loses its oldest version.
-    pub(super) fn prefetch(&self, keys: &Batch<&[u8]>) {
-        let positions = self.by_key.prefetch(keys);
-        self.ledger.list.prefetch(&positions);
     }
 
     // ---- changes --------------------------------------------------------------------------------

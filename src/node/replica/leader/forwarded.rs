@@ -91,7 +91,7 @@ impl<S: NodeStorage> Leader<'_, S> {
         }
 
         // Checked here because an entry that cannot be decoded would stop every node that applies it.
-        match Payload::decode_with(&payload, self.store.writers(), None) {
+        match Payload::decode_with(&payload, self.store.writers()) {
             Ok(Payload { id, .. }) if id.seq == 0 => {
                 log::warn!("dropping a command from {from} that only the leader may issue");
             }

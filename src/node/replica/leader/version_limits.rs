@@ -78,8 +78,8 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// The lowest and the highest memory limit of all nodes that this leader has heard of.
     fn range_of_limits(&self) -> (u64, u64) {
         let own = self.memory.map_or(u64::MAX, |memory| memory.data_bytes_max);
-        let peers = self.leadership.peer_limits.values().copied();
-        (peers.clone().fold(own, u64::min), peers.fold(own, u64::max))
+        let peers = self.leadership.peer_limits.values();
+        peers.fold((own, own), |(lowest, highest), limit| (lowest.min(*limit), highest.max(*limit)))
     }
 
     /// Whether each live voter has reported its memory limit to this leader.

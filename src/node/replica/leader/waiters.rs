@@ -26,7 +26,7 @@ impl<S: NodeStorage> Leader<'_, S> {
     /// Proposes to drop from the lock queues the clients of each node process that has ended, or has been silent or
     /// reported as lagging for an election timeout.
     pub(in crate::node::replica) fn propose_dropping_waiters(&mut self) -> Result<(), StorageError> {
-        if self.is_pending(OwnEntry::DropWaiters) || self.is_paused() {
+        if self.store.queues().count() == 0 || self.is_pending(OwnEntry::DropWaiters) || self.is_paused() {
             return Ok(());
         }
 
@@ -66,7 +66,9 @@ impl<S: NodeStorage> Leader<'_, S> {
 
     pub(in crate::node::replica) fn track_peers_behind(&mut self) {
         let behind_since = &mut self.leadership.behind_since;
-        behind_since.retain(|id, _| self.raft.has_peer(*id));
+        if !behind_since.is_empty() {
+            behind_since.retain(|id, _| self.raft.has_peer(*id));
+        }
         for (id, progress) in self.raft.peers() {
             if progress.keeps_up() {
                 behind_since.remove(&id);

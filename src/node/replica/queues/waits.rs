@@ -173,7 +173,9 @@ impl Waits {
 
     /// Forgets the grants of the last turn, whose responses have been sent.
     pub(crate) fn begin_turn(&mut self) {
-        self.just_granted.clear();
+        if !self.just_granted.is_empty() {
+            self.just_granted.clear();
+        }
     }
 
     /// Handles a client that has disconnected, if it waits or was granted its key in this turn.

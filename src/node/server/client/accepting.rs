@@ -112,7 +112,7 @@ impl Clients {
                 if is_too_many {
                     self.surplus.insert(key);
                 }
-                self.touch(key);
+                self.work.touch(key, client);
             }
             Err(error) => {
                 log::debug!("cannot set up a client's connection: {error}");

@@ -22,6 +22,7 @@ use crate::node::replica::io::Ticket;
 use crate::node::server::client::heartbeats::Heartbeats;
 use crate::node::server::client::pending::PendingRequest;
 use crate::node::server::client::socket::ClientSocket;
+use crate::node::server::client::work_lists::WorkLists;
 use crate::node::server::client::{Call, ClientContext};
 use crate::node::server::system::clock::Standstill;
 use crate::node::watch::Outlets;
@@ -52,23 +53,13 @@ const TRANSFER_BYTES_MIN: usize = 16 << 10;
 /// [`Clients::take_call`] until it returns `None`, [`Clients::handle_deadline`], [`Clients::respond`] for
 /// each response, [`Clients::write`]. Then the caller empties `cancelled` and `drained`.
 ///
-/// A [`Key`] in this file is a connection's position in the table, not a key of the store. The work lists may
-/// contain duplicates and closed connections. These have no effect.
+/// A [`Key`] in this file is a connection's position in the table, not a key of the store.
 #[derive(Debug)]
 pub struct Clients {
     pub(super) context: Rc<ClientContext>,
     pub(super) connections_max: usize,
     pub(super) table: Slab<ClientSocket>,
-    /// Connections that want input and whose sockets may have some.
-    readable: VecDeque<Key>,
-    /// Connections that were active in this turn. [`Clients::write`] sends their output and updates their
-    /// state.
-    touched: Vec<Key>,
-    /// Streams with new events, each listed once. One change may go to thousands of streams, so this can take
-    /// several turns.
-    streams: VecDeque<Key>,
-    /// Connections with a request that is ready to start.
-    with_calls: VecDeque<Key>,
+    pub(super) work: WorkLists,
     pub(crate) waiting: FxHashMap<Ticket, PendingRequest>,
     next_ticket: u64,
     /// Tickets whose clients have disconnected.
@@ -105,10 +96,7 @@ impl Clients {
             context,
             connections_max,
             table: Slab::default(),
-            readable: VecDeque::new(),
-            touched: Vec::new(),
-            streams: VecDeque::new(),
-            with_calls: VecDeque::new(),
+            work: WorkLists::default(),
             waiting: FxHashMap::default(),
             next_ticket: 1,
             cancelled: Vec::new(),
@@ -135,8 +123,8 @@ impl Clients {
             return self.close(key);
         }
         client.handle_event(now, readiness);
-        self.list_if_readable(key);
-        self.touch(key);
+        self.work.list_if_readable(key, client);
+        self.work.touch(key, client);
     }
 
     /// Reads from the readable connections, up to a limit for each and a limit for all.
@@ -157,14 +145,14 @@ impl Clients {
 
         self.descriptions_left = DESCRIPTIONS_PER_TURN_MAX;
         let mut budget = CLIENTS_READ_BYTES_PER_TURN_MAX;
-        let listed = self.readable.len();
+        let listed = self.work.readable.len();
         let share = (budget / listed.max(1)).clamp(TRANSFER_BYTES_MIN, CLIENT_READ_BYTES_PER_TURN_MAX);
         for _ in 0..listed {
             if budget == 0 {
                 // The remaining connections come first in the next turn.
                 break;
             }
-            let Some(key) = self.readable.pop_front() else { break };
+            let Some(key) = self.work.readable.pop_front() else { break };
 
             let client_budget = self.read_allowance(key).min(share).min(budget);
             let Some(client) = self.table.get_mut(key) else { continue };
@@ -176,9 +164,9 @@ impl Clients {
                 self.close(key);
                 continue;
             }
-            self.list_if_readable(key);
-            self.list_if_has_call(key);
-            self.touch(key);
+            self.work.list_if_readable(key, client);
+            self.work.list_if_has_call(key, client);
+            self.work.touch(key, client);
             self.count_memory(key);
             self.enforce_memory_limit(now);
         }
@@ -188,7 +176,7 @@ impl Clients {
     pub(crate) fn take_call(&mut self) -> Option<(Ticket, Action)> {
         let may_pipeline = self.waiting.len() < self.table.count() + PIPELINED_IN_PROGRESS_MAX;
         while self.descriptions_left > 0
-            && let Some(key) = self.with_calls.pop_front()
+            && let Some(key) = self.work.with_calls.pop_front()
         {
             let Some(client) = self.table.get_mut(key) else { continue };
             // The next response lists the connection again.
@@ -233,7 +221,7 @@ impl Clients {
 
     /// Sets whether the later requests of this request's connection must wait.
     pub(crate) fn set_paused(&mut self, ticket: Ticket, is_paused: bool) {
-        if let Some((_, client)) = self.streaming(ticket) {
+        if let Some((_, client)) = connection_of(ticket, &self.waiting, &mut self.table) {
             client.is_paused = is_paused;
         }
     }
@@ -245,8 +233,8 @@ impl Clients {
     pub(crate) fn expect_reply(&mut self, ticket: Ticket, delivery: Delivery) {
         let waiting = self.waiting.get_mut(&ticket).expect("the request is pending");
         waiting.delivery = Some(delivery);
-        let key = waiting.client;
-        self.list_if_has_call(key);
+        let client = self.table.get(waiting.client).expect("tickets of closed connections are forgotten");
+        self.work.list_if_has_call(waiting.client, client);
     }
 
     /// Takes the [`Delivery`] that was recorded for a request. `None` if the client has disconnected or is
@@ -277,7 +265,7 @@ impl Clients {
             self.cancelled.push(ticket);
         }
         client.respond(now, ticket, call, answer);
-        self.collect_calls(now, key);
+        self.work.collect_calls(now, key, client);
         self.count_memory(key);
     }
 
@@ -293,7 +281,7 @@ impl Clients {
         }
         client.tickets.retain(|open| *open != ticket);
         self.waiting.remove(&ticket);
-        self.collect_calls(now, key);
+        self.work.collect_calls(now, key, client);
         true
     }
 
@@ -303,7 +291,7 @@ impl Clients {
         let client = self.table.get_mut(key).expect("tickets of closed connections are forgotten");
         client.begin_stream(ticket);
         client.connection.respond(now, call, Ok(response));
-        self.collect_calls(now, key);
+        self.work.collect_calls(now, key, client);
     }
 
     /// Handles the deadlines that are due.
@@ -318,7 +306,7 @@ impl Clients {
             client.deadline = Millis::NEVER;
             // The next deadline is inserted at the end of the turn.
             client.handle_deadline(now);
-            self.collect_calls(now, key);
+            self.work.collect_calls(now, key, client);
         }
     }
 
@@ -331,23 +319,21 @@ impl Clients {
 
     /// Writes queued output, and updates the state of each connection that was active in this turn.
     pub fn write(&mut self, now: Millis) {
-        let active = self.touched.len() + self.streams.len().min(WATCHERS_PER_TURN_MAX);
-        let share = (CLIENTS_WRITE_BYTES_PER_TURN / active.max(1))
-            .clamp(TRANSFER_BYTES_MIN, CLIENT_WRITE_BYTES_PER_TURN_MAX);
-        let mut touched = std::mem::take(&mut self.touched);
-        for key in touched.drain(..) {
-            self.service(now, key, share);
-        }
-        // The list keeps its memory for the next turn.
-        touched.append(&mut self.touched);
-        self.touched = touched;
-
-        for _ in 0..WATCHERS_PER_TURN_MAX {
-            let Some(key) = self.streams.pop_front() else { break };
-            if let Some(client) = self.table.get_mut(key) {
-                client.is_queued = false;
+        let touched_count = self.work.touched.len();
+        let stream_count = self.work.streams.len().min(WATCHERS_PER_TURN_MAX);
+        if let Some(equal_share) = CLIENTS_WRITE_BYTES_PER_TURN.checked_div(touched_count + stream_count) {
+            let share = equal_share.clamp(TRANSFER_BYTES_MIN, CLIENT_WRITE_BYTES_PER_TURN_MAX);
+            // A connection that has more to send is listed again, for the next turn.
+            for _ in 0..touched_count {
+                if let Some(key) = self.work.take_touched(&mut self.table) {
+                    self.service(now, key, share);
+                }
             }
-            self.service(now, key, share);
+            for _ in 0..stream_count {
+                if let Some(key) = self.work.take_stream(&mut self.table) {
+                    self.service(now, key, share);
+                }
+            }
         }
         self.maintain_memory(now);
     }
@@ -372,10 +358,10 @@ impl Clients {
             self.drained.push(ticket);
         }
         if has_more {
-            self.touch(key);
+            self.work.touch(key, client);
         }
-        self.list_if_readable(key);
-        self.list_if_has_call(key);
+        self.work.list_if_readable(key, client);
+        self.work.list_if_has_call(key, client);
         self.count_memory(key);
         self.enforce_memory_limit(now);
     }
@@ -402,27 +388,25 @@ impl Clients {
     /// Whether work is left that no poll event will announce.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.readable.is_empty()
-            || !self.touched.is_empty()
-            || !self.streams.is_empty()
-            || !self.with_calls.is_empty()
+        !self.work.is_empty()
     }
 
     /// Makes each connection answer the requests that it has received, and then close.
     pub fn start_shutdown(&mut self, now: Millis) {
         for key in self.table.keys() {
-            self.table.get_mut(key).expect("just listed").connection.start_shutdown(now);
-            self.collect_calls(now, key);
+            let client = self.table.get_mut(key).expect("just listed");
+            client.connection.start_shutdown(now);
+            self.work.collect_calls(now, key, client);
         }
     }
 
     /// Sends the new list of members to the watches that have asked for it.
     pub(crate) fn announce_members(&mut self, now: Millis) {
         for key in self.table.keys() {
-            let connection = &mut self.table.get_mut(key).expect("just listed").connection;
-            let has_sent = connection.announce_members(now);
+            let client = self.table.get_mut(key).expect("just listed");
+            let has_sent = client.connection.announce_members(now);
             if has_sent {
-                self.collect_calls(now, key);
+                self.work.collect_calls(now, key, client);
             }
         }
     }
@@ -432,42 +416,16 @@ impl Clients {
     pub fn count(&self) -> usize {
         self.table.count()
     }
+}
 
-    /// Queues the complete requests of a connection. Call this after a connection's state has changed: it may have new
-    /// complete requests or new output.
-    fn collect_calls(&mut self, now: Millis, key: Key) {
-        self.table.get_mut(key).expect("the connection is open").collect_calls(now);
-        self.list_if_has_call(key);
-        self.touch(key);
-    }
-
-    fn list_if_has_call(&mut self, key: Key) {
-        if self.table.get(key).is_some_and(ClientSocket::has_call) {
-            self.with_calls.push_back(key);
-        }
-    }
-
-    pub(super) fn touch(&mut self, key: Key) {
-        // Many responses in a row may be for the same connection.
-        if self.touched.last() != Some(&key) {
-            self.touched.push(key);
-        }
-    }
-
-    pub(super) fn list_if_readable(&mut self, key: Key) {
-        if let Some(client) = self.table.get_mut(key)
-            && client.wants_read()
-            && !client.is_listed
-        {
-            client.is_listed = true;
-            self.readable.push_back(key);
-        }
-    }
-
-    fn streaming(&mut self, ticket: Ticket) -> Option<(Key, &mut ClientSocket)> {
-        let key = self.waiting.get(&ticket)?.client;
-        self.table.get_mut(key).map(|client| (key, client))
-    }
+/// The connection of a request in progress.
+fn connection_of<'a>(
+    ticket: Ticket,
+    waiting: &FxHashMap<Ticket, PendingRequest>,
+    table: &'a mut Slab<ClientSocket>,
+) -> Option<(Key, &'a mut ClientSocket)> {
+    let key = waiting.get(&ticket)?.client;
+    Some((key, table.get_mut(key)?))
 }
 
 /// Delivers watch events, listings and backups to clients.
@@ -482,25 +440,22 @@ impl Outlets for Clients {
     }
 
     fn send(&mut self, now: Millis, id: Ticket, event: &Arc<[u8]>) {
-        let Some((key, client)) = self.streaming(id) else { return };
+        let Some((key, client)) = connection_of(id, &self.waiting, &mut self.table) else { return };
         client.send_piece(now, event);
-        if !client.is_queued {
-            client.is_queued = true;
-            self.streams.push_back(key);
-        }
+        self.work.list_stream(key, client);
     }
 
     fn close(&mut self, id: Ticket) {
-        let Some((key, client)) = self.streaming(id) else { return };
+        let Some((key, client)) = connection_of(id, &self.waiting, &mut self.table) else { return };
         log::debug!("aborted a client's stream");
         client.connection.abort_stream();
-        self.touch(key);
+        self.work.touch(key, client);
     }
 
     fn end(&mut self, now: Millis, id: Ticket) {
-        let Some((key, client)) = self.streaming(id) else { return };
+        let Some((key, client)) = connection_of(id, &self.waiting, &mut self.table) else { return };
         client.connection.end_stream(now);
-        self.touch(key);
+        self.work.touch(key, client);
     }
 }
 
@@ -515,7 +470,6 @@ mod tests {
     use super::*;
     use crate::common::content_type::TEXT;
     use crate::common::limits::CLIENTS_REFUSED_MAX;
-    use crate::node::api::action::Submission;
     use crate::node::http::status::Status;
     use crate::node::net::socket::Tcp;
     use crate::node::net::source::Source;
@@ -632,9 +586,8 @@ mod tests {
             let mut socket = world.connect();
             socket.write_all(b"GET /v1/storage/keys?watch HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
             let (ticket, action) = world.call();
-            let Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) = action else {
-                panic!("{action:?}")
-            };
+            let Action::Submit(submission) = action else { panic!("{action:?}") };
+            let Delivery::Stream(stream) = submission.delivery else { panic!("{submission:?}") };
             world.clients.begin_stream(NOW, ticket, stream.head.response(Default::default()));
             streams.push((ticket, socket));
         }
@@ -663,7 +616,7 @@ mod tests {
         for _ in 0..100 {
             client.write_all(&[b'v'; 100_000]).unwrap();
             world.turn();
-            assert!(world.clients.readable.len() <= 1);
+            assert!(world.clients.work.readable.len() <= 1);
         }
     }
 

@@ -150,7 +150,11 @@ impl ClientConnection {
     }
 
     /// The next complete request that needs the node.
+    #[inline]
     pub fn next_call(&mut self, now: Millis) -> Option<Call> {
+        if !self.inbox.has_input() && !self.input_ended {
+            return None;
+        }
         let call = self.find_call(now);
         self.advance_output(now);
         call
@@ -190,7 +194,9 @@ impl ClientConnection {
         let since = self.context.responses.time.get();
         let id = self.outbox.open(since, form, options, label);
         if let Action::Answer(answer) = action {
-            self.outbox.answer(id, answer, &self.context.responses);
+            // Further requests may have arrived, so it is not known yet whether this response is the last.
+            let response = self.outbox.finish(id, *answer, &self.context.responses);
+            self.outbox.keep(id, response);
             return None;
         }
         Some(Call { id, action, client_rights, waited_ms: attempt.waited_ms() })
@@ -227,7 +233,12 @@ impl ClientConnection {
         if answer.as_ref().is_ok_and(|response| matches!(response.body, Body::Stream(_))) {
             self.inbox.end();
         }
-        self.outbox.answer(id, answer, &self.context.responses);
+        let response = self.outbox.finish(id, answer, &self.context.responses);
+        if self.outbox.is_next(id) {
+            self.outbox.encode(now, response, &self.context, self.has_read_last_request());
+        } else {
+            self.outbox.keep(id, response);
+        }
         self.advance_output(now);
     }
 
@@ -504,15 +515,21 @@ impl ClientConnection {
         }
     }
 
-    /// Encodes the responses that are next in order, and advances the closing stages.
+    /// Whether the node is stopping, and the connection closes after the requests that it has read.
+    fn has_read_last_request(&self) -> bool {
+        matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) && !self.inbox.has_body()
+    }
+
+    /// Takes each step of the output that has become possible.
+    #[inline]
     fn advance_output(&mut self, now: Millis) {
-        let is_stopping = matches!(self.stage, ConnectionStage::Stopping { .. });
-        // During a shutdown, the connection closes after the last request that was read.
-        let is_last =
-            matches!(self.stage, ConnectionStage::Stopping { grace_until: None }) && !self.inbox.has_body();
-        self.outbox.encode_responses(now, &self.context, is_last);
-        // The output may have been full when the members changed.
-        self.announce_members(now);
+        if self.outbox.has_next_response() {
+            self.outbox.encode_responses(now, &self.context, self.has_read_last_request());
+        }
+        if self.outbox.is_streaming() {
+            // The output may have been full when the members changed.
+            self.announce_members(now);
+        }
         if self.inbox.expects_continue() {
             let is_queued = self.outbox.send_continue(now);
             if is_queued {
@@ -520,10 +537,19 @@ impl ClientConnection {
             }
         }
 
+        let stays_open = matches!(self.stage, ConnectionStage::Open) && !self.inbox.is_ended();
+        if !stays_open || self.end_announced {
+            self.advance_closing(now);
+        }
+    }
+
+    /// Moves to the next stage of closing, if the connection is ready for it.
+    fn advance_closing(&mut self, now: Millis) {
+        let is_stopping = matches!(self.stage, ConnectionStage::Stopping { .. });
         if self.outbox.is_endless() && (is_stopping || self.end_announced) {
             self.outbox.end_stream(now);
         }
-        if is_last && self.outbox.has_no_requests() {
+        if self.has_read_last_request() && self.outbox.has_no_requests() {
             self.inbox.end();
         }
 

@@ -41,7 +41,6 @@ pub(super) struct DeniedRequest {
 
 /// The part of a request that has caused its denial.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "the whole request is in a box")]
 pub(super) enum DeniedPart {
     /// The head is still at the start of the input, and the body is unread.
     Head(Framing),

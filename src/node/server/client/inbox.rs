@@ -1,5 +1,6 @@
 //! The reading half of a connection: from bytes to requests.
 
+use std::borrow::Cow;
 use std::mem::MaybeUninit;
 use std::rc::Rc;
 
@@ -135,6 +136,13 @@ impl Inbox {
         self.input.extend(rest);
     }
 
+    /// Whether [`Inbox::next`] has anything to look at.
+    #[inline]
+    pub(crate) fn has_input(&self) -> bool {
+        let is_within_request = self.partial.is_some() || self.head_began.is_some() || self.denied.is_some();
+        !self.input.is_empty() || is_within_request
+    }
+
     /// Drops what has arrived of the body of a refused request. Call it before [`Inbox::next`].
     pub(crate) fn discard_body(&mut self, now: Millis, context: &ClientContext) {
         let is_refused = self.partial.as_ref().is_some_and(|partial| partial.accepted.is_none());
@@ -186,9 +194,9 @@ impl Inbox {
             }
         }
         if self.partial.is_none() {
-            let refused = self.read_head(now, context, attempt)?;
-            if refused.is_some() {
-                return Ok(refused);
+            let request = self.read_head(now, context, attempt)?;
+            if request.is_some() {
+                return Ok(request);
             }
         }
         self.read_body(now, context)
@@ -206,7 +214,7 @@ impl Inbox {
             Some(partial) => partial.form,
             None => ResponseForm::UNKNOWN,
         };
-        Some(self.end_with(Action::Answer(Err(problem)), form))
+        Some(self.end_with(Action::answer(Err(problem)), form))
     }
 
     fn end_with(&mut self, refusal: Action, form: ResponseForm) -> Incoming {
@@ -307,7 +315,7 @@ impl Inbox {
         self.source.release();
     }
 
-    /// Parses a head. Returns the request only if it is refused.
+    /// Parses a head. Returns the request if it is refused, or if its whole body has arrived too.
     fn read_head(
         &mut self,
         now: Millis,
@@ -330,7 +338,7 @@ impl Inbox {
             ResponseForm { is_head, error_form: error_form(&head), head_bytes: end, ..ResponseForm::UNKNOWN };
         let framing = match Framing::of(&head) {
             Ok(framing) => framing,
-            Err(problem) => return Ok(Some(self.end_with(Action::Answer(Err(problem)), form))),
+            Err(problem) => return Ok(Some(self.end_with(Action::answer(Err(problem)), form))),
         };
         form.persistence = framing.persistence;
 
@@ -355,7 +363,9 @@ impl Inbox {
                 self.source.begin_request(arrived_at, &head, &usage, attempt);
                 let refusal = choose_refusal(context, token_of(&head), problem, attempt);
                 // The node logs a denial only when it has proved true.
-                if let Action::Answer(Err(problem)) = &refusal {
+                if let Action::Answer(answer) = &refusal
+                    && let Err(problem) = &**answer
+                {
                     context.warn_of_token(now, self.source.address.as_deref(), &problem.detail);
                 }
                 Err(refusal)
@@ -364,6 +374,13 @@ impl Inbox {
 
         match routed {
             Ok((accepted, decoder)) => {
+                if let Some(body) = decoder.whole_in(&self.input.as_slice()[end..]) {
+                    let request_bytes = end + body.len();
+                    let action = complete(accepted.routed, Cow::Borrowed(body));
+                    self.input.consume(request_bytes);
+                    return Ok(Some(self.authorize(context, action, accepted.client_rights, form, attempt)));
+                }
+
                 self.input.consume(end);
                 let expects_continue = framing.expects_continue;
                 let pace = Pace::new(now);
@@ -455,8 +472,7 @@ impl Inbox {
 
         let PartialRequest { accepted, form, decoder, .. } = self.partial.take().expect("a body was read");
         let Some(Accepted { routed, client_rights, attempt }) = accepted else { return Ok(None) };
-        let action =
-            complete(routed, decoder.into_bytes()).unwrap_or_else(|problem| Action::Answer(Err(problem)));
+        let action = complete(routed, Cow::Owned(decoder.into_bytes()));
         Ok(Some(self.authorize(context, action, client_rights, form, attempt)))
     }
 
@@ -502,7 +518,7 @@ fn choose_refusal(
     attempt: Attempt,
 ) -> Action {
     if attempt != Attempt::First {
-        return Action::Answer(Err(problem));
+        return Action::answer(Err(problem));
     }
     context.access.refusal(token, problem)
 }

@@ -105,13 +105,13 @@ impl Clients {
         let mut all = std::mem::take(&mut self.uploads);
         for uploads in all.values_mut() {
             while let Some(&key) = uploads.front() {
-                if let Some(client) = self.table.get_mut(key)
-                    && client.is_parked
-                {
-                    client.is_parked = false;
-                    client.connection.resume_upload(now);
+                if let Some(client) = self.table.get_mut(key) {
+                    if client.is_parked {
+                        client.is_parked = false;
+                        client.connection.resume_upload(now);
+                    }
+                    self.work.list_if_readable(key, client);
                 }
-                self.list_if_readable(key);
                 if self.is_memory_short() && self.table.get(key).is_some_and(ClientSocket::holds_upload) {
                     break;
                 }
@@ -122,11 +122,17 @@ impl Clients {
         self.uploads = all;
     }
 
+    #[inline]
     pub(super) fn enforce_memory_limit(&mut self, now: Millis) {
-        let bytes_max = self.memory_bytes_max;
-        if self.memory_bytes > bytes_max {
-            self.recount();
+        if self.memory_bytes > self.memory_bytes_max {
+            self.free_memory(now);
         }
+    }
+
+    #[cold]
+    fn free_memory(&mut self, now: Millis) {
+        let bytes_max = self.memory_bytes_max;
+        self.recount();
         if self.memory_bytes > bytes_max {
             // A little more, because each search looks at all connections.
             self.close_down_to(now, bytes_max - bytes_max / 32, self.holdings());

@@ -14,6 +14,7 @@ pub(super) mod pending;
 pub mod request_log;
 mod response_form;
 pub(crate) mod socket;
+mod work_lists;
 
 pub use connection::{Call, ClientConnection};
 pub use context::ClientContext;

@@ -27,6 +27,8 @@ pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// A body up to this length is copied after its head, so that one write sends both. A longer body is sent
 /// without a copy.
 const COPY_BYTES_MAX: usize = 16 << 10;
+/// Most heads fit into this many bytes. Reserving them saves a new connection from growing its buffer six times.
+const USUAL_HEAD_BYTES: usize = 448;
 /// No further response is encoded while this many bytes are unsent.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 
@@ -52,7 +54,7 @@ struct Slot {
     label: Option<RequestLabel>,
     /// The client has asked to wait: in this request, or in an earlier one that may delay it.
     may_wait: bool,
-    response: Option<Response>,
+    response: Option<Box<Response>>,
 }
 
 impl Slot {
@@ -72,7 +74,7 @@ impl Slot {
 
     fn memory_bytes(&self) -> usize {
         match &self.response {
-            Some(response) => response.body.memory_bytes(),
+            Some(response) => size_of::<Response>() + response.body.memory_bytes(),
             // The request and its responder each hold the keys of the head.
             None => REQUEST_OVERHEAD_BYTES + 2 * self.form.head_bytes + self.options.value_bytes,
         }
@@ -93,6 +95,8 @@ pub(crate) struct Outbox {
     slots: VecDeque<Slot>,
     /// The ID of the oldest request in `slots`.
     first_id: u64,
+    /// The sum of [`Slot::pending_bytes`].
+    pending_bytes: usize,
     output: Buffer,
     /// A long body, which is sent after the bytes of `output`.
     large: Option<LargeBody>,
@@ -124,8 +128,13 @@ impl Outbox {
         label: Option<RequestLabel>,
     ) -> CallId {
         let id = CallId(self.first_id + self.slots.len() as u64);
-        let follows_wait = self.slots.iter().any(|slot| slot.options.waits);
+        let follows_wait = !self.slots.is_empty() && self.slots.iter().any(|slot| slot.options.waits);
         let may_wait = options.waits || options.is_streamed || follows_wait;
+        self.pending_bytes += options.value_bytes;
+        if self.slots.capacity() == 0 {
+            // Most connections never have more than one request at a time.
+            self.slots.reserve_exact(1);
+        }
         self.slots.push_back(Slot { form, options, since, label, may_wait, response: None });
         id
     }
@@ -137,7 +146,9 @@ impl Outbox {
 
     /// Removes the last request, which has no response. Returns its label.
     pub(super) fn withdraw_last(&mut self) -> Option<RequestLabel> {
-        self.slots.pop_back()?.label
+        let slot = self.slots.pop_back()?;
+        self.pending_bytes -= slot.pending_bytes();
+        slot.label
     }
 
     /// Logs the requests that have no response. A client that gives up on a slow request closes its connection.
@@ -149,10 +160,10 @@ impl Outbox {
         }
     }
 
-    /// Stores the response to a request, counts it in the metrics, and logs it.
-    pub(crate) fn answer(&mut self, id: CallId, answer: Answer, counts: &Responses) {
-        let offset = id.0.checked_sub(self.first_id).expect("the call is pending on this connection");
-        let slot = self.slots.get_mut(offset as usize).expect("the call is pending on this connection");
+    /// Counts and logs the answer to a request, and returns its response.
+    #[inline]
+    pub(crate) fn finish(&self, id: CallId, answer: Answer, counts: &Responses) -> Response {
+        let slot = &self.slots[self.position_of(id)];
         assert!(slot.response.is_none(), "a request is answered once");
 
         slot.record(RequestEnd::of(&answer), counts.time.get());
@@ -176,40 +187,89 @@ impl Outbox {
         {
             bytes.shrink_to_fit();
         }
-        slot.response = Some(response);
+        response
     }
 
-    /// Encodes the responses that are next in order. `closes_when_empty`: the connection closes after the
+    fn position_of(&self, id: CallId) -> usize {
+        id.0.checked_sub(self.first_id).expect("the call is pending on this connection") as usize
+    }
+
+    /// Whether the response to this request can be encoded now.
+    pub(crate) fn is_next(&self, id: CallId) -> bool {
+        id.0 == self.first_id && self.has_room()
+    }
+
+    fn has_room(&self) -> bool {
+        self.large.is_none() && self.output.len() < OUTPUT_BYTES_MAX
+    }
+
+    /// Keeps a response for [`Outbox::encode_responses`].
+    pub(crate) fn keep(&mut self, id: CallId, response: Response) {
+        let position = self.position_of(id);
+        let slot = &mut self.slots[position];
+        self.pending_bytes -= slot.pending_bytes();
+        slot.response = Some(Box::new(response));
+        self.pending_bytes += slot.pending_bytes();
+    }
+
+    /// Whether the oldest request has its response.
+    #[inline]
+    pub(crate) fn has_next_response(&self) -> bool {
+        self.slots.front().is_some_and(|slot| slot.response.is_some())
+    }
+
+    /// Encodes the kept responses that are next in order. `closes_when_empty`: the connection closes after the
     /// last request that was read.
     pub(crate) fn encode_responses(&mut self, now: Millis, context: &ClientContext, closes_when_empty: bool) {
-        while self.large.is_none() && self.output.len() < OUTPUT_BYTES_MAX {
-            let Some(slot) = self.slots.front_mut() else { break };
-            let Some(response) = slot.response.take() else { break };
-            let ResponseForm { mut persistence, is_head, has_members, cluster, .. } = slot.form;
-            self.slots.pop_front();
-            self.first_id += 1;
-            let is_stream = matches!(response.body, Body::Stream(_));
-            if is_stream || (closes_when_empty && self.slots.is_empty()) {
-                persistence = Persistence::Close;
-            }
+        while self.has_room() && self.has_next_response() {
+            let slot = &mut self.slots[0];
+            self.pending_bytes -= slot.pending_bytes();
+            let response = slot.response.take().expect("it was just seen");
+            self.pending_bytes += slot.pending_bytes();
+            self.encode(now, *response, context, closes_when_empty);
+        }
+    }
 
-            let (_, date) = &*context.date.borrow();
-            let names = context.names.borrow();
-            let mut lines = Cow::Borrowed(names.as_slice());
-            if cluster.is_some() {
-                lines.to_mut().extend_from_slice(context.access.cluster.get().header_line().as_bytes());
+    /// Encodes the response to the oldest request, which ends with that.
+    pub(crate) fn encode(
+        &mut self,
+        now: Millis,
+        response: Response,
+        context: &ClientContext,
+        closes_when_empty: bool,
+    ) {
+        let slot = &self.slots[0];
+        let ResponseForm { mut persistence, is_head, has_members, cluster, .. } = slot.form;
+        self.pending_bytes -= slot.pending_bytes();
+        self.slots.retain_back(self.slots.len() - 1);
+        self.first_id += 1;
+        let is_stream = matches!(response.body, Body::Stream(_));
+        if is_stream || (closes_when_empty && self.slots.is_empty()) {
+            persistence = Persistence::Close;
+        }
+
+        let (_, date) = &*context.date.borrow();
+        let names = context.names.borrow();
+        let mut lines = Cow::Borrowed(names.as_slice());
+        if cluster.is_some() {
+            lines.to_mut().extend_from_slice(context.access.cluster.get().header_line().as_bytes());
+        }
+        if has_members {
+            let members = context.access.members.borrow();
+            lines.to_mut().extend_from_slice(members.header_line().as_bytes());
+            if response.content_type == JSON_LINES && is_stream {
+                self.announced_members = Some(members.changes);
             }
-            if has_members {
-                let members = context.access.members.borrow();
-                lines.to_mut().extend_from_slice(members.header_line().as_bytes());
-                if response.content_type == JSON_LINES && is_stream {
-                    self.announced_members = Some(members.changes);
-                }
-            }
-            response.write_head(persistence, date, &lines, self.output.tail());
-            if !is_head && !response.status.is_bodiless() {
-                self.write_body(response.body);
-            }
+        }
+
+        let has_body = !is_head && !response.status.is_bodiless();
+        let body_bytes = if has_body { response.body.as_slice().len() } else { 0 };
+        let copied_bytes = if body_bytes <= COPY_BYTES_MAX { body_bytes } else { 0 };
+        let output = self.output.tail();
+        output.reserve(USUAL_HEAD_BYTES + copied_bytes);
+        response.write_head(persistence, date, &lines, output);
+        if has_body {
+            self.write_body(response.body);
         }
         self.start_pace(now);
     }
@@ -219,6 +279,7 @@ impl Outbox {
             self.stream = Some(stream);
             // No request can follow. Free the queue, because a stream may be idle for a long time.
             self.slots = VecDeque::new();
+            self.pending_bytes = 0;
         } else if body.as_slice().len() <= COPY_BYTES_MAX {
             self.output.extend(body.as_slice());
         } else {
@@ -379,15 +440,7 @@ impl Outbox {
     /// time, which is always in its last slot.
     #[inline]
     pub(crate) fn is_full(&self) -> bool {
-        // This runs about a dozen times for each request, usually with an empty queue.
-        let may_be_full =
-            !self.slots.is_empty() || self.large.is_some() || self.output.len() >= UNSENT_BYTES_MAX;
-        may_be_full && self.holds_too_much()
-    }
-
-    // Out of line, so that `is_full` stays small enough to be inlined.
-    #[inline(never)]
-    fn holds_too_much(&self) -> bool {
+        debug_assert_eq!(self.pending_bytes, self.slots.iter().map(Slot::pending_bytes).sum::<usize>());
         let awaits_long_response =
             self.slots.back().is_some_and(|slot| slot.options.reads_many && slot.response.is_none());
         if self.slots.len() >= PIPELINED_REQUESTS_MAX || awaits_long_response {
@@ -395,8 +448,7 @@ impl Outbox {
         }
 
         let large = self.large.as_ref().map_or(0, |large| large.body.as_slice().len() - large.sent);
-        let queued: usize = self.slots.iter().map(Slot::pending_bytes).sum();
-        self.output.len() + large + queued >= UNSENT_BYTES_MAX
+        self.output.len() + large + self.pending_bytes >= UNSENT_BYTES_MAX
     }
 
     /// When the client times out because it does not read its responses.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::common::limits::VALUE_BYTES_MAX;
 use crate::common::util::fair_queue::ClientId;
 use crate::common::util::time::Millis;
-use crate::node::api::action::{Action, Effect, Submission};
+use crate::node::api::action::Effect;
 use crate::node::api::responder::Answer;
 use crate::node::http::status::Status;
 use crate::node::kv::command::Command;
@@ -25,6 +25,8 @@ pub(crate) struct ClientSocket {
     pub(crate) connection: ClientConnection,
     /// The client's IP address, as text.
     pub(crate) address: Rc<str>,
+    /// The client, as long as it has sent no token.
+    address_id: ClientId,
     /// Complete requests that have not started yet, each with the time at which it was read.
     calls: VecDeque<(Millis, Call)>,
     /// The time of the last read.
@@ -36,9 +38,11 @@ pub(crate) struct ClientSocket {
     pub(crate) is_paused: bool,
     /// Set if the last response is a stream.
     stream: Option<Stream>,
-    /// The connection is queued for reading in `Clients::readable`. It is read once in a turn.
+    /// The connection is queued for reading in `WorkLists::readable`. It is read once in a turn.
     pub(crate) is_listed: bool,
-    /// The connection is in `Clients::streams`, the queue of streams with new events to write.
+    /// The connection is in `WorkLists::touched`. It is written once in a turn.
+    pub(crate) is_touched: bool,
+    /// The connection is in `WorkLists::streams`, the queue of streams with new events to write.
     pub(crate) is_queued: bool,
     /// Reading is suspended because memory is short, and another connection of the same client is uploading a large
     /// body: see `memory.rs`.
@@ -87,7 +91,7 @@ struct Stream {
 fn parsing_effort(call: &Call) -> usize {
     const OPERATION_BYTES: usize = 256;
 
-    let Action::Submit(Submission { request: Request::Write(write), .. }) = &call.action else { return 0 };
+    let Some(Request::Write(write)) = call.action.request() else { return 0 };
     let Command::Transaction(transaction) = &write.command else { return 0 };
     OPERATION_BYTES * (transaction.conditions.len() + transaction.operations().count())
 }
@@ -97,6 +101,7 @@ impl ClientSocket {
         let address: Rc<str> = socket.remote_ip().to_string().into();
         connection.set_address(Rc::clone(&address));
         ClientSocket {
+            address_id: ClientId::of(&address),
             address,
             socket,
             connection,
@@ -107,6 +112,7 @@ impl ClientSocket {
             is_paused: false,
             stream: None,
             is_listed: false,
+            is_touched: false,
             is_queued: false,
             is_parked: false,
             is_readable: false,
@@ -144,7 +150,7 @@ impl ClientSocket {
 
     /// The client that owns the connection: identified by its token, or else by its address.
     pub(crate) fn owner(&self) -> ClientId {
-        self.connection.token_owner().unwrap_or_else(|| ClientId::of(&self.address))
+        self.connection.token_owner().unwrap_or(self.address_id)
     }
 
     /// The memory of the connection, beyond that of an idle one, in bytes.
@@ -191,12 +197,10 @@ impl ClientSocket {
                     self.connection.receive(now, &scratch[..count]);
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(_) => is_over = true,
             }
-            let known = self.calls.len();
-            self.collect_calls(now);
-            total += self.calls.range(known..).map(|(_, call)| parsing_effort(call)).sum::<usize>();
+            total += self.collect_calls(now);
         }
         (total + self.socket.take_effort(), is_over)
     }
@@ -210,15 +214,20 @@ impl ClientSocket {
         }
     }
 
-    /// Collects the requests that are complete.
-    pub(crate) fn collect_calls(&mut self, now: Millis) {
+    /// Collects the requests that are complete. Returns their [`parsing_effort`].
+    #[inline]
+    pub(crate) fn collect_calls(&mut self, now: Millis) -> usize {
+        let mut effort = 0;
         while let Some(call) = self.connection.next_call(now) {
+            effort += parsing_effort(&call);
             self.calls.push_back((self.read_at, call));
         }
+        effort
     }
 
     /// Whether the next request may start. A read waits for earlier writes, and a write waits for earlier
     /// reads, so that pipelined requests have the same effect as sequential ones (RFC 9112, section 9.3.2).
+    #[inline]
     pub(crate) fn has_call(&self) -> bool {
         if self.is_paused {
             return false;
@@ -333,7 +342,7 @@ mod tests {
 
     use super::*;
     use crate::common::content_type::TEXT;
-    use crate::node::api::action::{Action, Delivery, Submission};
+    use crate::node::api::action::{Action, Delivery};
     use crate::node::http::response::Response;
     use crate::node::net::socket::Tcp;
     use crate::node::raft::types::Index;
@@ -385,9 +394,8 @@ mod tests {
     /// A connection that watches all keys.
     fn watching() -> ClientSocket {
         let (mut socket, Call { id, action, .. }, _) = with_request("/v1/storage/keys?watch");
-        let Action::Submit(Submission { delivery: Delivery::Stream(stream), .. }) = action else {
-            panic!("{action:?}")
-        };
+        let Action::Submit(submission) = action else { panic!("{action:?}") };
+        let Delivery::Stream(stream) = submission.delivery else { panic!("{submission:?}") };
         socket.begin_stream(TICKET);
         socket.connection.respond(NOW, id, Ok(stream.head.response(Index(0))));
         socket

@@ -451,10 +451,12 @@ impl<D: Directory> OpenFile<D> {
 
     /// Frees the buffers of the writes that the helper has finished.
     pub(crate) fn free_written_buffers(&mut self) {
-        let last_finished = self.queue.borrow().last_finished();
-        let finished = self.written.partition_point(|write| write.batch <= last_finished);
-        for write in self.written.drain(..finished) {
-            D::show(&mut self.region, write.offset, &write.bytes);
+        if !self.written.is_empty() {
+            let last_finished = self.queue.borrow().last_finished();
+            let finished = self.written.partition_point(|write| write.batch <= last_finished);
+            for write in self.written.drain(..finished) {
+                D::show(&mut self.region, write.offset, &write.bytes);
+            }
         }
 
         if self.is_sealed && self.written.is_empty() {

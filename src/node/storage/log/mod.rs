@@ -166,11 +166,11 @@ impl<D: Directory> Log<D> {
 
     /// The term at `index`. `None` outside the range from [`Log::start`] to the last entry.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
-        let start = self.start();
-        if index == start.index {
-            return Some(start.term);
+        if index < self.segments[0].header.base_index {
+            let start = self.start();
+            return if index == start.index { Some(start.term) } else { None };
         }
-        if index < start.index || index > self.last_index() {
+        if index >= self.active().next_index() {
             return None;
         }
         self.term_index.term(index)

@@ -41,6 +41,10 @@ impl TermIndex {
 
     /// The term at `index`, which must not be after the last entry.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
+        let newest = self.firsts.last()?;
+        if newest.index <= index {
+            return Some(newest.term);
+        }
         let after = self.firsts.partition_point(|first| first.index <= index);
         let run = after.checked_sub(1)?;
         Some(self.firsts[run].term)
