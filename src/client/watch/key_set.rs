@@ -1,7 +1,7 @@
 //! All keys with a prefix and their values, at one revision.
 //!
 //! The keys are read from a watch. Unlike a listing, a watch can continue with the later changes. While a folder has
-//! the [mark](crate::common::mark) of a large change, its changes are held back.
+//! the [mark] of a large change, its changes are held back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;

@@ -1,6 +1,6 @@
 //! Plans and writes a push, an import or an undo, with optimistic concurrency control.
 //!
-//! A plan is one transaction if that can hold its changes and [guard](super::guard) all that it relies on. After a
+//! A plan is one transaction if that can hold its changes and [guard] all that it relies on. After a
 //! conflict nothing was written, so the plan is made again. Any other plan is written in [batches](super::batches),
 //! under [marks](super::marks). It must be made while the marks exist, because another command may write until then.
 

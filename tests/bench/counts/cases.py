@@ -1,4 +1,4 @@
-"""The rows of the table. Each has a function that prepares its requests, and returns the work that is counted."""
+"""The rows of the table. Each has a function that prepares its requests, and returns the counted work."""
 
 import contextlib
 import functools

@@ -19,7 +19,7 @@ CALLGRIND = (
 
 
 class Nodes:
-    """A new cluster. It runs until `stack` is closed. With `has_token`, clients use TLS and a stored token."""
+    """A new cluster, until `stack` is closed. With `has_token`, clients use TLS and a stored token."""
 
     def __init__(self, directory: Path, stack: contextlib.ExitStack, count: int, has_token: bool) -> None:
         self.directory = directory
