@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn names_are_equal_only_apart_from_their_case() {
         for given in (0..=u8::MAX).filter(|byte| is_token_byte(*byte)) {
-            for wanted in (b'a'..=b'z').chain(b'0'..=b'9').chain([b'-']) {
+            for wanted in (b'a'..=b'z').chain(b'0'..=b'9').chain(*b"-") {
                 let [given, wanted] = [given, wanted].map(|byte| format!("{}x", char::from(byte)));
                 let is_equal = given.eq_ignore_ascii_case(&wanted);
                 assert_eq!(is_name(&given, &wanted), is_equal, "{given} and {wanted}");

@@ -45,12 +45,12 @@ def measure(case: Case, directory: Path) -> Profile:
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))
         nodes = Nodes(scratch, stack, case.nodes, case.has_token)
-        return nodes.count(case.prepare(nodes, case.count))
+        return nodes.count(case.prepare(nodes, case.repetitions))
 
 
 def print_functions(case: Case, profile: Profile) -> None:
     for name, instructions in profile.instructions.most_common(FUNCTIONS_SHOWN):
-        print(f"{instructions // case.count:28,}{profile.calls[name] / case.count:8.1f}  {name}")
+        print(f"{instructions // case.repetitions:28,}{profile.calls[name] / case.repetitions:8.1f}  {name}")
 
 
 def print_table(cases: list[Case], directory: Path, shows_functions: bool) -> list[str]:
@@ -59,13 +59,12 @@ def print_table(cases: list[Case], directory: Path, shows_functions: bool) -> li
     print(f"{'':14}{'instructions':>14}{'calls':>8}{'recorded':>10}")
     for case in cases:
         profile = measure(case, directory)
-        instructions = profile.instructions.total() // case.count
+        instructions = profile.instructions.total() // case.repetitions
         if instructions == 0:
             raise Failure(f"Callgrind has counted nothing for {case.name}")
+        calls = profile.calls.total() // case.repetitions
         recorded = "" if case.recorded is None else f"{case.recorded:10,}"
-        print(
-            f"{case.name:14}{instructions:14,}{profile.calls.total() // case.count:8}{recorded}", flush=True
-        )
+        print(f"{case.name:14}{instructions:14,}{calls:8}{recorded}", flush=True)
         if shows_functions:
             print_functions(case, profile)
         if case.recorded is not None and instructions >= case.recorded * RISE_MAX:

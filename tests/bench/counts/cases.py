@@ -30,7 +30,7 @@ class Case(NamedTuple):
     name: str
     prepare: Preparation
     # How many requests, events or hand-overs are counted.
-    count: int
+    repetitions: int
     nodes: int = 1
     has_token: bool = False
     # The instructions that were seen on x86-64 when this line was written. `--check` allows a little more.
