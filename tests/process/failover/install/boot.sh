@@ -20,6 +20,8 @@ printf 'root:x:0:0::/root:/bin/sh\nworker:x:99:99::/:/bin/false\n' >etc/passwd
 printf 'root:x:0:\nworker:x:99:\n' >etc/group
 printf '%032d\n' 1 >etc/machine-id
 echo host1 >etc/hostname
+# A planted bug must also be on in the units.
+printf '[Manager]\nDefaultEnvironment=KEVA_MUTANT=%s\n' "${KEVA_MUTANT:-}" >etc/systemd/system.conf
 (
     cd usr/lib/systemd/system
     for target in default multi-user sysinit timers; do echo '[Unit]' >"$target.target"; done
