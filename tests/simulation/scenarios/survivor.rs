@@ -9,7 +9,7 @@ use fastrand::Rng;
 use keva::common::limits::revisions::RECOVERY_LEAP;
 use keva::node::kv::item::Item;
 use keva::node::kv::range::KeyRange;
-use keva::node::kv::version::Version;
+use keva::node::kv::version::{After, Before, Version};
 use keva::node::raft::storage::StorageError;
 use keva::node::raft::types::{ClusterId, Index};
 use keva::node::replica::recover::{look, recover};
@@ -21,6 +21,8 @@ use crate::runner::marks::Mark;
 use crate::runner::plan::{Class, stream};
 use support::sim_disk::SimDisk;
 use support::storage_fixture::SimStorage;
+
+type Data = (BTreeMap<String, Item>, Vec<Version>);
 
 impl World {
     /// See the module documentation.
@@ -50,7 +52,7 @@ impl World {
         self.run_until_all(&[survivor], "it leads alone", |replica| {
             replica.raft().is_leader() && replica.store().applied_index() > Index(RECOVERY_LEAP)
         });
-        assert_eq!(self.items(survivor), kept, "something was lost, or came back");
+        assert_eq!(self.items(survivor), self.aged(survivor, &kept), "something was lost, or came back");
         self.env.mark(Mark::Recovered);
 
         let others: Vec<usize> = (0..self.nodes.len()).filter(|node| *node != survivor).collect();
@@ -88,16 +90,34 @@ impl World {
                         replica.raft().configuration(),
                     )
             });
-            assert_eq!(self.items(node), kept, "node{} has different data", node + 1);
+            assert_eq!(self.items(node), self.aged(node, &kept), "node{} has different data", node + 1);
         }
     }
 
     /// Its keys, and their versions.
-    fn items(&self, node: usize) -> (BTreeMap<String, Item>, Vec<Version>) {
+    fn items(&self, node: usize) -> Data {
         let range = KeyRange::default();
         let items =
             self.replica(node).store().range(&range).map(|(key, item)| (key.to_owned(), item.clone()));
         (items.collect(), self.replica(node).store().versions().iter().cloned().collect())
+    }
+
+    /// What is left of `data` at this node's time. A replaced value ends at its deadline, and its deletion with it.
+    fn aged(&self, node: usize, (items, versions): &Data) -> Data {
+        let now = self.replica(node).store().logical_time();
+        let mut left = Vec::new();
+        for mut version in versions.iter().cloned() {
+            if let Before::Kept(item) = &version.before
+                && item.expires_at.is_some_and(|deadline| deadline <= now)
+            {
+                if version.after == After::Deleted {
+                    continue;
+                }
+                version.before = Before::NotKept(item.revision);
+            }
+            left.push(version);
+        }
+        (items.clone(), left)
     }
 
     /// Runs `keva recover`. After a power cut during it, the directory belongs to either the old or the new cluster.
