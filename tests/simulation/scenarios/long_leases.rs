@@ -106,6 +106,9 @@ impl World {
     }
 
     fn renew_beyond_horizon(&mut self, core: &[usize], ttl_ms: u64) {
+        let leader = self.leader();
+        let store = self.replica(leader).store();
+        let has_other_ends = store.tokens().next_end().or(store.versions().next_deadline()).is_some();
         let record = &self.env.checks.record;
         let start = record.log.len();
         let has_other_ttls =
@@ -122,7 +125,8 @@ impl World {
             let is_tick = pair[1].write.as_ref().is_some_and(|write| write.command == Command::Tick);
             is_tick && pair[1].time - pair[0].time < HORIZON_MS
         });
-        assert!(has_other_ttls || !has_early_tick, "the leader logs the time often, and only for a lease");
+        let needs_ticks = has_other_ttls || has_other_ends;
+        assert!(needs_ticks || !has_early_tick, "the leader logs the time often, and only for a lease");
     }
 
     fn change_leaders_until_horizon(&mut self, core: &[usize], ttl_ms: u64) {
