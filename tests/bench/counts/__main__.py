@@ -16,7 +16,7 @@ from .callgrind import Profile
 from .cases import CASES, Case
 from .nodes import Nodes
 
-# With --check, a count may exceed its record by this factor. Two runs differ by less than 2 %.
+# With --check, a count may exceed its record by this factor. Runs differ by up to 3 %.
 RISE_MAX = 1.05
 FUNCTIONS_SHOWN = 30
 

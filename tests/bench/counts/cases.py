@@ -148,8 +148,8 @@ def events(nodes: Nodes, count: int) -> Work:
 
 
 CASES = [
-    Case("get64", load(get, CONNECTIONS), 12_800, recorded=19_200),
-    Case("put64", load(put, CONNECTIONS), 12_800, recorded=34_900),
+    Case("get64", load(get, CONNECTIONS), 12_800, recorded=11_000),
+    Case("put64", load(put, CONNECTIONS), 12_800, recorded=24_800),
     Case("get1", load(get, 1), 2_000),
     Case("put1", load(put, 1), 2_000),
     Case("cluster-put64", load(put, CONNECTIONS), 12_800, nodes=3),
