@@ -21,6 +21,8 @@ WITHOUT_ROW = {
         "manual",
         "completions",
     ],
+    "They write one key, and read what services reads": ["service pause", "service resume"],
+    "It sends two short requests, as status does": ["whoami"],
     "It runs for a given time": ["bench"],
 }
 
