@@ -39,7 +39,6 @@ impl<S: NodeStorage> Replica<S> {
             return Ok(());
         }
 
-        self.raise_to_lowest_level(now)?;
         // Any other entry might grant a key to a waiter that is gone.
         self.leader(now).propose_dropping_waiters()?;
         self.leader(now).propose_version_limits()?;
