@@ -38,6 +38,8 @@ Options:
                      Rollout    good and bad changes, tried by one host at a time
                      Services   reports of a worker and a job, and the verdict of the nodes
                      Moves      a worker that an operator moves, on hosts that are drained or preferred
+                     Jobs       calls of keva once, whose runs are slow, fail and crash
+                     Pushes     pushes of one folder that race and are killed, and its readers
   --nodes N, --users N, --keys N, --operations N, --election-ms N
                    override what the seed decides; the election timeout is from 50 to 400
   -h, --help       print this

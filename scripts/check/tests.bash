@@ -152,22 +152,23 @@ check_posix() {
 stage simulation tier=night programs='' \
     help='whole clusters in virtual time, with faults of disks, links, clocks and processes (simulation.sh)' \
     inputs="$FOR_TESTS scripts/simulation.sh tests/simulation except $NOT_SIMULATED tests/simulation/corpus"
-check_simulation() { simulate 10000 1000 1000 2000 2000 --marks; }
+check_simulation() { simulate 10000 1000 1000 2000 2000 1000 --marks; }
 
 stage gate-seeds tier=gate programs='' \
-    help='2,000 of the 16,000 seeds of "simulation"' \
+    help='2,100 of the 17,000 seeds of "simulation"' \
     inputs="${INPUTS[simulation]}"
-check_gate-seeds() { simulate 1400 150 150 150 150; }
+check_gate-seeds() { simulate 1400 150 150 150 150 100; }
 
-# simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
+# simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES PUSHES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
 # failure comes from a change.
 simulate() {
-    local run=(scripts/simulation.sh --keep-going --start 1 --jobs "$(nproc)" "${@:6}") code=0
+    local run=(scripts/simulation.sh --keep-going --start 1 --jobs "$(nproc)" "${@:7}") code=0
     "${run[@]}" --seeds "$1" || code=$?
     "${run[@]}" --seeds "$2" --with Failover --nodes 3 --election-ms 300 || code=$?
     "${run[@]}" --seeds "$3" --with Rollout --nodes 3 --election-ms 300 || code=$?
     "${run[@]}" --seeds "$4" --with Services --nodes 3 --users 1 --operations 20 || code=$?
     "${run[@]}" --seeds "$5" --with Moves --nodes 3 --users 1 --operations 20 || code=$?
+    "${run[@]}" --seeds "$6" --with Pushes --nodes 3 --users 1 --operations 20 || code=$?
     return "$code"
 }
 

@@ -118,20 +118,26 @@ pub(crate) fn fit_one_transaction(
 pub(crate) struct Batcher<T> {
     writes: Vec<T>,
     size: Size,
+    bytes_max: usize,
 }
 
 impl<T> Batcher<T> {
     pub(crate) fn new() -> Batcher<T> {
-        Batcher { writes: Vec::new(), size: Size::default() }
+        Batcher::within(BATCH_BYTES)
+    }
+
+    /// A batcher for a cluster that takes no transaction above this size.
+    pub(crate) fn within(bytes_max: usize) -> Batcher<T> {
+        Batcher { writes: Vec::new(), size: Size::default(), bytes_max: bytes_max.min(BATCH_BYTES) }
     }
 
     /// Adds a write. If it does not fit into the current batch, returns that batch and starts a new one.
     pub(crate) fn push(&mut self, write: T, size: Size) -> Option<Vec<T>> {
         let has_room = self.size.elements + size.elements <= BATCH_ELEMENTS_MAX
-            && self.size.bytes + size.bytes <= BATCH_BYTES;
+            && self.size.bytes + size.bytes <= self.bytes_max;
         let mut full = None;
         if !has_room && !self.writes.is_empty() {
-            full = Some(std::mem::replace(self, Batcher::new()).writes);
+            full = Some(std::mem::replace(self, Batcher::within(self.bytes_max)).writes);
         }
 
         self.writes.push(write);

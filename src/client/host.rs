@@ -78,6 +78,11 @@ pub trait Host: Send + Sync + Debug {
 
     fn process_id(&self) -> u32;
 
+    /// How many connections the process can use at once, each from a thread of its own. It is at least 1.
+    fn connections_max(&self) -> usize {
+        1
+    }
+
     /// Resolves a host name, or an IP address given as text, to socket addresses.
     fn look_up(&self, name: &str, port: u16, timeout: Duration) -> io::Result<Vec<SocketAddr>>;
 

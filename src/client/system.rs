@@ -11,7 +11,7 @@ use std::time::Duration;
 use std::{fs, process, thread};
 
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::process::geteuid;
+use rustix::process::{Resource, geteuid, getrlimit};
 use rustix::time::Timespec;
 
 use crate::client::host::{BootTime, ConnectStage, Host, NodeIdentity, Socket};
@@ -28,6 +28,8 @@ use crate::common::util::uptime::uptime;
 
 /// How long the result of a name lookup that finished after its caller's timeout stays usable for the next call.
 const LOOKUP_FRESH_FOR: Duration = Duration::from_secs(2);
+/// Open files that a command needs besides its connections.
+const OTHER_FILES_MAX: u64 = 16;
 
 /// The state of the name lookups for one host name and port.
 #[derive(Debug, Default)]
@@ -79,6 +81,12 @@ impl Host for System {
 
     fn random(&self) -> u128 {
         entropy()
+    }
+
+    /// Idle connections stay open, so all must fit within `ulimit -n`.
+    fn connections_max(&self) -> usize {
+        let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        usize::try_from(files_max.saturating_sub(OTHER_FILES_MAX)).unwrap_or(usize::MAX).max(1)
     }
 
     fn name(&self) -> String {

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::client::transport::request::{Request, TXN_PATH, in_millis};
-use crate::client::value_json::{decode_value, with_value};
+use crate::client::value_json::{ValueField, decode_value};
 use crate::common::mark::is_mark;
 
 /// No key ever has this revision.
 pub(super) const UNREACHED_REVISION: u64 = i64::MAX as u64;
+/// The usual size of a `put` operation without its key and value, at most.
+const PUT_FRAME_BYTES: usize = 128;
 
 /// An operation that writes or deletes one key. It stays JSON, because a line of a backup is such an operation,
 /// and a restore passes it on without decoding the value.
@@ -28,6 +30,18 @@ pub(crate) struct PutFields {
     pub(crate) content_type: Option<String>,
     /// The time to live with its unit, as in `1500ms`.
     pub(crate) ttl: Option<String>,
+}
+
+/// A `put` operation as it is sent.
+#[derive(Serialize)]
+struct PutJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<&'a str>,
+    put: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl: Option<String>,
+    #[serde(flatten)]
+    value: ValueField<'a>,
 }
 
 /// The key and TTL of a `put` operation, parsed without its value.
@@ -53,14 +67,10 @@ impl Operation {
         content_type: Option<&str>,
         ttl: Option<Duration>,
     ) -> Operation {
-        let mut put = with_value(json!({"put": key}), value);
-        if let Some(content_type) = content_type {
-            put["content_type"] = json!(content_type);
-        }
-        if let Some(ttl) = ttl {
-            put["ttl"] = json!(in_millis(ttl));
-        }
-        Operation { key: key.to_owned(), has_ttl: ttl.is_some(), json: put.to_string().into_bytes() }
+        let put = PutJson { content_type, put: key, ttl: ttl.map(in_millis), value: ValueField::of(value) };
+        let mut json = Vec::with_capacity(key.len() + value.len() + PUT_FRAME_BYTES);
+        serde_json::to_writer(&mut json, &put).expect("a vector takes all bytes");
+        Operation { key: key.to_owned(), has_ttl: ttl.is_some(), json }
     }
 
     pub(crate) fn delete(key: &str) -> Operation {
@@ -135,9 +145,14 @@ impl PrefixState {
 
 /// Builds the request for a transaction. An idempotency key ensures that it is applied at most once.
 pub(crate) fn transaction(conditions: Vec<Value>, operations: &[&Operation]) -> Request {
-    let operations: Vec<&[u8]> = operations.iter().map(|operation| operation.json.trim_ascii_end()).collect();
     let mut body = format!("{{\"if\":{},\"then\":[", Value::Array(conditions)).into_bytes();
-    body.extend(operations.join(&b","[..]));
+    body.reserve(operations.iter().map(|operation| operation.json.len() + ",".len()).sum::<usize>() + 1);
+    for (position, operation) in operations.iter().enumerate() {
+        if position > 0 {
+            body.push(b',');
+        }
+        body.extend_from_slice(operation.json.trim_ascii_end());
+    }
     body.extend(b"]}");
     Request::write("POST", TXN_PATH, body)
 }

@@ -32,6 +32,23 @@ impl ValueFields {
     }
 }
 
+/// Like [`ValueFields`], for a value that is only sent. It borrows text.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum ValueField<'a> {
+    Value(&'a str),
+    ValueBase64(String),
+}
+
+impl ValueField<'_> {
+    pub(super) fn of(value: &[u8]) -> ValueField<'_> {
+        match simdutf8::basic::from_utf8(value) {
+            Ok(text) => ValueField::Value(text),
+            Err(_) => ValueField::ValueBase64(BASE64.encode(value)),
+        }
+    }
+}
+
 /// Adds the field `value` to a JSON object, or `value_base64` if the value is not text.
 pub(crate) fn with_value(mut object: Value, value: &[u8]) -> Value {
     match str::from_utf8(value) {

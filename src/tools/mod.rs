@@ -32,7 +32,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod backup;
-mod bulk;
+pub mod bulk;
 mod command_line;
 pub mod deliver;
 pub mod duration;

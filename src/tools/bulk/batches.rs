@@ -1,12 +1,13 @@
 //! Divides the changes of a plan into transactions, and writes those under the marks of the command.
 //!
 //! A reader of a subfolder does not see the marks above it. So a subfolder that fits one transaction is never split, and
-//! any other gets a mark of its own.
+//! any other gets a mark of its own. A proxy, or a node with little memory, may refuse a batch as too large. The unwritten
+//! changes are then divided again by the same rule, for transactions of half that size.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::client::batch::{Batcher, Size, Write};
+use crate::client::batch::{Batcher, Fence, Size, Write};
 use crate::client::scan::Targets;
 use crate::client::transaction::Condition;
 use crate::client::{Client, Error, Refusal};
@@ -39,6 +40,8 @@ struct Group {
 /// The changes of a plan, divided into transactions.
 pub(super) struct Batches {
     groups: Vec<Group>,
+    /// The size that no transaction with several changes exceeds.
+    bytes_max: usize,
     /// The folders whose changes do not fit one transaction.
     pub(super) split_folders: BTreeSet<String>,
 }
@@ -50,8 +53,22 @@ pub(super) struct Progress {
     pub(super) written: Vec<usize>,
     /// The revision of each transaction, if it is known.
     revisions: Vec<Option<u64>>,
-    /// The error of each batch that has failed, with the positions of its unwritten steps.
-    errors: Vec<(Error, Vec<usize>)>,
+    /// The batches that have failed.
+    errors: Vec<FailedBatch>,
+}
+
+/// A failure between two batches.
+pub(super) struct Interruption {
+    /// The positions of the steps that were written before it.
+    pub(super) written: Vec<usize>,
+    pub(super) failure: Failure,
+}
+
+/// A batch that the cluster has refused, or whose outcome is unknown.
+struct FailedBatch {
+    error: Error,
+    positions: Vec<usize>,
+    bytes: usize,
 }
 
 fn conditional_write(step: &Step<'_>) -> Write {
@@ -79,14 +96,21 @@ impl Group {
 impl Batches {
     /// Divides the changes of a plan whose keys are all in `folder`. Deletions come as late as they can.
     pub(super) fn of(plan: &Plan<'_>, folder: &str) -> Batches {
+        Batches::of_unwritten(plan, folder, &BTreeSet::new(), usize::MAX)
+    }
+
+    /// Like [`Batches::of`], without the steps at the `written` positions.
+    fn of_unwritten(plan: &Plan<'_>, folder: &str, written: &BTreeSet<usize>, bytes_max: usize) -> Batches {
         let mut changes = Vec::new();
-        for (position, step) in plan.steps.iter().enumerate().filter(|(_, step)| step.decision.is_change()) {
-            let size = conditional_write(step).size();
-            changes.push(Change { position, key: &step.key, size, is_deletion: step.wanted.is_none() });
+        for (position, step) in plan.steps.iter().enumerate() {
+            if step.decision.is_change() && !written.contains(&position) {
+                let size = conditional_write(step).size();
+                changes.push(Change { position, key: &step.key, size, is_deletion: step.wanted.is_none() });
+            }
         }
         changes.sort_unstable_by_key(|change| change.key);
 
-        let mut batches = Batches { groups: Vec::new(), split_folders: BTreeSet::new() };
+        let mut batches = Batches { groups: Vec::new(), bytes_max, split_folders: BTreeSet::new() };
         batches.add_folder(folder, &changes);
         let mut parts = std::mem::take(&mut batches.groups);
         // The largest value goes first. If the nodes refuse it, nothing was written yet.
@@ -97,7 +121,7 @@ impl Batches {
         }
         parts.sort_by_key(|part| (part.has_deletion, part.positions.first().copied() != largest));
 
-        let mut batcher = Batcher::new();
+        let mut batcher = Batcher::within(bytes_max);
         for part in parts {
             let size = part.size;
             batches.groups.extend(batcher.push(part, size).as_deref().map(Group::joined));
@@ -108,7 +132,8 @@ impl Batches {
 
     /// Adds the sorted changes of a folder: as one part if they fit a transaction, and otherwise subfolder by subfolder.
     fn add_folder(&mut self, folder: &str, changes: &[Change<'_>]) {
-        if changes.iter().map(|change| change.size).sum::<Size>().fits_one_batch() {
+        let size: Size = changes.iter().map(|change| change.size).sum();
+        if size.fits_one_batch() && size.bytes() <= self.bytes_max {
             return self.groups.push(Group::of(changes));
         }
 
@@ -143,48 +168,69 @@ impl Batches {
         let mut progress = Progress::default();
         match client.call().write_all_or_none(&writes, None) {
             Err(error) if error.is_too_large() => return None,
-            result => progress.add(&group.positions, result),
+            result => progress.add(group, result),
         }
         Some(progress)
     }
 
     /// Writes the batches, each only if its keys are still as the plan has found them. The marks stay.
     pub(super) fn write(
+        mut self,
+        client: &mut Client,
+        plan: &Plan<'_>,
+        marker: &mut Marker,
+    ) -> Result<Progress, Interruption> {
+        let mut progress = Progress::default();
+        loop {
+            if let Err(failure) = self.send(client, plan, marker, &mut progress) {
+                return Err(Interruption { written: progress.written, failure });
+            }
+            let Some(refused_bytes) = progress.take_refused_size() else { return Ok(progress) };
+
+            let written = progress.written.iter().copied().collect();
+            self = Batches::of_unwritten(plan, marker.folder(), &written, refused_bytes / 2);
+            if let Err(failure) = marker.extend(client, &plan.folders, &self.split_folders) {
+                return Err(Interruption { written: progress.written, failure });
+            }
+        }
+    }
+
+    /// Sends the batches until one has failed.
+    fn send(
         &self,
         client: &mut Client,
         plan: &Plan<'_>,
         marker: &Marker,
-    ) -> Result<Progress, Failure> {
+        progress: &mut Progress,
+    ) -> Result<(), Failure> {
         let total = plan.changes().count() as u64;
         let mut meter = ProgressMeter::start("writing keys");
         let first_deletion = self.groups.iter().position(|group| group.has_deletion);
-        let jobs = self.groups.iter().enumerate().map(|(number, group)| {
+        let groups = self.groups.iter().enumerate().filter(|(_, group)| !group.positions.is_empty());
+        let jobs = groups.map(|(number, group)| {
             // No key is deleted until the batches that only write have succeeded.
-            Ok(Batch {
-                bytes: group.size.bytes(),
-                must_wait: Some(number) == first_deletion,
-                job: &group.positions[..],
-            })
+            Ok(Batch { bytes: group.size.bytes(), must_wait: Some(number) == first_deletion, job: group })
         });
-        let work = |client: &mut Client, positions| {
-            let mut progress = Progress::default();
-            progress.write_batch(client, plan, positions, marker);
-            progress
-        };
+        let fence = marker.fence();
+        let work = |client: &mut Client, group| (group, write_group(client, plan, group, fence.as_ref()));
 
-        let mut all = Progress::default();
-        let result = run_batches(client, jobs, &work, |mut batch: Progress| {
-            all.written.append(&mut batch.written);
-            all.revisions.append(&mut batch.revisions);
-            all.errors.append(&mut batch.errors);
-            meter.report(all.written.len() as u64, total);
-            all.errors.first().map_or(Ok(()), |(error, _)| Err(error.clone().into()))
+        let result = run_batches(client, jobs, &work, |(group, result)| {
+            progress.add(group, result);
+            meter.report(progress.written.len() as u64, total);
+            progress.errors.first().map_or(Ok(()), |failed| Err(failed.error.clone().into()))
         });
-        if all.errors.is_empty() {
-            result?;
-        }
-        Ok(all)
+        if progress.errors.is_empty() { result } else { Ok(()) }
     }
+}
+
+fn write_group(
+    client: &mut Client,
+    plan: &Plan<'_>,
+    group: &Group,
+    fence: Option<&Fence>,
+) -> Result<Option<u64>, Error> {
+    let writes: Vec<Write> = group.positions.iter().map(|at| conditional_write(&plan.steps[*at])).collect();
+    client.call().write_all_or_none(&writes, fence)
 }
 
 /// The folder directly below `folder` that contains `key`, if there is one.
@@ -194,30 +240,24 @@ fn subfolder<'a>(folder: &str, key: &'a str) -> Option<&'a str> {
 }
 
 impl Progress {
-    fn add(&mut self, positions: &[usize], result: Result<Option<u64>, Error>) {
+    fn add(&mut self, group: &Group, result: Result<Option<u64>, Error>) {
         match result {
             Ok(revision) => {
-                self.written.extend(positions);
+                self.written.extend(&group.positions);
                 self.revisions.push(revision);
             }
-            Err(error) => self.errors.push((error, positions.to_vec())),
+            Err(error) => {
+                let positions = group.positions.clone();
+                self.errors.push(FailedBatch { error, positions, bytes: group.size.bytes() });
+            }
         }
     }
 
-    /// Writes one batch. It is halved if a proxy or a node with little memory takes no transaction of its size.
-    fn write_batch(&mut self, client: &mut Client, plan: &Plan<'_>, positions: &[usize], marker: &Marker) {
-        if positions.is_empty() || !self.errors.is_empty() {
-            return;
-        }
-        let writes: Vec<Write> = positions.iter().map(|at| conditional_write(&plan.steps[*at])).collect();
-        match client.call().write_all_or_none(&writes, marker.fence().as_ref()) {
-            Err(error) if error.is_too_large() && positions.len() > 1 => {
-                let (front, back) = positions.split_at(positions.len() / 2);
-                self.write_batch(client, plan, front, marker);
-                self.write_batch(client, plan, back, marker);
-            }
-            result => self.add(positions, result),
-        }
+    /// Forgets the failures that smaller batches avoid. If there are no others, returns the smallest refused size.
+    fn take_refused_size(&mut self) -> Option<usize> {
+        let is_divisible = |failed: &mut FailedBatch| failed.error.is_too_large() && failed.positions.len() > 1;
+        let smallest = self.errors.extract_if(.., is_divisible).map(|failed| failed.bytes).min();
+        smallest.filter(|_| self.errors.is_empty())
     }
 
     /// The revision of the last transaction, if all are known.
@@ -228,16 +268,16 @@ impl Progress {
 
     /// Whether a key may have changed.
     pub(super) fn may_have_written(&self) -> bool {
-        !self.written.is_empty() || self.errors.iter().any(|(error, _)| !error.had_no_effect())
+        !self.written.is_empty() || self.errors.iter().any(|failed| !failed.error.had_no_effect())
     }
 
     pub(super) fn has_conflict(&self) -> bool {
-        self.errors.first().is_some_and(|(error, _)| error.is_refused(Refusal::ConditionFailed))
+        self.errors.first().is_some_and(|failed| failed.error.is_refused(Refusal::ConditionFailed))
     }
 
     /// Fails if a batch has failed, and says why.
     pub(super) fn check(&self, client: &mut Client, plan: &Plan<'_>, marker: &Marker) -> Result<(), Failure> {
-        let Some((error, positions)) = self.errors.first() else { return Ok(()) };
+        let Some(FailedBatch { error, positions, .. }) = self.errors.first() else { return Ok(()) };
         let steps: Vec<&Step<'_>> = positions.iter().map(|at| &plan.steps[*at]).collect();
         let failure = if error.is_too_large() {
             Failure::not_served(too_large(&steps[0].key))

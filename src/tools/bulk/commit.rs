@@ -12,7 +12,7 @@ use crate::client::batch::Size;
 use crate::client::transaction::{Condition, Operation, PrefixState};
 use crate::client::{Client, Refusal};
 use crate::common::limits::TRANSACTION_PREFIX_KEYS_MAX;
-use crate::tools::bulk::batches::{Batches, Progress};
+use crate::tools::bulk::batches::{Batches, Interruption, Progress};
 use crate::tools::bulk::existing::{ExistingKeys, Reach, Wanted};
 use crate::tools::bulk::guard;
 use crate::tools::bulk::marks::{Claim, Marker};
@@ -26,13 +26,13 @@ const PLANS_MAX: usize = 20;
 const NEEDLESS_CONFLICTS_MAX: usize = 2;
 
 /// A plan, and what has become of it.
-pub(crate) struct Committed<'a> {
-    pub(crate) plan: Plan<'a>,
-    pub(crate) ending: Ending,
+pub struct Committed<'a> {
+    pub plan: Plan<'a>,
+    pub ending: Ending,
 }
 
 /// How the writing of a plan has ended.
-pub(crate) enum Ending {
+pub enum Ending {
     /// The plan was written, or this is a dry run.
     Complete {
         /// The revision at which the change was complete. `None` if nothing was written, or the cluster no longer knows.
@@ -45,7 +45,7 @@ pub(crate) enum Ending {
 
 /// How many transactions a complete change has taken.
 #[derive(Clone, Copy)]
-pub(crate) enum Span {
+pub enum Span {
     AtMostOne,
     Several {
         /// The last revision before them. `None` if the keys were half changed then.
@@ -72,7 +72,7 @@ struct Committer<'a> {
 ///
 /// `review` can refuse each plan before it is written, or remove steps. It must refuse [`Plan::unfinished`] unless the
 /// command is forced. After an error, no key was changed.
-pub(crate) fn commit<'a>(
+pub fn commit<'a>(
     client: &mut Client,
     planner: Planner<'_>,
     wanted: &'a [Wanted<'a>],
@@ -232,9 +232,9 @@ impl Committer<'_> {
                 Ok(Ending::Complete { revision, span: Span::AtMostOne })
             });
         }
-        let progress = match batches.write(client, plan, &self.marker) {
+        let progress = match batches.write(client, plan, &mut self.marker) {
             Ok(progress) => progress,
-            Err(failure) => return Ok(Some(Ending::Interrupted { written: Vec::new(), failure })),
+            Err(Interruption { written, failure }) => return Ok(Some(Ending::Interrupted { written, failure })),
         };
         let last_batch = progress.revision();
         let is_marked = self.marker.fence().is_some();

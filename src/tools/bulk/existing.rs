@@ -19,11 +19,11 @@ use crate::tools::failure::Failure;
 
 /// A key as a directory, a file or the history has it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted<'a> {
-    pub(crate) key: &'a str,
-    pub(crate) value: &'a [u8],
-    pub(crate) content_type: Option<&'a str>,
-    pub(crate) ttl: Option<Duration>,
+pub struct Wanted<'a> {
+    pub key: &'a str,
+    pub value: &'a [u8],
+    pub content_type: Option<&'a str>,
+    pub ttl: Option<Duration>,
 }
 
 /// A key as the cluster has it.
@@ -52,7 +52,7 @@ pub(super) struct FoundMark {
 
 /// Which keys of the cluster a plan reads.
 #[derive(Clone, Copy)]
-pub(crate) enum Reach<'a> {
+pub enum Reach<'a> {
     /// None, because the cluster was empty.
     Nothing,
     /// The wanted keys.

@@ -105,7 +105,7 @@ impl Folders {
 
 /// Tells which keys below a prefix are in use by clients or tools, and so must not be overwritten.
 #[derive(Default)]
-pub(crate) struct InUse {
+pub struct InUse {
     /// The directories in which a tool such as Patroni has a running member, each with the reason to skip its keys.
     /// Each directory ends with a slash.
     live_directories: BTreeMap<String, &'static str>,

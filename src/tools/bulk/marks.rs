@@ -121,7 +121,8 @@ impl FolderKeys {
 }
 
 /// A checksum of the keys and values of a push or an import, by which a repeat finds its own mark.
-pub(crate) fn checksum(wanted: &[Wanted<'_>]) -> u32 {
+#[must_use]
+pub fn checksum(wanted: &[Wanted<'_>]) -> u32 {
     let mut checksum = 0;
     for Wanted { key, value, .. } in wanted {
         for part in [key.as_bytes(), &value.len().to_le_bytes(), value] {
@@ -229,6 +230,25 @@ impl Marker {
         Ok(if is_complete { Claim::Taken(revision) } else { Claim::Incomplete })
     }
 
+    /// Takes the marks of further `split` folders in the middle of a change.
+    pub(super) fn extend(
+        &mut self,
+        client: &mut Client,
+        found: &FolderKeys,
+        split: &BTreeSet<String>,
+    ) -> Result<(), Failure> {
+        loop {
+            let held_before = self.held.len();
+            if self.claim(client, found, split)? != Claim::Incomplete {
+                return Ok(());
+            }
+            if self.held.len() == held_before {
+                client.call().check_fence(self.fence().as_ref()).map_err(Failure::not_served)?;
+                return Err(rival_change());
+            }
+        }
+    }
+
     /// Writes marks, and returns their revision. `None` if a folder's key has changed, or the revision is not known.
     fn write_marks(
         &self,
@@ -316,6 +336,11 @@ impl Marker {
         }
         failure
     }
+}
+
+/// The failure of a command that cannot write a mark, because the key of that folder has changed since the plan.
+pub(super) fn rival_change() -> Failure {
+    Failure::not_served("another command has begun to change the same folders")
 }
 
 fn taken_over(folder: &str) -> Failure {

@@ -1,6 +1,7 @@
 //! What the commands share that write many keys: `push`, `import`, `restore` and `undo`.
 //!
-//! Each compares its keys with the cluster, decides about each key, writes those that differ, and reports.
+//! Each compares its keys with the cluster, decides about each key, writes those that differ, and reports. The simulator
+//! runs [`commit`](commit::commit) too.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -19,15 +20,15 @@
 //! | `stream` | plans and writes a `restore` batch by batch, because a backup need not fit in memory |
 
 pub(super) mod batches;
-pub(super) mod commit;
-pub(super) mod existing;
+pub mod commit;
+pub mod existing;
 mod guard;
-pub(super) mod in_use;
-pub(super) mod marks;
+pub mod in_use;
+pub mod marks;
 pub(super) mod origin;
 mod pipeline;
-pub(super) mod plan;
+pub mod plan;
 pub(super) mod report;
 pub(super) mod stream;
-pub(super) mod task;
+pub mod task;
 pub(super) mod usage;

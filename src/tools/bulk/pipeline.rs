@@ -7,10 +7,9 @@
 //! earlier writes.
 
 use std::collections::VecDeque;
+use std::panic::resume_unwind;
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
-
-use rustix::process::{Resource, getrlimit};
 
 use crate::client::Client;
 use crate::client::batch::BATCH_BYTES;
@@ -22,8 +21,6 @@ use crate::tools::process::worker::start_scoped;
 const BATCHES_IN_FLIGHT_MAX: usize = 16;
 /// The maximum number of bytes in flight, unless a single batch has more.
 const BYTES_IN_FLIGHT_MAX: usize = BATCHES_IN_FLIGHT_MAX * BATCH_BYTES;
-/// Open files that the command needs besides the connections of its batches.
-const OTHER_FILES_MAX: u64 = 16;
 /// The time after which a batch counts as slow, so that fewer are sent at once. A short `--timeout` lowers this limit.
 const QUICK_MAX: Duration = Duration::from_secs(1);
 
@@ -45,7 +42,8 @@ pub(super) fn run_batches<J: Send, R: Send>(
     mut take: impl FnMut(R) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let window = Window::new(client.timeout());
-    let mut others: Vec<Client> = (1..connections_max()).map(|_| client.sibling()).collect();
+    let connections = client.host().connections_max().min(BATCHES_IN_FLIGHT_MAX);
+    let mut others: Vec<Client> = (1..connections).map(|_| client.sibling()).collect();
     // The client that has a connection is taken first.
     let mut idle_clients: Vec<&mut Client> = others.iter_mut().collect();
     idle_clients.push(client);
@@ -57,13 +55,6 @@ pub(super) fn run_batches<J: Send, R: Send>(
         let received = pipeline.receive_all();
         sent.and(received)
     })
-}
-
-/// The number of connections that fit within `ulimit -n`. Idle ones stay open, so waiting for a free file descriptor is
-/// no help.
-fn connections_max() -> usize {
-    let files_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    files_max.saturating_sub(OTHER_FILES_MAX).clamp(1, BATCHES_IN_FLIGHT_MAX as u64) as usize
 }
 
 /// The adaptive limit on batches in flight, which provides backpressure. Where a link or a disk is the limit, further
@@ -148,7 +139,7 @@ impl<'env, J: Send + 'env, R: Send + 'env> Pipeline<'_, 'env, J, R> {
 
     fn receive_oldest(&mut self) -> Result<(), Failure> {
         let (oldest, _) = self.in_flight.pop_front().expect("a batch is in flight");
-        let FinishedBatch { client, result, took } = oldest.join().expect("a panic aborts the process");
+        let FinishedBatch { client, result, took } = oldest.join().unwrap_or_else(|panic| resume_unwind(panic));
         self.idle_clients.push(client);
         self.window.on_batch(took);
         (self.take)(result)

@@ -68,14 +68,14 @@ impl Step<'_> {
 }
 
 /// The decisions about all keys.
-pub(crate) struct Plan<'a> {
+pub struct Plan<'a> {
     /// One step for each wanted key in their order, and then one for each key to delete.
     pub(crate) steps: Vec<Step<'a>>,
     pub(crate) existing: ExistingKeys,
     /// The keys that are or could be the marks of its folders. A batch of a restore has none.
     pub(super) folders: FolderKeys,
     /// Describes the unfinished change of another command that this plan would disturb.
-    pub(crate) unfinished: Option<String>,
+    pub unfinished: Option<String>,
     /// A lock that guards a changed key, and that the client may not read.
     pub(crate) hidden_lock: Option<String>,
 }
@@ -143,14 +143,14 @@ impl<'a> Plan<'a> {
 
 /// Makes plans. Several threads can share it, each with its own client.
 #[derive(Clone, Copy)]
-pub(crate) struct Planner<'a> {
-    pub(crate) task: Task,
-    pub(crate) mode: Mode,
+pub struct Planner<'a> {
+    pub task: Task,
+    pub mode: Mode,
     /// All keys begin with this prefix, and the client may read it, unless the reach names other prefixes.
-    pub(crate) prefix: &'a str,
+    pub prefix: &'a str,
     /// The keys of tools that are not even created. `None` for a push without `--delete`, and for a
     /// restore into a cluster without keys.
-    pub(crate) in_use: Option<&'a InUse>,
+    pub in_use: Option<&'a InUse>,
 }
 
 impl Planner<'_> {

@@ -12,7 +12,7 @@ use crate::client::transaction::{Condition, Operation, PutFields};
 use crate::common::util::holder_name::is_held_value;
 use crate::tools::bulk::existing::{ExistingKeys, Reach, Wanted};
 use crate::tools::bulk::in_use::Skip;
-use crate::tools::bulk::marks::{Claim, FolderKeys, Marker};
+use crate::tools::bulk::marks::{Claim, FolderKeys, Marker, rival_change};
 use crate::tools::bulk::pipeline::{Batch, run_batches};
 use crate::tools::bulk::plan::{Decision, Planner, Step};
 use crate::tools::bulk::report::{KeyReport, Report};
@@ -89,8 +89,7 @@ fn take_marks(
     folders: &FolderKeys,
 ) -> Result<(), Failure> {
     if marker.claim(client, folders, &BTreeSet::new())? == Claim::Incomplete {
-        let reason = Failure::not_served("another command has begun to change the same folders");
-        return Err(planner.task.interrupted_by(&reason));
+        return Err(planner.task.interrupted_by(&rival_change()));
     }
     // A cluster without keys has no reader that could lose its state.
     if planner.in_use.is_some() {

@@ -4,7 +4,7 @@ use crate::tools::failure::Failure;
 
 /// The command that writes the keys.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Task {
+pub enum Task {
     Push,
     Import {
         /// Whether any key had a time to live in the export, and so may be a lock.
@@ -22,7 +22,7 @@ pub(crate) enum Task {
 
 /// Whether a command writes, or only shows what it would write.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Mode {
+pub enum Mode {
     Write,
     DryRun,
     /// A dry run that also shows the lines that each key would lose and gain.

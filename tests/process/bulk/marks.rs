@@ -274,6 +274,22 @@ fn three_megabytes_are_one_transaction_unless_a_proxy_refuses_that() {
 }
 
 #[test]
+fn a_subfolder_that_a_proxy_splits_gets_a_mark() {
+    let (_cluster, caller) = start(&[]);
+    create_many_files(&caller, 30, &"v".repeat(100_000));
+    fs::create_dir(caller.directory.join("site")).expect("there is space");
+    fs::rename(caller.directory.join("in"), caller.directory.join("site/large")).expect("it exists");
+    let (limited, _) = Proxy::start(&caller, |_, request| {
+        if request.len() > 1 << 20 {
+            return Some(TOO_LARGE.to_owned());
+        }
+        if request.contains("p/large/00029") { Some(DISK_FULL.to_owned()) } else { None }
+    });
+    assert_eq!(run(&limited, "push site p/").0, 1);
+    assert!(has_key(&caller, "p/large/00000") && has_key(&caller, "p/large/"));
+}
+
+#[test]
 fn a_change_without_a_mark_says_so_and_leaves_a_key_of_that_name_alone() {
     let (_cluster, caller) = with_old_folder();
     put(caller.node, "p/", "");

@@ -243,7 +243,7 @@ impl World {
         }
         self.env.checks.record.check_promises(&mut self.env.marks);
         self.env.checks.record.check_outcomes();
-        self.real_clients.check_history(&self.env);
+        self.real_clients.check_history(&mut self.env);
         order::check(&self.load.spans);
         if let Err(error) = witness::check(history) {
             panic!("the history is not what the revisions say: {error}");

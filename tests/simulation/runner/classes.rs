@@ -195,6 +195,8 @@ pub(crate) enum Class {
     Prefixes,
     /// Load, with `Scripts`: in each round, the script also uses a token until it has expired.
     TokenEnds,
+    /// Load: real clients push versions of one folder in several transactions, and read it. Only `--with` selects it.
+    Pushes,
 }
 
 /// What operators do.
@@ -209,7 +211,8 @@ impl Class {
     /// The percentage of seeds that have it.
     pub(crate) fn percent(self) -> u32 {
         match self {
-            Class::Failover | Class::Rollout | Class::Services | Class::Moves | Class::Jobs => 0,
+            Class::Failover | Class::Rollout | Class::Services | Class::Moves => 0,
+            Class::Jobs | Class::Pushes => 0,
             Class::LargeSnapshot | Class::FewOutcomes => 8,
             Class::SyncError
             | Class::MisdirectedWrite
@@ -265,7 +268,10 @@ impl Classes {
     /// Adds what the chosen load of real clients needs, and removes what it excludes.
     pub(crate) fn with_needs_of_real_clients(self) -> Classes {
         let mut classes = self;
-        if classes.has(Class::Jobs) {
+        if classes.has(Class::Pushes) {
+            classes = classes.without(Class::Jobs);
+        }
+        if classes.has(Class::Jobs) || classes.has(Class::Pushes) {
             // These need other jobs.
             let excluded =
                 [Class::Failover, Class::Rollout, Class::Services, Class::Moves, Class::ForeignServers];

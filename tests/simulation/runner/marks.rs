@@ -301,6 +301,13 @@ marks! {
     GapClosedByLeader: "log dropped for the leader's snapshot",
     GapClosedByNextLeader: "log dropped for the snapshot of a leader that then failed",
     GapFoundAtStart: "power cut after the log was dropped for the leader's snapshot",
+    PushInOneTransaction: "push was one transaction",
+    PushUnderMark: "push took several transactions",
+    PushInterrupted: "push stopped after it had written some keys",
+    PushRefusedBesideMark: "push was refused because another had not finished",
+    MarkTakenOver: "push took over the mark of another",
+    SubfolderMarked: "push marked a subfolder that it had to split",
+    ReaderSkippedLargeChange: "reader went from one whole folder to the next, past a mark",
     JobSucceeded: "job succeeded",
     JobSkippedBesideRun: "job was skipped because an earlier run held the lease",
     JobRepeatedAfterCrash: "job ran again in a period whose run had crashed",
@@ -475,6 +482,7 @@ impl Mark {
 
 /// The marks that `--marks` expects from a long range of such runs.
 pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
+    let first_of_pushes = Mark::PushInOneTransaction as usize;
     let first_of_jobs = Mark::JobSucceeded as usize;
     let first_of_failover = Mark::AddressAdded as usize;
     let first_of_rollout = Mark::GoodChangeTried as usize;
@@ -491,8 +499,10 @@ pub(crate) fn expected_with(classes: Classes) -> &'static [Mark] {
         &MARKS[first_of_failover..first_of_rollout]
     } else if classes.has(Class::Jobs) {
         &MARKS[first_of_jobs..first_of_failover]
+    } else if classes.has(Class::Pushes) {
+        &MARKS[first_of_pushes..first_of_jobs]
     } else {
-        &MARKS[..first_of_jobs]
+        &MARKS[..first_of_pushes]
     }
 }
 

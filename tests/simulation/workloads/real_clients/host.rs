@@ -30,6 +30,9 @@ const CALLS_AT_ONCE_MAX: u32 = 100_000;
 /// Not even a watch waits longer for a silent node.
 const WAIT_MAX: Duration = Duration::from_millis(2 * WATCH_COMMENT_MS);
 
+/// The reply of a proxy to a request that exceeds its limit.
+const TOO_LARGE: &str = "HTTP/1.1 413 x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+
 /// State that a client's thread shares with the simulator. They never run at the same time.
 #[derive(Debug, Default)]
 pub(super) struct Shared<T>(Arc<Mutex<T>>);
@@ -91,6 +94,8 @@ pub(super) struct ProcessState {
     /// The latest sleep, failed connection or reply with a status of 500 or more.
     pub(super) trouble_at: u64,
     pub(super) send_buffer_bytes: usize,
+    /// The longest request that a proxy before the nodes passes on, if there is one.
+    pub(super) request_bytes_max: Option<usize>,
     pub(super) strangers: StrangerState,
     pub(super) background: Option<Shared<Background>>,
     /// These two are taken by the simulator.
@@ -430,6 +435,10 @@ impl Write for SimSocket {
         }
         if let Some(stranger) = self.stranger {
             self.buffers.lock().input.extend(stranger.answer(&self.host, bytes));
+            return Ok(bytes.len());
+        }
+        if self.host.state.lock().request_bytes_max.is_some_and(|bytes_max| bytes.len() > bytes_max) {
+            self.buffers.lock().input.extend(TOO_LARGE.as_bytes());
             return Ok(bytes.len());
         }
         if !self.buffers.lock().is_writable() {

@@ -13,6 +13,7 @@ use super::host::{CLUSTER_NAME, Shared, SimHost, address_of, micros};
 use super::report::{Report, WriteResult};
 use super::rollout::Server;
 use super::strangers::{FOREIGN_STATUSES, Stranger};
+use super::writes::DATA_PREFIX;
 use crate::cluster::env::Env;
 use crate::runner::classes::Class;
 use crate::runner::marks::Mark;
@@ -37,6 +38,8 @@ enum Kind {
     Failover,
     Author,
     Follow,
+    Push,
+    WatchFolder,
 }
 
 /// A run has one of these mixes, so that its few clients meet.
@@ -86,6 +89,9 @@ impl Workload {
         };
         if plan.classes.has(Class::Jobs) {
             workload.kinds = &[Kind::PeriodicJob];
+        }
+        if plan.classes.has(Class::Pushes) {
+            workload.kinds = if number == 0 { &[Kind::WatchFolder] } else { &[Kind::Push] };
         }
         if plan.classes.has(Class::Failover) {
             let site = Site::new(number, plan);
@@ -152,8 +158,10 @@ impl Workload {
             Kind::Failover if let Some(site) = &self.site => site.draw_signal_after_us(rng),
             Kind::Follow if !env.checks.is_calm => exponential(rng, 4 * self.ttl_us),
             Kind::Author | Kind::Follow => u64::MAX,
-            Kind::WatchEvents | Kind::WatchSet => exponential(rng, 4 * self.ttl_us),
+            Kind::WatchEvents | Kind::WatchSet | Kind::WatchFolder => exponential(rng, 4 * self.ttl_us),
             _ if self.sleeps_long || rng.u32(..3) > 0 => u64::MAX,
+            // Between two batches.
+            Kind::Push => exponential(rng, 50 * env.plan.delay_mean + 10 * env.plan.sync_mean),
             // During the first request.
             _ if rng.bool() => exponential(rng, 6 * env.plan.delay_mean + env.plan.sync_mean),
             _ => exponential(rng, self.ttl_us),
@@ -177,6 +185,7 @@ impl Workload {
             timeout: Duration::from_millis(timeout_ms),
             ttl: Duration::from_micros(self.ttl_us),
             slots: self.slots,
+            seed: env.plan.seed,
             revision: env.checks.record.len(),
             signal_after_us,
             stays_healthy: self.loses_replies,
@@ -193,6 +202,8 @@ pub(super) struct Job {
     pub(super) timeout: Duration,
     pub(super) ttl: Duration,
     slots: u32,
+    /// That of the run.
+    pub(super) seed: u64,
     /// The last entry when it starts.
     pub(super) revision: u64,
     pub(super) signal_after_us: u64,
@@ -222,7 +233,9 @@ impl Job {
             Kind::PeriodicJob => self.call_job(host, client),
             Kind::Hold => self.hold(host, client),
             Kind::WatchEvents => self.watch_events(host, client),
-            Kind::WatchSet => self.watch_set(host, client),
+            Kind::WatchSet => self.watch_set(host, client, DATA_PREFIX),
+            Kind::WatchFolder => self.watch_folder(host, client),
+            Kind::Push => self.push(host, client),
             Kind::Author => self.author(host, client),
             Kind::Follow => self.follow(host, client, &server.expect("a host with this job has files")),
             Kind::Failover => self.fail_over(host, client, &site.expect("a run with this job has sites")),

@@ -273,6 +273,7 @@ impl Machine {
                     watch.on_report(env, report);
                 }
             }
+            Report::Push(end) => end.check(env, self.begun_at_revision),
             Report::Once(event) => checks.once.on_event(env, self.tag, event),
             Report::Failover(report) => {
                 let site = self.workload.site.as_ref().expect("a run with this report has sites");

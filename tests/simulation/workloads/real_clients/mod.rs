@@ -8,6 +8,7 @@
 //! | `jobs`, `writes`, `locks`, `watches` | use the client as the commands do, and `report` what it says |
 //! | `write_checks`, `lock_checks`, `watch_checks`, `time_limit` | compare that with the log and with true time |
 //! | `once` | calls of a job that is slow, fails and crashes, and their checks |
+//! | `pushes` | pushes that race for one folder and are killed, and the check that the folder is whole or marked |
 //! | `failover` | jobs with floating addresses or a stop command, their hosts, and their checks |
 //! | `rollout` | an author of good and bad changes, the hosts that try them, and their checks |
 //! | `services` | hosts that report a worker and a job, and the checks of their verdicts |
@@ -28,6 +29,7 @@ mod lost_replies;
 mod machine;
 mod once;
 mod process;
+mod pushes;
 mod report;
 mod rollout;
 mod services;
@@ -195,10 +197,11 @@ impl RealClients {
         }
     }
 
-    pub(crate) fn check_history(&mut self, env: &Env) {
+    pub(crate) fn check_history(&mut self, env: &mut Env) {
         self.checks.writes.check_history(&env.checks.record);
         self.checks.locks.check_history(&env.checks.record);
         self.checks.once.check_history(&env.checks.record);
+        pushes::check_history(env);
         check_held_key(&env.checks.record, &self.checks.writes);
         for site in self.sites() {
             site.check_releases(&env.checks.record, &self.checks.locks);

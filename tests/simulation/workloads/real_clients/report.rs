@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::failover::FailoverReport;
 use super::once::RunEvent;
+use super::pushes::PushEnd;
 use super::rollout::RolloutEvent;
 use crate::checks::stream::Subject;
 use crate::runner::marks::Mark;
@@ -32,6 +33,7 @@ pub(super) enum Report {
         since: Option<u64>,
     },
     Watch(WatchReport),
+    Push(PushEnd),
     Once(RunEvent),
     Failover(FailoverReport),
     Rollout(RolloutEvent),

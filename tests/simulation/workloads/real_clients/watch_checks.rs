@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::pushes::is_marked;
 use super::report::WatchReport;
 use crate::checks::model::Model;
 use crate::checks::stream::{Event, Stream, Subject};
@@ -28,8 +29,13 @@ impl WatchCheck {
         WatchCheck { stream, is_opened: false, revision_min: 0, has_set: false }
     }
 
-    /// Whether the client has delivered all changes.
+    /// Whether the client has delivered all changes. It holds back those of an unfinished push.
     pub(super) fn is_current(&mut self, model: &Model) -> bool {
+        if let Subject::Prefix(prefix) = self.stream.subject()
+            && is_marked(model, prefix, u64::MAX)
+        {
+            return true;
+        }
         if self.has_set {
             let later = &model.changes[model.change_after(self.revision_min)..];
             return !later.iter().any(|change| self.stream.subject().contains(&change.key));
@@ -72,7 +78,11 @@ impl WatchCheck {
         let state: BTreeMap<_, _> =
             state.map(|(key, content)| (key.to_string(), content.value.to_vec())).collect();
         assert!(*values == state, "a client's set is not the state at {revision}: {values:?}, not {state:?}");
+        assert!(!is_marked(&record.model, prefix, revision), "a client shows {prefix} under a mark at {revision}");
 
+        if self.has_set && (self.revision_min..revision).any(|at| is_marked(&record.model, prefix, at)) {
+            env.mark(Mark::ReaderSkippedLargeChange);
+        }
         if self.has_set {
             env.mark(Mark::ClientSetUpdated);
         }

@@ -9,7 +9,7 @@ use super::CLIENTS_PREFIX;
 use super::host::SimHost;
 use super::jobs::Job;
 use super::report::{Report, WatchReport};
-use super::writes::{DATA_KEYS, DATA_PREFIX};
+use super::writes::DATA_KEYS;
 use crate::checks::stream::Subject;
 
 impl Job {
@@ -31,12 +31,12 @@ impl Job {
         panic!("an endless watch ends with {result:?}");
     }
 
-    pub(super) fn watch_set(&self, host: &SimHost, client: &mut Client) {
-        host.report(Report::Watches { subject: Subject::Prefix(DATA_PREFIX.to_owned()), since: Some(0) });
+    pub(super) fn watch_set(&self, host: &SimHost, client: &mut Client, prefix: &str) {
+        host.report(Report::Watches { subject: Subject::Prefix(prefix.to_owned()), since: Some(0) });
         host.set_signal_fatal(true);
 
         let mut set = KeySet::default();
-        let result = client.call().watch_set(DATA_PREFIX, |update| {
+        let result = client.call().watch_set(prefix, |update| {
             set.apply(update)?;
             let values = set.values.iter().map(|(key, value)| (key.clone(), value.to_vec())).collect();
             host.report(Report::Watch(WatchReport::Set { revision: set.revision, values }));
