@@ -21,7 +21,7 @@ Before that, openapi-python-client generates a client from the description. It m
 must pass through it byte for byte.
 
 Not tested: watches with GET (they never end; HEAD is tested), waits of more than 20 ms, timeouts of less
-than 4 s.
+than 4 s. A run has no time limit, but fails if it makes no request for five minutes.
 
 Both tools are installed from PyPI the first time, into target/api, in the versions that tests/integrations/api/requirements.txt
 names.
@@ -33,7 +33,6 @@ Options:
   --seed S        a whole number; the same seed and responses give the same requests [default: 1]
   --seeds N       that many runs, with the seeds from S on [default: 1]
   --examples N    most cases for each operation and kind of test [default: 15]
-  --minutes M     time limit for each half of a run, in whole minutes [default: 5]
   -h, --help      print this
 
 Environment:
@@ -41,7 +40,7 @@ Environment:
 
 Examples:
   scripts/api.sh
-  scripts/api.sh --seeds 10 --examples 300 --minutes 30
+  scripts/api.sh --seeds 10 --examples 300
 TEXT
 }
 
@@ -54,14 +53,13 @@ nodes=3
 seed=1
 seeds=1
 examples=15
-minutes=5
 while (($# > 0)); do
     case $1 in
     -h | --help)
         usage
         exit
         ;;
-    --nodes | --seed | --seeds | --examples | --minutes)
+    --nodes | --seed | --seeds | --examples)
         (($# > 1)) || die "$1 takes a value; see scripts/api.sh --help" 2
         [[ $2 =~ ^[1-9][0-9]{0,8}$ ]] || die "$1 takes a whole number from 1 on, not '$2'; see scripts/api.sh --help" 2
         declare "${1#--}=$2"
@@ -84,13 +82,10 @@ run() {
     if [[ $2 == all ]]; then unchecked=(--exclude-checks positive_data_acceptance); fi
     (
         export KEVA_SEED=$1 KEVA_PARAMETERS=$2 SCHEMATHESIS_HOOKS=$ROOT/tests/integrations/api/hooks.py
-        timeout --signal INT --kill-after 30 "${minutes}m" "$venv/bin/schemathesis" \
+        "$venv/bin/schemathesis" \
             --config-file "$ROOT/tests/integrations/api/schemathesis.toml" --no-color run "$url/v1/openapi.json" \
             --seed "$1" --max-examples "$examples" --continue-on-failure ${unchecked[@]+"${unchecked[@]}"}
     ) >"$log" 2>&1 || code=$?
-    if ((code == 124)); then
-        die "seed $1 took longer than $minutes minutes; see --minutes and --examples"
-    fi
     if ((code != 0)); then
         # Requests may be long, so cut the lines.
         cut -c 1-300 -- "$log" >&2

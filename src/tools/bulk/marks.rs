@@ -322,7 +322,7 @@ impl Marker {
         if !self.has_inherited
             && let Err(failure) = self.release(client)
         {
-            warn(&format!("cannot delete the mark of this change: {failure}"));
+            (client.warn)(&format!("cannot delete the mark of this change: {failure}"));
         }
     }
 

@@ -8,6 +8,7 @@ Some parameters exclude one another, which makes almost every random request inv
 KEVA_PARAMETERS=apart, only a compatible set stays in the document, chosen with the seed KEVA_SEED.
 """
 
+import faulthandler
 import os
 import random
 from typing import Any
@@ -15,6 +16,10 @@ from typing import Any
 import schemathesis
 
 JsonObject = dict[str, Any]
+
+# A response that never ends escapes the timeout of a request. A limit for the whole run would fail on a slow machine.
+STANDSTILL_SECONDS_MAX = 300
+STANDARD_ERROR = 2
 
 HISTORY_OF_KEY = {"KeyHistory", "RevOfKey", "AfterChange", "ChangeLimit", "PreviousValues"}
 ONLY_WITH_HEAD = {"Watch", "Since", "LastEventId", "UntilAbsent", "Waiters", *HISTORY_OF_KEY}
@@ -67,8 +72,19 @@ def name_of(parameter: dict[str, str]) -> str:
     return parameter["$ref"].rsplit("/", 1)[-1]
 
 
+def note_progress() -> None:
+    """After a standstill, the process prints where each thread is, and exits with 1."""
+    faulthandler.dump_traceback_later(STANDSTILL_SECONDS_MAX, exit=True, file=STANDARD_ERROR)
+
+
+@schemathesis.hook
+def after_call(context: object, case: object, response: object) -> None:
+    note_progress()
+
+
 @schemathesis.hook
 def before_load_schema(context: object, raw_schema: JsonObject) -> None:
+    note_progress()
     is_apart = os.environ["KEVA_PARAMETERS"] == "apart"
     operations = [
         (method, operation)
