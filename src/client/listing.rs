@@ -93,6 +93,13 @@ pub(crate) struct PageJson<K> {
     pub(super) next: Option<String>,
 }
 
+/// A key or a folder in the listing of one level.
+#[derive(Deserialize)]
+struct NameJson {
+    #[serde(alias = "folder")]
+    key: String,
+}
+
 /// One page of the list of lock queues below a prefix.
 #[derive(Deserialize)]
 struct QueuesJson {
@@ -174,6 +181,13 @@ impl Call<'_> {
             page.keys.into_iter().try_for_each(&mut take)
         })?;
         Ok(first_revision)
+    }
+
+    /// The first keys and folders on the level of a prefix. A node answers from its local state.
+    pub(crate) fn first_of_level(&mut self, prefix: &str, limit: usize) -> Result<Vec<String>, Error> {
+        let listing = Listing { is_stale: true, ..Listing::limited(prefix, limit) };
+        let page: PageJson<NameJson> = self.page(listing.request().flag("folders"), None)?;
+        Ok(page.keys.into_iter().map(|name| name.key).collect())
     }
 
     pub(crate) fn probe(&mut self, prefix: &str) -> Result<Probe, Error> {

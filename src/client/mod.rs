@@ -15,6 +15,7 @@
 //! | `transport` | requests, retries and failover |
 //! | `keys` | the calls for single keys and prefixes |
 //! | `listing`, `listing_stream` | the keys of a range, in pages or as a stream |
+//! | `folder` | all keys of a prefix in memory, with their values and types |
 //! | `scan`, `values` | chosen keys and their values, without the ranges between them |
 //! | `transaction`, `batch` | writes of many keys |
 //! | `history` | earlier changes and values |
@@ -28,6 +29,7 @@ pub(crate) mod batch;
 pub(crate) mod call;
 pub(crate) mod cluster;
 pub(crate) mod error;
+pub(crate) mod folder;
 pub(crate) mod history;
 pub mod host;
 pub mod keys;

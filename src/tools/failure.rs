@@ -73,6 +73,11 @@ impl Failure {
         Failure { code: EXIT_NO, reason: reason.to_string() }
     }
 
+    /// The answer of `keva diff` or `keva grep` is no. Their output says all, so it has no message.
+    pub(super) fn silent_no() -> Failure {
+        Failure { code: EXIT_FAILED, reason: String::new() }
+    }
+
     /// The client lacks a right.
     pub(super) fn denied(reason: impl ToString) -> Failure {
         Failure { code: EXIT_DENIED, reason: reason.to_string() }
@@ -150,6 +155,11 @@ impl Failure {
             EXIT_NOT_STARTED | EXIT_NOT_FOUND => Some(Reason::NotStarted),
             _ => Some(Reason::Error),
         }
+    }
+
+    /// For `diff` and `grep`: maps each failure to 2, so that 1 means only [`Failure::silent_no`].
+    pub(super) fn of_question(self) -> Failure {
+        if self.is_from_keva() { Failure::usage(self.reason) } else { self }
     }
 
     /// For `lock`, `hold`, `once` and `env`: maps Keva's own exit codes to 125, so that they differ from

@@ -7,6 +7,7 @@
 //! | `command_line` | lists all commands, parses the arguments, and runs the chosen command |
 //! | `failover` | `lock`, `hold`, `once`, `service`, `services` and `drain`: what runs on one host at a time |
 //! | `admin` | `init`, `status`, `remove`, `upgrade`, `access`, `token`, `secret` and `bench` |
+//! | `folders` | `diff`, `copy`, `export`, `tree`, `grep`, and `edit` for a folder |
 //! | `import` | `import`, and the readers of the exports of Consul and etcd, and of settings files |
 //! | `deliver` | `env`, `push`, `pull` and `rollout`, which turn keys into variables and files |
 //! | `reporting` | the option `--service` of all wrappers |
@@ -39,6 +40,7 @@ pub mod duration;
 mod effects;
 pub mod failover;
 mod failure;
+mod folders;
 mod founding;
 mod history;
 mod import;

@@ -12,7 +12,7 @@ const LAYERS: [(&str, &str); 5] = [
     (
         "tools",
         "effects failure terminal time_zone duration next_command process wait_notice options founding bulk \
-         mistakes history keys backup reporting deliver import admin failover command_line stopped",
+         mistakes history keys backup reporting deliver import folders admin failover command_line stopped",
     ),
     ("tools::failover", "rules systemd group lock install operate"),
 ];

@@ -73,8 +73,21 @@ impl KeySet {
         }
 
         self.revision = update.revision;
-        check_size(self.bytes)?;
+        check_set_size(self.bytes)?;
         Ok(has_changed)
+    }
+
+    /// Adds the keys of other sets that hold at the same revision.
+    pub(super) fn joined_with(mut self, others: Vec<KeySet>) -> Result<KeySet, Error> {
+        for other in others {
+            self.apply(Update { revision: self.revision, is_full: false, ..Update::replacing(other) })?;
+        }
+        Ok(self)
+    }
+
+    /// Whether the set is at least as new as a change that continues its watch.
+    pub(crate) fn includes(&self, update: &Update) -> bool {
+        !update.is_full && update.revision <= self.revision
     }
 
     /// Formats the set as one line of JSON, with the same field names as a listing.
@@ -96,13 +109,8 @@ impl Call<'_> {
         self.first_set(prefix, false)
     }
 
-    /// Like [`Call::read_set`], but a node answers from its local state, which may be stale.
-    pub(crate) fn read_stale_set(&mut self, prefix: &str) -> Result<KeySet, Error> {
-        self.first_set(prefix, true)
-    }
-
     /// Reads the keys, and reads them again after each large change that is in progress, until the call's timeout.
-    fn first_set(&mut self, prefix: &str, is_stale: bool) -> Result<KeySet, Error> {
+    pub(super) fn first_set(&mut self, prefix: &str, is_stale: bool) -> Result<KeySet, Error> {
         let mut deadline = self.mark_deadline();
         loop {
             let mut set = KeySet::default();
@@ -243,17 +251,24 @@ impl Collector {
 }
 
 impl Update {
+    /// The update that turns any set into this one.
+    pub(crate) fn replacing(set: KeySet) -> Update {
+        let changes = set.values.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        Update { revision: set.revision, is_full: true, changes, bytes: set.bytes }
+    }
+
     fn add(&mut self, key: String, value: Option<Vec<u8>>) -> Result<(), Error> {
         let key_bytes = key.len();
         self.bytes += key_bytes + value.as_ref().map_or(0, Vec::len);
         if let Some(replaced) = self.changes.insert(key, value.map(Arc::from)) {
             self.bytes -= key_bytes + replaced.map_or(0, |value| value.len());
         }
-        check_size(self.bytes)
+        check_set_size(self.bytes)
     }
 }
 
-fn check_size(bytes: usize) -> Result<(), Error> {
+/// Fails if keys of this size are too many for a command to hold in memory.
+pub(crate) fn check_set_size(bytes: usize) -> Result<(), Error> {
     if bytes > SET_BYTES_MAX {
         let size = SET_BYTES_MAX >> 30;
         return Err(Error::bad_reply(format!("the keys have more than {size} GiB; use a longer prefix")));

@@ -39,6 +39,9 @@ Examples:
   Create the token for keva service install mqtt:
     keva access add mqtt --for lock --access-file root.access
 
+  Create the token for keva env common/ shop/prod/ --service shop:
+    keva access add shop --for env --read common/ --access-file root.access
+
   Give the token other rights; its client keeps its file:
     keva access change web --read app/ --read shop/ --access-file root.access
 
@@ -118,6 +121,12 @@ struct Add {
 }
 
 impl Access {
+    /// The names of the cluster's tokens.
+    pub(crate) fn token_names(cluster: &ClusterFiles, options: &ClientOptions) -> Result<Vec<String>, Failure> {
+        let session = Credentials::find(cluster, options)?.log_in(options)?;
+        Ok(session.tokens.into_iter().map(|token| token.name).collect())
+    }
+
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let credentials = || Credentials::find(&self.cluster, &self.options);
         match &self.command {

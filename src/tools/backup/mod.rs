@@ -3,6 +3,7 @@
 pub(crate) mod directory;
 mod replaced_file;
 pub(crate) mod restore;
+mod restore_folder;
 mod restore_input;
 pub(crate) mod restore_revisions;
 mod restore_selection;

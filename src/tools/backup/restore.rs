@@ -13,6 +13,7 @@ use crate::common::limits::VERSIONS_BYTES_DEFAULT;
 use crate::common::limits::revisions::leap_from;
 use crate::common::mark;
 use crate::tools::backup::directory::newest_intact;
+use crate::tools::backup::restore_folder::{check_deleted_folder, replace_folder};
 use crate::tools::backup::restore_input::{Input, is_standard_input};
 use crate::tools::backup::restore_revisions::{GAP_MAX, advance_revision};
 use crate::tools::backup::restore_selection::{Selection, SelectionCheck};
@@ -42,6 +43,7 @@ fn help() -> String {
 Get some keys back, after a look at what would change:
   keva restore --merge --prefix app/ --dry-run --diff FILE
   keva restore --merge --prefix app/ FILE
+  keva restore --merge --prefix app/ --delete FILE     (also deletes the keys that are newer)
   keva restore --merge --key app/config FILE
 
 A cluster without keys gets all keys of the backup. In any other cluster, equal keys are not written again, and these are skipped and named: \
@@ -84,7 +86,11 @@ pub struct Restore {
     #[command(flatten)]
     selection: Selection,
 
-    /// Write nothing; print create, overwrite or skip for each key that differs
+    /// With --prefix: also delete all keys of that folder that the backup lacks
+    #[arg(long, requires = "prefix", conflicts_with_all = ["key", "working_directory"])]
+    delete: bool,
+
+    /// Write nothing; print create, overwrite, delete or skip for each key that differs
     #[arg(long, conflicts_with = "working_directory")]
     dry_run: bool,
 
@@ -149,6 +155,10 @@ impl Restore {
 
         let mut contents = self.verify()?;
         let saved = self.saved_tokens()?;
+        if self.delete {
+            check_deleted_folder(self.selection.beginning())?;
+            contents.folders = Folders::All;
+        }
 
         let Probe { has_keys, revision: reached } = self.probe_cluster(&mut client)?;
         let view = match client.call().cluster() {
@@ -167,10 +177,11 @@ impl Restore {
         }
 
         let prefix = self.selection.beginning();
-        let marker = Marker::new(prefix, self.selection.checksum(contents.revision));
+        let checksum = self.selection.checksum(contents.revision);
+        let marker = Marker::new(prefix, checksum);
         let folders = FolderKeys::read_for(&mut client, prefix, &contents.folders)?;
         let mut suspicions = Vec::from_iter(contents.guarded.suspicion(&mut client)?);
-        suspicions.extend(marker.suspicion(&folders, |_| false));
+        suspicions.extend(marker.suspicion(&folders, |_| self.delete));
         let may_set_history = history_keep.is_some() && client.call().may_administer()?;
         if history_keep.is_some() && !may_set_history {
             suspicions.push(String::from(
@@ -201,8 +212,12 @@ impl Restore {
         records.map_err(|reason| task.interrupted_by(&reason))?;
         let planner =
             Planner { task, mode: Mode::of(self.dry_run, self.diff), prefix, in_use: in_use.as_ref() };
-        let report =
-            plan_and_write_lines(&mut client, planner, self.key_lines(&contents.services), marker, folders)?;
+        let lines = self.key_lines(&contents.services);
+        let report = if self.delete {
+            replace_folder(&mut client, planner, lines, checksum, self.force)?
+        } else {
+            plan_and_write_lines(&mut client, planner, lines, marker, folders)?
+        };
 
         if self.tokens && self.dry_run {
             saved.report_dry_run();

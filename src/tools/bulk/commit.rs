@@ -1,4 +1,4 @@
-//! Plans and writes a push, an import or an undo, with optimistic concurrency control.
+//! Plans and writes the keys of a command that has all of them in memory, with optimistic concurrency control.
 //!
 //! A plan is one transaction if that can hold its changes and [guard] all that it relies on. After a
 //! conflict nothing was written, so the plan is made again. Any other plan is written in [batches](super::batches),
@@ -29,6 +29,12 @@ const NEEDLESS_CONFLICTS_MAX: usize = 2;
 pub struct Committed<'a> {
     pub plan: Plan<'a>,
     pub ending: Ending,
+}
+
+impl Committed<'_> {
+    pub(crate) fn is_complete(&self) -> bool {
+        matches!(self.ending, Ending::Complete { .. })
+    }
 }
 
 /// How the writing of a plan has ended.

@@ -1,4 +1,4 @@
-//! What the commands share that write many keys: `push`, `import`, `restore` and `undo`.
+//! What the commands share that write many keys: `push`, `import`, `copy`, `edit`, `restore` and `undo`.
 //!
 //! Each compares its keys with the cluster, decides about each key, writes those that differ, and reports. The simulator
 //! runs [`commit`](commit::commit) too.
@@ -16,7 +16,7 @@
 //! | `guard` | the conditions that make one transaction atomic |
 //! | `marks` | the keys that make several transactions look like one |
 //! | `batches` | divides a large plan into transactions |
-//! | `commit` | writes the plan of a `push`, an `import` or an `undo`, and plans again after a conflict |
+//! | `commit` | writes a plan of all keys, and plans again after a conflict |
 //! | `stream` | plans and writes a `restore` batch by batch, because a backup need not fit in memory |
 
 pub(super) mod batches;

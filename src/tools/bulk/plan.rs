@@ -165,7 +165,8 @@ impl Planner<'_> {
         let named = || wanted.iter().map(|wanted| wanted.key).chain(reach.unwanted().iter().copied());
         let locks: BTreeSet<String> = named().filter_map(guarding_lock).collect();
         let mut folders = BTreeSet::new();
-        if !matches!(self.task, Task::Restore { .. }) && !matches!(reach, Reach::Nothing) {
+        let is_restored_batch = matches!(self.task, Task::Restore { .. }) && !reach.is_folder();
+        if !is_restored_batch && !matches!(reach, Reach::Nothing) {
             folders.extend(named().chain([self.prefix]).flat_map(directories_of));
         }
         let others = folders.iter().copied().chain(locks.iter().map(String::as_str)).collect();
@@ -275,10 +276,10 @@ impl Planner<'_> {
             return false;
         }
         match self.task {
-            Task::Push => true,
+            Task::Push | Task::Edit => true,
             Task::Undo => wanted.ttl.is_some() == existing.has_ttl && !existing.has_other_type,
             Task::Restore { own_revision } if existing.revision <= own_revision => true,
-            Task::Import { .. } | Task::Restore { .. } => {
+            Task::Copy | Task::Import { .. } | Task::Restore { .. } => {
                 let has_equal_ttl =
                     if wanted.ttl.is_some() { existing.usage == Usage::Renewed } else { !existing.has_ttl };
                 has_equal_ttl && !existing.has_other_type

@@ -1,6 +1,6 @@
-//! The preview, the warnings and the summary of a push, an import or a restore.
+//! The preview, the warnings and the summary of a command that writes many keys.
 //!
-//! Scripts read the standard output. A push prints a line for each change, and a summary. An import or a restore
+//! Scripts read the standard output. A push or an edit prints a line for each change, and a summary. Any other command
 //! prints a number, or in a dry run a line for each key that differs.
 
 use std::collections::BTreeSet;
@@ -198,7 +198,7 @@ impl Report {
     }
 
     fn line(&self, key: &KeyReport) -> Option<String> {
-        if self.task == Task::Push {
+        if self.task.lists_changes() {
             return Some(key.action()?.line(&key.key, self.is_dry_run));
         }
         if !self.is_dry_run {
@@ -224,7 +224,7 @@ impl Report {
         }
         match &key.decision {
             Decision::Create => self.warn_of_created(key),
-            Decision::OverwriteExpiring if self.task != Task::Push => self.warn_of_overwritten_expiring(key),
+            Decision::OverwriteExpiring if !self.task.lists_changes() => self.warn_of_overwritten_expiring(key),
             Decision::Equal => self.counts.unchanged += 1,
             Decision::Skip(reason) => self.skip(key, reason),
             Decision::Overwrite | Decision::OverwriteExpiring | Decision::Delete => {}
@@ -234,7 +234,7 @@ impl Report {
     /// Prints totals for the warnings that were left out.
     pub(super) fn warn_of_totals(&self) {
         if self.warnings > WARNINGS_MAX {
-            let advice = if self.task == Task::Push { "" } else { "; --dry-run lists them all" };
+            let advice = if self.task.lists_changes() { "" } else { "; --dry-run lists them all" };
             warn(&format!("skipped {} keys in total{advice}", self.counts.skipped));
         }
         let unnamed = self.revived.saturating_sub(EXPIRING_NAMES_MAX)
@@ -269,7 +269,7 @@ impl Report {
     /// cluster has now. It includes the equal keys, and no records of services, so that it does not depend on what the
     /// cluster had before.
     fn print_summary(&self) -> Result<(), Failure> {
-        if self.task == Task::Push && self.has_written() && self.revision.is_none() {
+        if self.task.lists_changes() && self.has_written() && self.revision.is_none() {
             warn("the keys were written, but the cluster no longer knows the revision; see keva history");
         }
         let mut summary = self.counts.summary("key", self.is_dry_run);
@@ -277,10 +277,10 @@ impl Report {
             summary += &format!("; revision {revision}");
         }
 
-        if self.task != Task::Push && self.is_dry_run {
+        if !self.task.lists_changes() && self.is_dry_run {
             warn(&format!("dry run: {summary}; nothing was written"));
             Ok(())
-        } else if self.task == Task::Push || stdout().is_terminal() {
+        } else if self.task.lists_changes() || stdout().is_terminal() {
             print_line(summary)
         } else {
             print_line(self.counts.created + self.counts.changed + self.counts.unchanged - self.records)
@@ -336,7 +336,7 @@ impl Report {
                 return;
             }
             format!("skipping the keys in {directory}: {reason}")
-        } else if self.task == Task::Push || !key.is_wanted {
+        } else if self.task.lists_changes() || !key.is_wanted {
             format!("leaving {} as it is: {reason}; keva rm deletes it", quoted(&key.key))
         } else if matches!(reason, Skip::Lock { .. } | Skip::Guarded { .. }) {
             format!("skipping {}: {reason}", key.shown_key())

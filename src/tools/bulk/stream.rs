@@ -140,11 +140,7 @@ fn restore_batch(
     for line in &lines {
         puts.push((line.key.clone(), line.decode_put().map_err(Failure::failed)?));
     }
-    let mut wanted = Vec::new();
-    for (key, PutFields { value, content_type, ttl }) in &puts {
-        let ttl = ttl.as_deref().map(duration::ttl).transpose().map_err(Failure::failed)?;
-        wanted.push(Wanted { key, value, content_type: content_type.as_deref(), ttl });
-    }
+    let wanted = puts.iter().map(|(key, put)| wanted_of(key, put)).collect::<Result<Vec<_>, _>>()?;
 
     let reach = if planner.in_use.is_some() { Reach::WantedKeys } else { Reach::Nothing };
     let plan = planner.plan(client, &wanted, reach, ExistingKeys::default())?;
@@ -177,6 +173,12 @@ fn restore_batch(
     }
     done.is_in_doubt = result.as_ref().is_err_and(|error| !error.had_no_effect());
     Ok(result?)
+}
+
+/// The key that a line of a backup writes.
+pub(crate) fn wanted_of<'a>(key: &'a str, put: &'a PutFields) -> Result<Wanted<'a>, Failure> {
+    let ttl = put.ttl.as_deref().map(duration::ttl).transpose().map_err(Failure::failed)?;
+    Ok(Wanted { key, value: &put.value, content_type: put.content_type.as_deref(), ttl })
 }
 
 /// Leaves out each line whose key comes again.

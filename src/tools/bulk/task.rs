@@ -1,4 +1,4 @@
-//! The rules in which `keva push`, `import`, `restore` and `undo` differ.
+//! The rules in which the commands differ that write many keys.
 
 use crate::tools::failure::Failure;
 
@@ -6,6 +6,9 @@ use crate::tools::failure::Failure;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Task {
     Push,
+    /// The edit of a folder.
+    Edit,
+    Copy,
     Import {
         /// Whether any key had a time to live in the export, and so may be a lock.
         has_exported_ttl: bool,
@@ -49,10 +52,29 @@ impl Task {
     pub(super) fn name(self) -> &'static str {
         match self {
             Task::Push => "push",
+            Task::Edit => "edit",
+            Task::Copy => "copy",
             Task::Import { .. } => "import",
             Task::Restore { .. } => "restore",
             Task::Undo => "undo",
         }
+    }
+
+    /// The word for a key that the command has written.
+    pub(crate) fn participle(self) -> &'static str {
+        match self {
+            Task::Push => "pushed",
+            Task::Edit => "saved",
+            Task::Copy => "copied",
+            Task::Import { .. } => "imported",
+            Task::Restore { .. } => "restored",
+            Task::Undo => "undone",
+        }
+    }
+
+    /// Whether the command prints a line for each change, even outside a dry run.
+    pub(super) fn lists_changes(self) -> bool {
+        matches!(self, Task::Push | Task::Edit)
     }
 
     /// Whether a key with a time to live in the file may be a lock that was released since. If so, a warning names such
@@ -64,24 +86,25 @@ impl Task {
     /// Whether an existing key with this revision is equal only if it also has the wanted content type.
     pub(super) fn compares_type(self, revision: u64) -> bool {
         match self {
-            Task::Push => false,
+            Task::Push | Task::Edit => false,
             Task::Import { has_content_types, .. } => has_content_types,
             Task::Restore { own_revision } => revision > own_revision,
-            Task::Undo => true,
+            Task::Copy | Task::Undo => true,
         }
     }
 
     /// The error for a run that has stopped after it may have written some keys. It says how to continue.
     pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
-        let (verb, option) = match self {
-            Task::Push => ("pushed", "again"),
-            Task::Import { .. } => ("imported", "with --overwrite"),
-            Task::Restore { .. } => ("restored", "with --merge"),
-            Task::Undo => ("undone", "again"),
+        let repeat = match self {
+            Task::Push | Task::Undo => "run the same command again",
+            Task::Edit => "import your text with --overwrite --force",
+            Task::Copy | Task::Import { .. } => "run the same command with --overwrite",
+            Task::Restore { .. } => "run the same command with --merge",
         };
+        let verb = self.participle();
         Failure::caused_by(
             reason.clone(),
-            format!("not everything was {verb}: {reason}; fix that, then run the same command {option}"),
+            format!("not everything was {verb}: {reason}; fix that, then {repeat}"),
         )
     }
 }

@@ -197,7 +197,7 @@ fn describe_shell_syntax(name: &str, value: &OsStr, is_path: bool) -> Option<Str
 }
 
 /// Treats empty environment variables as unset. Compose files often have them.
-fn without_empty_variables(command: clap::Command) -> clap::Command {
+pub(super) fn without_empty_variables(command: clap::Command) -> clap::Command {
     command.mut_args(without_empty_variable).mut_subcommands(without_empty_variables)
 }
 
@@ -212,7 +212,7 @@ fn without_empty_variable(option: Arg) -> Arg {
 }
 
 /// Allows cluster options before the subcommand, as many tools do: `keva --endpoint host1 get a`.
-fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
+pub(super) fn with_command_first(mut words: Vec<OsString>) -> Vec<OsString> {
     let mut position = 1;
     while let Some(word) = words.get(position).and_then(|word| word.to_str()) {
         if word == "--detailed-exit-codes" {

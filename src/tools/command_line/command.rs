@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 
 use crate::common::config::{NodeArguments, WORKING_DIRECTORY_DEFAULT};
 use crate::tools::admin::access::Access;
@@ -18,6 +18,7 @@ use crate::tools::admin::upgrade::Upgrade;
 use crate::tools::admin::whoami::Whoami;
 use crate::tools::backup::Backup;
 use crate::tools::backup::restore::Restore;
+use crate::tools::command_line::shells::Shell;
 use crate::tools::deliver::env::Env;
 use crate::tools::deliver::pull::Pull;
 use crate::tools::deliver::push::Push;
@@ -28,6 +29,11 @@ use crate::tools::failover::lock::once::Once;
 use crate::tools::failover::operate::Services;
 use crate::tools::failover::operate::command::Service;
 use crate::tools::failover::operate::placement::{Drain, Undrain};
+use crate::tools::folders::copy::CopyKeys;
+use crate::tools::folders::diff::Diff;
+use crate::tools::folders::export::Export;
+use crate::tools::folders::grep::Grep;
+use crate::tools::folders::tree::Tree;
 use crate::tools::history::list::History;
 use crate::tools::history::undo::Undo;
 use crate::tools::import::Import;
@@ -88,8 +94,11 @@ Example:
         command: Option<String>,
     },
 
-    /// Print a shell completion script
+    /// Print the script with which Tab completes commands, keys, tokens and services
     #[command(after_help = "\
+Names come from the cluster that the typed options or the variables name. Tab gives up after a second, and offers no name \
+with a space or with shell syntax.
+
 Examples (they take effect in new shells):
   echo 'source <(keva completions bash)' >> ~/.bashrc
   echo 'keva completions fish | source' >> ~/.config/fish/config.fish
@@ -97,6 +106,10 @@ Examples (they take effect in new shells):
     Completions {
         /// The shell
         shell: Shell,
+
+        /// The words up to the cursor; the script passes them to get their completions
+        #[arg(last = true, value_name = "WORD")]
+        words: Vec<OsString>,
     },
 
     /// Create the secret file that all nodes of a cluster share
@@ -132,13 +145,25 @@ Examples (they take effect in new shells):
     #[command(visible_alias = "rm")]
     Delete(WithOptions<Delete>),
     /// Rename a key or a folder, in one step
+    #[command(visible_alias = "mv")]
     Rename(WithOptions<Rename>),
+    /// Copy a key or a folder, for example from staging to production
+    #[command(visible_alias = "cp")]
+    Copy(WithOptions<CopyKeys>),
+    /// Compare a folder with another, or with a file, an earlier time or another cluster
+    Diff(WithOptions<Diff>),
+    /// Print a folder as a .env, JSON or YAML file
+    Export(WithOptions<Export>),
+    /// Show keys as a tree of folders
+    Tree(WithOptions<Tree>),
+    /// Search the names and values of keys for a text
+    Grep(WithOptions<Grep>),
     /// Restart the time to live of a key, or of all keys with a prefix
     Renew(WithOptions<Renew>),
     /// List keys
     #[command(visible_alias = "ls")]
     Keys(WithOptions<Keys>),
-    /// Edit a value with an editor or a command, without overwriting other clients' changes
+    /// Edit a value or a whole folder, without overwriting other clients' changes
     Edit(WithOptions<Edit>),
     /// Print changes, or run a command for each change; continues when nodes fail
     ///
@@ -176,7 +201,7 @@ Examples (they take effect in new shells):
     ///
     /// After the loss of all hosts, follow the steps in keva help backup 'loss of all hosts'.
     Restore(WithOptions<Restore>),
-    /// Write the keys of a .env, .properties or JSON file, or of an export from Keva, Consul or etcd
+    /// Write the keys of a file such as .env, JSON, YAML or TOML, or of an export from Consul or etcd
     Import(WithOptions<Import>),
     /// Run a command while holding a lock
     ///
@@ -204,14 +229,6 @@ Examples (they take effect in new shells):
     /// completions and suggestions would offer even a hidden command.
     #[command(skip)]
     UnitGroup(Vec<OsString>),
-}
-
-/// The shells for which there is a completion script.
-#[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Shell {
-    Bash,
-    Zsh,
-    Fish,
 }
 
 /// The option that selects a stopped node.

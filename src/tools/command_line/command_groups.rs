@@ -3,9 +3,10 @@
 use textwrap::Options;
 
 /// All commands, the everyday ones first.
-pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Keys", &["get", "put", "delete", "keys", "watch", "edit", "rename", "history", "undo", "renew", "txn"]),
-    ("Applications and jobs", &["env", "pull", "push", "rollout", "import", "lock", "once", "hold"]),
+    ("Folders", &["tree", "grep", "diff", "copy", "export", "import"]),
+    ("Applications and jobs", &["env", "pull", "push", "rollout", "lock", "once", "hold"]),
     ("Services", &["service", "services", "drain", "undrain"]),
     (
         "Run a cluster",

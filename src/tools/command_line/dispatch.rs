@@ -16,8 +16,9 @@ use crate::tools::backup::Backup;
 use crate::tools::backup::restore::Restore;
 use crate::tools::backup::stopped_node::StoppedNodes;
 use crate::tools::command_line::command::{Command, WithOptions};
+use crate::tools::command_line::completion::print_completions;
 use crate::tools::command_line::help::print_help;
-use crate::tools::command_line::manual::{print_completions, print_manual};
+use crate::tools::command_line::manual::print_manual;
 use crate::tools::deliver::env::Env;
 use crate::tools::deliver::pull::Pull;
 use crate::tools::deliver::push::Push;
@@ -29,6 +30,12 @@ use crate::tools::failover::lock::once::Once;
 use crate::tools::failover::operate::Services;
 use crate::tools::failover::operate::placement::{Drain, Undrain};
 use crate::tools::failure::Failure;
+use crate::tools::folders::copy::CopyKeys;
+use crate::tools::folders::diff::Diff;
+use crate::tools::folders::edit::edit_folder;
+use crate::tools::folders::export::Export;
+use crate::tools::folders::grep::Grep;
+use crate::tools::folders::tree::Tree;
 use crate::tools::history::list::History;
 use crate::tools::history::undo::Undo;
 use crate::tools::import::Import;
@@ -71,7 +78,7 @@ impl Command {
             }
             Command::Help { topic } => print_help(topic.as_deref()),
             Command::Manual { command } => print_manual(command.as_deref()),
-            Command::Completions { shell } => print_completions(*shell),
+            Command::Completions { shell, words } => print_completions(*shell, words),
             Command::Secret { file, rotate, force } => write_secret(file, *rotate, *force),
             Command::Token(arguments) => arguments.run(),
             #[cfg(feature = "tls")]
@@ -80,9 +87,17 @@ impl Command {
             Command::Put(arguments) => arguments.run(Put::run),
             Command::Delete(arguments) => arguments.run(Delete::run),
             Command::Rename(arguments) => arguments.run(Rename::run),
+            Command::Copy(arguments) => arguments.run(CopyKeys::run),
+            Command::Diff(arguments) => arguments.run(Diff::run).map_err(Failure::of_question),
+            Command::Export(arguments) => arguments.run(Export::run),
+            Command::Tree(arguments) => arguments.run(Tree::run),
+            Command::Grep(arguments) => arguments.run(Grep::run).map_err(Failure::of_question),
             Command::Renew(arguments) => arguments.run(Renew::run),
             Command::Keys(arguments) => arguments.run(Keys::run),
-            Command::Edit(arguments) => arguments.run_with(signals, Edit::run),
+            Command::Edit(arguments) => arguments.run(|edit: &Edit, client| match edit.folder() {
+                Some(folder) => edit_folder(client, folder, edit.allow_empty, signals),
+                None => edit.run(client, signals),
+            }),
             Command::Watch(arguments) => arguments.run_with(signals, Watch::run),
             Command::Env(arguments) => arguments.run_with(signals, Env::run).map_err(Failure::of_wrapper),
             Command::Push(arguments) => arguments.run(Push::run),

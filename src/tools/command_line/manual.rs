@@ -1,11 +1,9 @@
-//! `keva manual` and `keva completions`. Both are generated from the `clap` definitions.
+//! `keva manual`. The pages are generated from the `clap` definitions.
 
 use clap::Command;
-use clap_complete::{generate, shells};
 use clap_mangen::Man;
 
 use crate::tools::command_line::arguments::command_line;
-use crate::tools::command_line::command::Shell;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::print;
 
@@ -53,19 +51,4 @@ fn options_section(command: &Command) -> Result<String, Failure> {
     let mut text = Vec::new();
     Man::new(bare_command).render_options_section(&mut text).map_err(Failure::failed)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
-}
-
-/// Prints the completion script for a shell.
-///
-/// # Errors
-/// The output is closed.
-pub(super) fn print_completions(shell: Shell) -> Result<(), Failure> {
-    let mut program = command_line();
-    let mut text = Vec::new();
-    match shell {
-        Shell::Bash => generate(shells::Bash, &mut program, "keva", &mut text),
-        Shell::Zsh => generate(shells::Zsh, &mut program, "keva", &mut text),
-        Shell::Fish => generate(shells::Fish, &mut program, "keva", &mut text),
-    }
-    print(&text)
 }

@@ -12,7 +12,7 @@ use crate::tools::terminal::parser_error::{describe_unexpected_value, one_line};
 const WRAPPERS: [&str; 4] = ["lock", "once", "hold", "env"];
 
 /// Command names that users know from other tools, for "did you mean" hints.
-const OTHER_NAMES: [(&str, &[&str]); 16] = [
+const OTHER_NAMES: [(&str, &[&str]); 18] = [
     ("keva put", &["write", "create", "store", "add", "incr"]),
     ("keva get", &["read", "cat", "fetch", "show"]),
     ("keva delete", &["del", "unset"]),
@@ -20,11 +20,13 @@ const OTHER_NAMES: [(&str, &[&str]); 16] = [
     ("keva keys", &["list", "scan", "count"]),
     ("keva watch", &["subscribe", "follow", "tail"]),
     ("keva txn", &["transaction", "multi", "cas"]),
-    ("keva history", &["log", "blame", "diff", "versions", "audit"]),
+    ("keva history", &["log", "blame", "versions", "audit"]),
     ("keva undo", &["revert", "rollback", "undelete"]),
     ("keva status", &["health", "info", "cluster", "members", "nodes"]),
     ("keva access", &["auth", "acl", "user", "users", "tokens", "grant", "revoke"]),
-    ("keva backup", &["snapshot", "save", "dump", "export"]),
+    ("keva backup", &["snapshot", "save", "dump"]),
+    ("keva diff", &["compare", "cmp"]),
+    ("keva grep", &["search", "find"]),
     ("keva restore", &["load"]),
     ("keva lock", &["exec", "flock", "with", "semaphore"]),
     ("keva without a command, for a node", &["start", "run", "serve", "server", "node", "agent"]),
@@ -79,14 +81,9 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
     {
         return format!("there is no command 'service {action}'; keva services shows the services");
     }
-    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "move" | "mv") {
+    if error.kind() == ErrorKind::InvalidSubcommand && word == "move" {
         return format!(
             "there is no command '{word}'; keva rename renames a key or a folder, and keva service move moves a service"
-        );
-    }
-    if error.kind() == ErrorKind::InvalidSubcommand && matches!(word, "cp" | "copy") {
-        return format!(
-            "there is no command '{word}'; keva get OLD | keva put NEW copies a key. See keva --help"
         );
     }
 
@@ -105,6 +102,14 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
         return format!("unexpected argument '{surplus}' found; {advice}; see {help}");
     }
 
+    // The words of a command without `--` are taken for layers.
+    if error.kind() == ErrorKind::MissingRequiredArgument
+        && command == Some("env")
+        && let Some(ContextValue::Strings(missing)) = error.get(ContextKind::InvalidArg)
+        && missing.iter().all(|name| name.contains("COMMAND"))
+    {
+        return format!("the command is missing; put -- before the command to run; see {help}");
+    }
     if error.kind() == ErrorKind::ArgumentConflict && command == Some("watch") {
         let forms = "name a key, or use --prefix with or without --all, and put -- before a command to run";
         return format!("{}; {forms}; see {help}", one_line(error));
@@ -117,7 +122,7 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     let is_recursive = matches!(word, "-r" | "-R" | "--recursive" | "--recurse");
     match command {
-        Some("env" | "push" | "pull" | "rollout") if word == "--prefix" => {
+        Some("env" | "push" | "pull" | "rollout" | "diff" | "copy" | "export" | "tree" | "grep") if word == "--prefix" => {
             Some("give the prefix without an option")
         }
         Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),
@@ -126,6 +131,7 @@ fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
             Some("put -- before the command to run")
         }
         Some("keys") if is_recursive => Some("it lists the keys of all folders without an option"),
+        Some("copy" | "rename" | "diff" | "grep") if is_recursive => Some("a folder needs no option"),
         Some("delete" | "get" | "watch") if is_recursive => Some("for all keys of a folder, use --prefix"),
         None if word == "--endpoints" => Some("the option is --endpoint"),
         None if ACCESS_OPTIONS.contains(&word) => {

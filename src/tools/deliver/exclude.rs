@@ -13,13 +13,13 @@ const OPTIONS: MatchOptions = MatchOptions {
 /// One pattern of `--exclude`. As in `.gitignore`, a plain name matches at any depth, and a pattern with a slash before
 /// its end matches a path from the top.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Exclude {
-    pub(super) text: String,
+pub(crate) struct Exclude {
+    pub(crate) text: String,
     pattern: Pattern,
 }
 
 impl Exclude {
-    pub(super) fn parse(text: &str) -> Result<Exclude, String> {
+    pub(crate) fn parse(text: &str) -> Result<Exclude, String> {
         let name = text.trim_end_matches('/');
         if name.is_empty() {
             return Err(String::from("it must not be empty"));
@@ -35,6 +35,11 @@ impl Exclude {
         path.ancestors().any(|path| self.pattern.matches_with(&path.to_string_lossy(), OPTIONS))
     }
 
+    /// Like [`Exclude::matches`], for the name of a key below a folder.
+    pub(crate) fn matches_name(&self, name: &str) -> bool {
+        self.matches(Path::new(name))
+    }
+
     /// Whether the pattern is a path from the top, and not a name at any depth.
     pub(super) fn is_path(&self) -> bool {
         self.text.trim_end_matches('/').contains('/')
@@ -43,6 +48,11 @@ impl Exclude {
     pub(super) fn has_wildcard(&self) -> bool {
         self.text.contains(['*', '?', '['])
     }
+}
+
+/// Whether one of the patterns matches the name of a key below a folder.
+pub(crate) fn is_excluded(patterns: &[Exclude], name: &str) -> bool {
+    patterns.iter().any(|pattern| pattern.matches_name(name))
 }
 
 /// The path without a leading `./` or `/`.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::client::observer::{Observer, WaitObserver};
 use crate::client::watch::KeySet;
 use crate::client::{Client, Error};
-use crate::tools::deliver::prefix::Prefix;
+use crate::tools::deliver::layers::Layers;
 use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::{BootTime, IDLE_WAIT};
 use crate::tools::process::worker::start_thread;
@@ -65,15 +65,15 @@ struct SharedFindings {
 }
 
 impl Fallback<'_> {
-    pub(super) fn read(&self, client: &Client, prefix: &Prefix) -> Result<FirstRead, Failure> {
+    pub(super) fn read(&self, client: &Client, layers: Layers<'_>) -> Result<FirstRead, Failure> {
         let shared = SharedFindings::default();
         let after = self.after.min(client.timeout());
         let mut whole = client.another();
         whole.report_to(shared.clone());
-        self.start_reader(whole, prefix, &shared, None)?;
+        self.start_reader(whole, layers, &shared, None)?;
         for node in client.for_each_node() {
             // A healthy cluster has answered by then, and is spared these reads.
-            self.start_reader(node, prefix, &shared, Some(after / 4))?;
+            self.start_reader(node, layers, &shared, Some(after / 4))?;
         }
 
         let mut result = self.wait(&shared, after, client.timeout());
@@ -91,11 +91,11 @@ impl Fallback<'_> {
     fn start_reader(
         &self,
         mut client: Client,
-        prefix: &Prefix,
+        layers: Layers<'_>,
         shared: &SharedFindings,
         stale_delay: Option<Duration>,
     ) -> Result<(), Failure> {
-        let prefix = prefix.0.clone();
+        let prefixes = layers.prefixes();
         let shared = shared.clone();
         let is_endless = self.is_endless;
         let spawned = start_thread(move || {
@@ -105,13 +105,13 @@ impl Fallback<'_> {
                 call = call.endless();
             }
             let Some(delay) = stale_delay else {
-                let result = call.read_set(&prefix);
+                let result = call.read_layers(&prefixes, false);
                 return shared.update(|findings| findings.current = Some(result));
             };
 
             thread::sleep(delay);
             shared.wait_while_receiving();
-            match call.read_stale_set(&prefix) {
+            match call.read_layers(&prefixes, true) {
                 Ok(set) => shared.update(|findings| findings.stale.push(set)),
                 Err(error) if error.is_denied() => shared.update(|findings| findings.denial = Some(error)),
                 Err(_) => {}

@@ -3,6 +3,7 @@
 //! | file | what it holds |
 //! |---|---|
 //! | `pull`, `env` | the commands, and what each does to its `target`: files, or a program |
+//! | `prefix`, `layers` | the folders that they read |
 //! | `follow` | the loop in which both commands wait for changes |
 //! | `delivery`, `trial_options` | the steps of one change: place, validate, activate, check, then keep or roll back |
 //! | `periodic_check` | the check between changes, for `--service` |
@@ -16,11 +17,12 @@
 mod delivery;
 mod directory;
 pub(super) mod env;
-mod exclude;
+pub(super) mod exclude;
 mod fallback;
 pub(super) mod file_names;
 mod file_reader;
 mod follow;
+mod layers;
 mod parallel;
 mod periodic_check;
 pub(super) mod prefix;

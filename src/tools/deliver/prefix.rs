@@ -1,6 +1,5 @@
 //! A prefix that stands for a folder of keys.
 
-use crate::client::Client;
 use crate::client::watch::KeySet;
 use crate::tools::failure::Failure;
 use crate::tools::mistakes::spelling::pattern_advice;
@@ -8,12 +7,14 @@ use crate::tools::terminal::table::quoted;
 
 /// A key prefix that always ends with a slash, so that `app` does not select `apple/`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Prefix(pub(super) String);
+pub(crate) struct Prefix(pub(crate) String);
 
 /// The keys that `keva pull` or `keva env` follows.
 pub(in crate::tools) struct Source<'a> {
     /// The prefix of those keys, with its final slash.
     pub(in crate::tools) prefix: &'a str,
+    /// The prefixes of the earlier layers.
+    pub(in crate::tools) bases: &'a [Prefix],
     pub(in crate::tools) may_be_empty: bool,
     pub(in crate::tools) has_rollout: bool,
 }
@@ -28,12 +29,7 @@ pub(super) struct Entry<'a> {
 }
 
 impl Prefix {
-    /// Reads the keys with this prefix, all at one revision.
-    pub(super) fn read(&self, client: &mut Client) -> Result<KeySet, Failure> {
-        Ok(client.call().read_set(&self.0)?)
-    }
-
-    pub(super) fn parse(text: &str) -> Result<Prefix, String> {
+    pub(crate) fn parse(text: &str) -> Result<Prefix, String> {
         // An empty prefix usually comes from a variable that is not set, and would select all keys.
         if text.is_empty() {
             return Err(String::from("it must not be empty; name a prefix such as app/"));
@@ -54,15 +50,6 @@ impl Prefix {
             }
         }
         entries
-    }
-
-    /// Like [`Prefix::entries`], but fails if there are no keys, because the prefix is then probably mistyped.
-    pub(super) fn required_entries<'a>(&self, set: &'a KeySet) -> Result<Vec<Entry<'a>>, Failure> {
-        let entries = self.entries(set);
-        if entries.is_empty() {
-            return Err(Failure::no(format!("{}; check the prefix with keva keys", self.describe_absence())));
-        }
-        Ok(entries)
     }
 
     /// Says that the prefix has no keys, and why if it looks like a pattern.

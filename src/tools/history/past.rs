@@ -29,13 +29,13 @@ pub(crate) struct PastFolder {
 /// A key at an earlier revision. Its JSON has the form of a listing.
 #[derive(Serialize)]
 pub(crate) struct PastKey {
-    key: String,
+    pub(crate) key: String,
     revision: u64,
     size: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
     #[serde(flatten)]
-    value: ValueFields,
+    pub(crate) value: ValueFields,
 }
 
 /// Reads what a key had at `target`. The failure tells a key that did not exist from one whose value is gone.

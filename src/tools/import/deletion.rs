@@ -4,18 +4,6 @@ use crate::tools::import::entry::Completeness;
 use crate::tools::import::keys::KeyOptions;
 use crate::tools::terminal::table::quoted;
 
-/// Checks that the prefix is a folder, so that `app` does not reach `apple/`.
-pub(super) fn check_prefix(prefix: &str) -> Result<(), String> {
-    if prefix.is_empty() {
-        return Err(String::from("--delete needs a --prefix that is not empty; is a variable empty?"));
-    }
-    if !prefix.ends_with('/') {
-        let folder = quoted(&format!("{prefix}/"));
-        return Err(format!("--delete needs a --prefix that ends with a slash; write {folder}"));
-    }
-    Ok(())
-}
-
 /// Checks that the file has all keys that belong below the prefix. `--force` does not overrule this, because a recurring
 /// job may have that option for another reason.
 pub(super) fn check_complete(

@@ -2,6 +2,9 @@
 
 /// The maximum number of keys of a file. Each takes some hundred bytes of memory, however short its line is.
 pub(super) const ENTRIES_MAX: usize = 1_000_000;
+/// The maximum depth of nested objects.
+pub(super) const DEPTH_MAX: usize = 32;
+pub(super) const TOO_DEEP: &str = "its objects are nested too deeply for keys; store the file with keva put --file";
 
 /// Fails if `count`, the number of keys read so far, exceeds `ENTRIES_MAX`.
 pub(super) fn check_count(count: usize) -> Result<(), String> {
@@ -24,9 +27,9 @@ pub(super) enum Completeness {
 
 /// One key of the imported file, with its value.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
-    pub(super) key: String,
-    pub(super) value: Vec<u8>,
+pub(crate) struct Entry {
+    pub(crate) key: String,
+    pub(crate) value: Vec<u8>,
     pub(super) content_type: Option<String>,
     /// Whether Keva has exported the key. Only then does a missing content type mean that the key has none.
     pub(super) is_from_keva: bool,

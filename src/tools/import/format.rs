@@ -10,7 +10,7 @@ use crate::common::util::text::{TextDefect, TextError, check_zero_bytes, decode,
 use crate::tools::deliver::file_names::check_paths;
 use crate::tools::import::entry::{Completeness, Entry};
 use crate::tools::import::json::Source;
-use crate::tools::import::{dotenv, etcd_v2, json, json_object, properties};
+use crate::tools::import::{dotenv, etcd_v2, json, json_object, properties, toml_file, yaml};
 use crate::tools::terminal::output::warn;
 use crate::tools::terminal::table::NameList;
 
@@ -22,6 +22,18 @@ enum Format {
     Env,
     Properties,
     Json,
+    #[value(alias = "yml")]
+    Yaml,
+    Toml,
+}
+
+/// Which names of a `.env` file cause the warning that `keva env` turns them into capitals.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LowercaseWarning {
+    Always,
+    /// Only for the names that are known to fail in capitals, so that a recurring job stays silent.
+    ForProxies,
+    Never,
 }
 
 #[derive(ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,8 +49,8 @@ const LATIN_1_CONTROLS: RangeInclusive<u8> = 0x80..=0x9f;
 
 /// The options that change how the file is read.
 #[derive(Args, Clone, PartialEq, Eq, Debug)]
-pub(super) struct ReadOptions {
-    /// The format of the file [default: .env, .properties and .json by the name, others by the content]
+pub(crate) struct ReadOptions {
+    /// The format of the file [default: .env, .properties, .json, .yaml, .yml and .toml by the name, others by the content]
     #[arg(long)]
     format: Option<Format>,
 
@@ -58,7 +70,7 @@ impl ReadOptions {
         &self,
         path: &Path,
         bytes: &[u8],
-        overwrites: bool,
+        lowercase: LowercaseWarning,
         suspicions: &mut Vec<String>,
     ) -> Result<(Vec<Entry>, Completeness), String> {
         let text = self.decode(bytes).map_err(describe_text_error)?;
@@ -75,10 +87,14 @@ impl ReadOptions {
             Some(Format::Consul) => json::read(&text, Some(Source::Consul)),
             Some(Format::Etcd) if etcd_v2::is_listing(&text) => etcd_v2::read(&text, suspicions).map(closed),
             Some(Format::Etcd) => json::read(&text, Some(Source::Etcd)),
-            Some(Format::Env) => self.read_env(&text, overwrites).map(unmarked),
+            Some(Format::Env) => self.read_env(&text, lowercase).map(unmarked),
             Some(Format::Properties) => properties::read(&text, self.expand).map(unmarked),
             Some(Format::Json) => read_json_object(&text, suspicions).map(closed),
-            None if name.ends_with(".env") => self.read_env(&text, overwrites).map(unmarked),
+            Some(Format::Yaml) => yaml::read(&text).map(unmarked),
+            Some(Format::Toml) => toml_file::read(&text).map(unmarked),
+            None if name.ends_with(".yaml") || name.ends_with(".yml") => yaml::read(&text).map(unmarked),
+            None if name.ends_with(".toml") => toml_file::read(&text).map(unmarked),
+            None if name.ends_with(".env") => self.read_env(&text, lowercase).map(unmarked),
             None if name.ends_with(".properties") => {
                 properties::read(&properties::trim_line_ends(&text), self.expand).map(unmarked)
             }
@@ -87,7 +103,7 @@ impl ReadOptions {
             None if name.ends_with(".json") || text.trim_start().starts_with(['{', '[']) => {
                 json::read(&text, None)
             }
-            None => self.read_env(&text, overwrites).map(unmarked),
+            None => self.read_env(&text, lowercase).map(unmarked),
         }
     }
 
@@ -101,14 +117,17 @@ impl ReadOptions {
         Ok(text.into())
     }
 
-    fn read_env(&self, text: &str, overwrites: bool) -> Result<Vec<Entry>, String> {
+    fn read_env(&self, text: &str, lowercase: LowercaseWarning) -> Result<Vec<Entry>, String> {
         let entries = dotenv::read(text, self.expand)?;
         let mut names = NameList::default();
         for entry in &entries {
             let has_small_letters = entry.key.contains(|character: char| character.is_ascii_lowercase());
-            // A recurring job needs --overwrite, so with that option only names that are known to fail in capitals
-            // cause a warning.
-            if has_small_letters && (!overwrites || entry.key.ends_with("_proxy")) {
+            let is_named = match lowercase {
+                LowercaseWarning::Always => has_small_letters,
+                LowercaseWarning::ForProxies => entry.key.ends_with("_proxy"),
+                LowercaseWarning::Never => false,
+            };
+            if is_named {
                 names.add(&entry.key);
             }
         }

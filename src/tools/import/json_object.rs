@@ -8,11 +8,8 @@ use serde_json::value::RawValue;
 
 use crate::common::limits::KEY_BYTES_MAX;
 use crate::common::util::json_syntax::syntax_advice;
-use crate::tools::import::entry::{Doubt, ENTRIES_MAX, Entry, check_count};
+use crate::tools::import::entry::{DEPTH_MAX, Doubt, ENTRIES_MAX, Entry, TOO_DEEP, check_count};
 use crate::tools::terminal::table::quoted;
-
-/// The maximum depth of nested objects.
-const DEPTH_MAX: usize = 32;
 
 /// The sets of fields that show that a JSON object is not a file of settings. An object with all fields of one row is
 /// an export, or the error of a server that was asked for one.
@@ -83,7 +80,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Entry>, String> {
 
 fn add_object(text: &str, folder: &str, depth: usize, entries: &mut Vec<Entry>) -> Result<(), String> {
     if depth > DEPTH_MAX || folder.len() > KEY_BYTES_MAX {
-        return Err("its objects are nested too deeply for keys; store the file with keva put --file".into());
+        return Err(TOO_DEEP.into());
     }
     let Fields(fields) = serde_json::from_str(text)
         .map_err(|error| format!("{error}{}; it must be one JSON object", syntax_advice(text, &error)))?;

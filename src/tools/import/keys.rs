@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::client::scan::common_prefix;
 use crate::common::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::tools::bulk::existing::Wanted;
 use crate::tools::duration::ttl;
@@ -19,7 +18,7 @@ const SHOWN_KEY_CHARS: usize = 60;
 
 /// The options that change what is written.
 #[derive(Args, Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct KeyOptions {
+pub(crate) struct KeyOptions {
     /// Put this before each key, for example app/
     #[arg(long, value_name = "PREFIX")]
     prefix: Option<String>,
@@ -38,6 +37,11 @@ pub(super) struct KeyOptions {
 }
 
 impl KeyOptions {
+    /// The options that only remove this prefix from each name.
+    pub(crate) fn stripping(strip_prefix: String) -> KeyOptions {
+        KeyOptions { strip_prefix, ..KeyOptions::default() }
+    }
+
     pub(super) fn prefix(&self) -> &str {
         self.prefix.as_deref().unwrap_or_default()
     }
@@ -45,16 +49,16 @@ impl KeyOptions {
 
 /// What is written to a key.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Write {
-    pub(super) value: Vec<u8>,
+pub(crate) struct Write {
+    pub(crate) value: Vec<u8>,
     pub(super) content_type: Option<String>,
     pub(super) ttl: Option<Duration>,
 }
 
 /// All keys of a file, with their names in the cluster.
 #[derive(Default, Debug)]
-pub(super) struct FileKeys {
-    pub(super) writes: BTreeMap<String, Write>,
+pub(crate) struct FileKeys {
+    pub(crate) writes: BTreeMap<String, Write>,
     /// The keys that the file has, but that are left out. `--delete` keeps them.
     pub(super) left_out: BTreeSet<String>,
     /// Whether any key had a time to live in the export, and so may be a lock.
@@ -72,7 +76,7 @@ pub(super) struct FileKeys {
 
 impl FileKeys {
     /// Names and checks the entries of a file. An error names the first key that cannot be written.
-    pub(super) fn new(entries: Vec<Entry>, options: &KeyOptions) -> Result<FileKeys, String> {
+    pub(crate) fn new(entries: Vec<Entry>, options: &KeyOptions) -> Result<FileKeys, String> {
         let mut keys = FileKeys::default();
         for entry in entries {
             keys.add(entry, options)?;
@@ -143,7 +147,7 @@ impl FileKeys {
     }
 
     /// Describes what the import would lose or may have misread, one line for each kind.
-    pub(super) fn suspicions(&self, options: &KeyOptions) -> Vec<String> {
+    pub(crate) fn suspicions(&self, options: &KeyOptions) -> Vec<String> {
         let mut kinds = vec![
             (&self.with_flags, "had flags in Consul: Keva has none, so only the value would be imported"),
             (
@@ -221,13 +225,6 @@ impl FileKeys {
         }
         wanted
     }
-
-    /// The longest common prefix of all keys to write.
-    pub(super) fn common_prefix(&self) -> &str {
-        let Some(first) = self.writes.keys().next() else { return "" };
-        let last = self.writes.keys().next_back().expect("there is a first key");
-        common_prefix(first, last)
-    }
 }
 
 /// One line for each list that has keys, followed by its text.
@@ -243,7 +240,7 @@ fn describe(kinds: Vec<(&NameList, &str)>) -> Vec<String> {
 
 /// Checks that the key is not empty, and that the key and the value fit Keva's size limits. `key` is the name of the
 /// entry in the cluster.
-fn check_limits(key: &str, entry: &Entry) -> Result<(), String> {
+pub(crate) fn check_limits(key: &str, entry: &Entry) -> Result<(), String> {
     if key.is_empty() {
         return Err(format!("the key {:?} would have an empty name; add --prefix", entry.key));
     }
@@ -282,7 +279,6 @@ mod tests {
         let entries = vec![entry("old/", ""), entry("old/\u{e4}/", ""), entry("old/\u{f6}", "1")];
         let keys = FileKeys::new(entries, &moved("old/", "new/")).expect("all have the prefix");
         assert_eq!(keys.writes.keys().collect::<Vec<_>>(), ["new/\u{e4}/", "new/\u{f6}"]);
-        assert_eq!(keys.common_prefix(), "new/", "the next characters have the same first byte");
     }
 
     #[test]

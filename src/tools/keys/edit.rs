@@ -1,10 +1,7 @@
 //! `keva edit`.
 
-use std::env;
 use std::ffi::OsString;
-use std::fs;
-use std::io::{Write as _, pipe};
-use std::path::{Path, PathBuf};
+use std::io::pipe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
@@ -14,21 +11,16 @@ use clap::Args;
 use crate::client::Client;
 use crate::client::error::if_condition_met;
 use crate::client::keys::Put;
-use crate::common::util::entropy::random_name;
-use crate::common::util::files::create_private;
 use crate::tools::failure::Failure;
+use crate::tools::keys::editor::{Draft, check_success};
 use crate::tools::mistakes::force::Force;
 use crate::tools::mistakes::spelling::unfinished_key;
 use crate::tools::process::boot_time::BootTime;
-use crate::tools::process::exit::Exit;
 use crate::tools::process::job::Job;
 use crate::tools::process::signals::Signals;
 use crate::tools::process::worker::start_scoped;
-use crate::tools::terminal::input::{memory_file, read_input, read_output, refuse_empty};
+use crate::tools::terminal::input::{memory_file, read_output, refuse_empty};
 
-const EDITOR: &str = "vi";
-/// The maximum number of bytes of the key in the name of the editor's file.
-const NAME_BYTES_MAX: usize = 100;
 /// The content types that a node reports for values that were stored without one.
 const GUESSED_TYPES: [&str; 3] =
     ["text/plain; charset=utf-8", "application/json; charset=utf-8", "application/octet-stream"];
@@ -43,16 +35,21 @@ Nothing is written if the value is unchanged or the command fails. If another cl
 meantime, the command runs again on the new value. Text from an editor is not written in that case: it is \
 kept in a file.
 
+A folder is edited as one YAML text, with a line for each key, and only in an editor. Its changes are written together, \
+and only if no other client has changed the folder. Binary and expiring keys are not shown, and stay as they are.
+
+  keva edit app/
   keva edit app/config
   keva edit app/config -- jq '.workers = 4'
   keva edit hosts -- sort -u")]
 pub struct Edit {
-    /// The key
+    /// The key, or a folder with a slash at its end
     key: String,
 
-    /// Allow empty output from the command; by default it is refused, because it usually means a failure
+    /// Allow empty output from the command, or a folder's text without keys; by default both are refused, because they
+    /// usually mean a failure
     #[arg(long)]
-    allow_empty: bool,
+    pub(crate) allow_empty: bool,
 
     #[command(flatten)]
     force: Force,
@@ -63,6 +60,12 @@ pub struct Edit {
 }
 
 impl Edit {
+    /// The folder to edit, if the arguments name one. With `--force`, such a name is that of a single key.
+    pub(crate) fn folder(&self) -> Option<&str> {
+        let is_folder = unfinished_key(&self.key).is_some() && self.command.is_empty() && !self.force.is_given();
+        if is_folder { Some(&self.key) } else { None }
+    }
+
     /// Changes a value with compare-and-swap. After a conflict, a command runs again, but an editor does not.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
         self.force.refuse(unfinished_key(&self.key))?;
@@ -90,34 +93,15 @@ impl Edit {
     }
 
     fn edit_with_editor(&self, client: &mut Client, signals: &Signals) -> Result<(), Failure> {
-        let temp = self.temp_path();
-        let outcome = self.attempt(client, |value| open_editor(&temp, value, signals));
-        if outcome == Ok(true) {
-            let _ = fs::remove_file(&temp);
-            return Ok(());
-        }
-
-        let mut failure = match outcome {
-            Ok(_) => {
-                Failure::no("another client changed the key meanwhile, so nothing was written; edit it again")
-            }
-            Err(failure) => failure,
+        let draft = Draft::new(&self.key);
+        let result = match self.attempt(client, |value| draft.edit(value, signals)) {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(Failure::no(
+                "another client changed the key meanwhile, so nothing was written; edit it again",
+            )),
+            Err(failure) => Err(failure),
         };
-
-        // The user's text must not be lost.
-        if temp.exists() {
-            failure.reason += &format!("; your text is in {}", temp.display());
-        }
-        Err(failure)
-    }
-
-    /// A file for the editor. Its name ends like the key, so that editors can detect the file type.
-    fn temp_path(&self) -> PathBuf {
-        let name = self.key.replace(|character: char| character == '/' || character.is_control(), "-");
-        let excess = name.len().saturating_sub(NAME_BYTES_MAX);
-        let start = name.ceil_char_boundary(excess);
-        let ending = &name[start..];
-        env::temp_dir().join(format!("keva-{}-{ending}", random_name()))
+        draft.conclude(result, "")
     }
 
     /// Pipes a value through the command.
@@ -173,82 +157,5 @@ impl Edit {
             }
         };
         Ok(if_condition_met(client.call().store(put))?.is_some())
-    }
-}
-
-/// Writes the value to the file `temp`, opens it in the editor and returns the result.
-fn open_editor(temp: &Path, value: &[u8], signals: &Signals) -> Result<Vec<u8>, Failure> {
-    let cannot_write = |error| Failure::cannot_write(temp, &error);
-    let mut file = create_private(temp).map_err(cannot_write)?;
-    file.write_all(value).map_err(cannot_write)?;
-    drop(file);
-
-    let ended = run_editor(temp, signals);
-    let mut text = read_input(Some(temp));
-    if let Ok(text) = &mut text {
-        // Editors add a final newline, even if the value had none.
-        if !value.is_empty() && !value.ends_with(b"\n") {
-            remove_final_newline(text);
-        }
-        if text.as_slice() == value {
-            // Nothing was changed, perhaps because the editor does not exist.
-            let _ = fs::remove_file(temp);
-        }
-    }
-
-    ended?;
-    text
-}
-
-/// Runs the editor through a shell, as git does, because its variable may contain options.
-fn run_editor(file: &Path, signals: &Signals) -> Result<(), Failure> {
-    let script = format!("{} \"$1\"", editor());
-    let words: [OsString; 5] = ["sh".into(), "-c".into(), script.into(), "sh".into(), file.into()];
-    let exit = Job::run(&words, signals, |process| process)?;
-    check_success(&exit)
-}
-
-/// The user's editor.
-fn editor() -> String {
-    for variable in ["VISUAL", "EDITOR"] {
-        if let Ok(editor) = env::var(variable)
-            && !editor.is_empty()
-        {
-            return editor;
-        }
-    }
-    EDITOR.to_owned()
-}
-
-fn remove_final_newline(text: &mut Vec<u8>) {
-    if text.ends_with(b"\r\n") {
-        text.truncate(text.len() - 2);
-    } else if text.ends_with(b"\n") {
-        text.pop();
-    }
-}
-
-fn check_success(exit: &Exit) -> Result<(), Failure> {
-    if !exit.has_succeeded() {
-        return Err(Failure::failed("the command failed, so nothing was written"));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// When a long key is shortened to name the editor's file, its ending, such as `.json`, must stay. An editor
-    /// detects the file type by it.
-    #[test]
-    fn a_long_key_keeps_its_ending_when_the_cut_is_inside_a_character() {
-        // Each "é" takes two bytes, so the last 100 bytes begin in the middle of one.
-        let key = format!("{}.json", "é".repeat(60));
-        let edit = Edit { key, allow_empty: false, force: Force::default(), command: Vec::new() };
-
-        let path = edit.temp_path();
-        let ending = format!("-{}.json", "é".repeat(47));
-        assert!(path.to_string_lossy().ends_with(&ending), "{path:?}");
     }
 }

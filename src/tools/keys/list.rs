@@ -129,6 +129,16 @@ impl Keys {
 }
 
 impl Lines<'_> {
+    /// Names the columns for a user at a terminal. Each heading ends before the same tab stop as its usual values.
+    fn write_headings(&self, out: &mut Vec<u8>) {
+        let Keys { long, writers, folders, null, .. } = *self.options;
+        let columns = [(folders, "KEYS\tBYTES\t"), (long, "REV\tBYTES\tTTL\t"), (writers, "WRITTEN\t\t\tWRITER\t")];
+        let headings: String = columns.into_iter().filter(|(is_shown, _)| *is_shown).map(|(_, text)| text).collect();
+        if self.is_terminal && !null && (long || folders) {
+            writeln!(out, "{headings}NAME").expect("writing to memory cannot fail");
+        }
+    }
+
     fn end(&self) -> char {
         if self.options.null { '\0' } else { '\n' }
     }
@@ -145,6 +155,10 @@ impl Lines<'_> {
 }
 
 impl Format for Lines<'_> {
+    fn begin(&mut self, _: u64, out: &mut Vec<u8>) {
+        self.write_headings(out);
+    }
+
     fn key(&mut self, fields: &ListedKey, _: &str, out: &mut Vec<u8>) {
         let ListedKey { key, revision, size, ttl, writer, written, .. } = fields;
         if key.contains(self.end()) {
@@ -187,6 +201,10 @@ impl Level<'_> {
 }
 
 impl Format for Level<'_> {
+    fn begin(&mut self, _: u64, out: &mut Vec<u8>) {
+        self.lines.write_headings(out);
+    }
+
     fn key(&mut self, fields: &ListedKey, _: &str, out: &mut Vec<u8>) {
         let key = fields.key.as_str();
         let name = match key[self.prefix.len()..].find('/') {

@@ -6,7 +6,7 @@ use crate::client::listing_stream::ListingSink;
 use crate::tools::failure::Failure;
 
 /// Turns the keys of a listing into the output of a command.
-pub(super) trait Format {
+pub(crate) trait Format {
     /// Appends what comes before the keys. `revision` is that of the first keys.
     fn begin(&mut self, _revision: u64, _out: &mut Vec<u8>) {}
 
@@ -26,7 +26,7 @@ struct Printer<'a, F> {
 }
 
 /// Prints the keys of one revision, and returns that revision.
-pub(super) fn print_listing(
+pub(crate) fn print_listing(
     client: &mut Client,
     listing: Listing<'_>,
     format: &mut impl Format,

@@ -1,9 +1,12 @@
 //! Keeps a copy of the keys with a prefix, and hands it out once after each burst of changes.
 //!
-//! A thread reads the watch, so that the copy stays current while the user's command runs.
+//! A thread reads the watch, so that the copy stays current while the user's command runs. Several prefixes have a
+//! watch each. Those are not at the same revision, so an event only causes a new read of all prefixes.
 
 use std::mem;
 use std::ops::ControlFlow;
+use std::sync::{Mutex, PoisonError};
+use std::thread;
 use std::time::Duration;
 
 use crate::client::watch::{KeySet, Update, Values};
@@ -12,7 +15,7 @@ use crate::tools::failure::Failure;
 use crate::tools::process::boot_time::BootTime;
 use crate::tools::process::job::Job;
 use crate::tools::process::signals::Signals;
-use crate::tools::process::worker::{IdleWorker, Shared, Worker};
+use crate::tools::process::worker::{IdleWorker, Shared, Worker, start_scoped};
 
 /// The default of `--settle`, the quiet time that ends a burst of changes. A burst lasts at most twice this time, which
 /// is less than a second.
@@ -51,15 +54,18 @@ struct Burst {
 }
 
 impl Mirror {
-    /// Starts the thread that watches the prefix, and that keeps retrying through every outage. The thread wakes the
+    /// Starts the thread that watches the prefixes, and that keeps retrying through every outage. The thread wakes the
     /// main thread through `signals` when there is a change or a failure.
     pub(crate) fn start(
         client: Client,
-        prefix: String,
+        prefixes: Vec<String>,
         settle: Duration,
         signals: &Signals,
     ) -> Result<Mirror, Failure> {
-        let work = move |shared: &_| keep_current(client, &prefix, settle, shared);
+        let work = move |shared: &_| match &prefixes[..] {
+            [prefix] => keep_current(client, prefix, shared, |update| apply(update, settle, shared)),
+            _ => keep_layers_current(client, &prefixes, settle, shared),
+        };
         Ok(Mirror {
             worker: IdleWorker::start(signals.waker())?.run(MirrorState::default(), work),
             last: None,
@@ -140,17 +146,54 @@ impl MirrorState {
     }
 }
 
-fn keep_current(mut client: Client, prefix: &str, settle: Duration, shared: &Shared<MirrorState>) {
-    while !shared.is_dismissed() {
-        let watched = client.call().endless().watch_set(prefix, |update| {
-            let has_begun = shared.lock().apply(update, settle, BootTime::now())?;
-            let was_refused = mem::take(&mut shared.lock().is_refused);
-            if has_begun || was_refused {
-                shared.wake_main();
-            }
-            Ok(ControlFlow::Continue(()))
-        });
+/// Applies an update to the copy, and wakes the main thread if that has news.
+fn apply(update: Update, settle: Duration, shared: &Shared<MirrorState>) -> Result<(), Error> {
+    let has_begun = shared.lock().apply(update, settle, BootTime::now())?;
+    let was_refused = mem::take(&mut shared.lock().is_refused);
+    if has_begun || was_refused {
+        shared.wake_main();
+    }
+    Ok(())
+}
 
+/// Watches each prefix in a thread of its own.
+fn keep_layers_current(client: Client, prefixes: &[String], settle: Duration, shared: &Shared<MirrorState>) {
+    // The lock keeps an older read from replacing a newer one.
+    let reader = Mutex::new(client.another());
+    let read_again = |event: Update| {
+        let mut reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+        if shared.lock().set.as_ref().is_some_and(|set| set.includes(&event)) {
+            return Ok(());
+        }
+        apply(Update::replacing(reader.call().endless().read_layers(prefixes, false)?), settle, shared)
+    };
+
+    thread::scope(|scope| {
+        for prefix in &prefixes[1..] {
+            let start = || {
+                let watcher = client.another();
+                start_scoped(scope, || keep_current(watcher, prefix, shared, &read_again))
+            };
+            while !shared.is_dismissed()
+                && let Err(failure) = start()
+            {
+                shared.tell_main(|state| state.failure = Some(failure));
+                shared.pause(RETRY_PAUSE);
+            }
+        }
+        keep_current(client, &prefixes[0], shared, &read_again);
+    });
+}
+
+/// Watches a prefix until the mirror is dropped, and calls `take` with each update.
+fn keep_current(
+    mut client: Client,
+    prefix: &str,
+    shared: &Shared<MirrorState>,
+    take: impl Fn(Update) -> Result<(), Error>,
+) {
+    while !shared.is_dismissed() {
+        let watched = client.call().endless().watch_set(prefix, |update| take(update).map(ControlFlow::Continue));
         shared.tell_main(|state| {
             state.is_refused = watched.is_err();
             state.failure = watched.err().map(Failure::from);

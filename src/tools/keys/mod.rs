@@ -2,6 +2,7 @@
 
 pub(crate) mod delete;
 pub(crate) mod edit;
+pub(crate) mod editor;
 pub(crate) mod get;
 pub(crate) mod list;
 pub(crate) mod listing;

@@ -58,7 +58,7 @@ struct Move {
 impl Rename {
     /// Renames a key or a folder.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
-        self.check_names()?;
+        check_two_names(&self.old, &self.new)?;
         client.ask_for_records();
         for _ in 0..ATTEMPTS_MAX {
             let Move { conditions, operations } =
@@ -82,24 +82,6 @@ impl Rename {
 
     fn is_folder(&self) -> bool {
         self.old.ends_with('/')
-    }
-
-    fn check_names(&self) -> Result<(), Failure> {
-        if self.old.is_empty() || self.new.is_empty() {
-            return Err(Failure::usage("a name is empty; check your variables"));
-        }
-        if self.is_folder() != self.new.ends_with('/') {
-            return Err(Failure::usage(format!(
-                "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys{}",
-                pattern_advice(&self.old)
-            )));
-        }
-
-        // The new name is then taken too, but the advice to delete it would lose the keys.
-        if self.old == self.new {
-            return Err(Failure::usage("both names are the same; check your variables"));
-        }
-        Ok(())
     }
 
     fn plan_key(&self, client: &mut Client) -> Result<Move, Failure> {
@@ -213,7 +195,7 @@ impl Rename {
     fn too_large(&self) -> Failure {
         Failure::not_served(format!(
             "nothing was renamed, because {} does not fit one transaction: that has at most {KEYS_MAX} keys, and 4 MiB \
-             or max_value_size. Rename it in parts, or stop its writers and copy it: see keva help import",
+             or max_value_size. Rename it in parts, or stop its writers and use keva copy",
             quoted(&self.old)
         ))
     }
@@ -232,4 +214,23 @@ impl Rename {
             shell_word(&self.old)
         ))
     }
+}
+
+/// Checks the two names of a rename or a copy: both are keys or both are folders, and they differ.
+pub(crate) fn check_two_names(old: &str, new: &str) -> Result<(), Failure> {
+    if old.is_empty() || new.is_empty() {
+        return Err(Failure::usage("a name is empty; check your variables"));
+    }
+    if old.ends_with('/') != new.ends_with('/') {
+        return Err(Failure::usage(format!(
+            "only one name ends with a slash; give two folders, as in app/ shop/, or two whole keys{}",
+            pattern_advice(old)
+        )));
+    }
+
+    // The new name is then taken too, but the advice to delete it would lose the keys.
+    if old == new {
+        return Err(Failure::usage("both names are the same; check your variables"));
+    }
+    Ok(())
 }

@@ -70,3 +70,15 @@ pub(crate) fn pattern_advice(prefix: &str) -> String {
         None => String::new(),
     }
 }
+
+/// Checks that the prefix of `--delete` is a folder, so that `app` does not reach `apple/`.
+pub(crate) fn check_deleted_prefix(prefix: &str) -> Result<(), String> {
+    if prefix.is_empty() {
+        return Err(String::from("--delete needs a --prefix that is not empty; is a variable empty?"));
+    }
+    if !prefix.ends_with('/') {
+        let folder = quoted(&format!("{prefix}/"));
+        return Err(format!("--delete needs a --prefix that ends with a slash; write {folder}"));
+    }
+    Ok(())
+}

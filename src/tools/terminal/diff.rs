@@ -1,4 +1,4 @@
-//! `--diff` of `keva history`, `push`, `import` and `restore`: what a change does to a value, as a unified diff.
+//! `--diff` of `keva history`, `push` and others, and `keva diff --values`: what a change does to a value, as a unified diff.
 
 use std::time::{Duration, Instant};
 
@@ -38,7 +38,8 @@ pub(crate) fn compare(old: &[u8], new: &[u8], has_colours: bool) -> String {
     format!("(binary: {} before, {} after)\n", counted(old.len() as u64, "byte"), new.len())
 }
 
-fn as_text(value: &[u8]) -> Option<&str> {
+/// The value, unless it is binary.
+pub(crate) fn as_text(value: &[u8]) -> Option<&str> {
     if value.contains(&0) {
         return None;
     }
@@ -91,7 +92,7 @@ fn hunks(old: &[&str], new: &[&str]) -> Vec<Vec<DiffOp>> {
 
 /// A line without its end, and with control characters escaped. Carriage returns are among them, because they
 /// may be the only difference.
-fn visible(line: &str) -> String {
+pub(crate) fn visible(line: &str) -> String {
     let mut shown = String::with_capacity(line.len());
     for character in line.trim_end_matches('\n').chars() {
         if character.is_control() && character != '\t' {

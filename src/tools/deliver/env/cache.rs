@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::client::value_json::{decode_value, with_value};
 use crate::client::watch::KeySet;
 use crate::common::util::files::{create_private, sync, sync_name, with_suffix};
-use crate::tools::deliver::prefix::Prefix;
+use crate::tools::deliver::layers::Layers;
 use crate::tools::deliver::report::Warnings;
 use crate::tools::duration::rough_text;
 use crate::tools::process::boot_time::BootTime;
@@ -42,23 +42,26 @@ const RETRY_PAUSE: Duration = Duration::from_secs(5);
 pub(super) struct Cache<'a> {
     /// The cache file. With `None`, no cache is used, and the methods do nothing.
     path: Option<&'a Path>,
-    prefix: &'a Prefix,
+    layers: Layers<'a>,
     signals: &'a Signals,
     unsaved: Option<KeySet>,
     pub(super) retry_at: BootTime,
     warnings: Warnings,
 }
 
-/// The keys from a cache file, with their prefix and the time at which they were saved.
+/// The keys from a cache file, with their prefixes and the time at which they were saved.
 pub(super) struct Cached {
     pub(super) set: KeySet,
-    prefix: String,
+    prefixes: Vec<String>,
     saved: Timestamp,
 }
 
 #[derive(Deserialize)]
 struct CacheJson {
     prefix: String,
+    /// The prefixes of the earlier layers.
+    #[serde(default)]
+    bases: Vec<String>,
     saved: i64,
     revision: u64,
     keys: Vec<KeyJson>,
@@ -72,10 +75,10 @@ struct KeyJson {
 }
 
 impl<'a> Cache<'a> {
-    pub(super) fn new(path: Option<&'a Path>, prefix: &'a Prefix, signals: &'a Signals) -> Cache<'a> {
+    pub(super) fn new(path: Option<&'a Path>, layers: Layers<'a>, signals: &'a Signals) -> Cache<'a> {
         Cache {
             path,
-            prefix,
+            layers,
             signals,
             unsaved: None,
             retry_at: BootTime::NEVER,
@@ -88,9 +91,10 @@ impl<'a> Cache<'a> {
         let path = self.path?;
         let problem = match read(path) {
             Ok(bytes) => match Cached::decode(&bytes) {
-                Some(cached) if cached.prefix == self.prefix.0 => return Some(cached),
+                Some(cached) if cached.prefixes == self.layers.prefixes() => return Some(cached),
                 Some(cached) => {
-                    format!("it is for the prefix {}; give each prefix its own file", quoted(&cached.prefix))
+                    let prefixes: Vec<String> = cached.prefixes.iter().map(|prefix| quoted(prefix)).collect();
+                    format!("it is for the prefix {}; give each prefix its own file", prefixes.join(" and "))
                 }
                 None => String::from("it is damaged; the next values will replace it"),
             },
@@ -111,7 +115,7 @@ impl<'a> Cache<'a> {
         self.unsaved = None;
         self.retry_at = BootTime::NEVER;
 
-        let content = encode(self.prefix, set);
+        let content = encode(self.layers, set);
         let mut written = write(path, &content, self.signals);
         // The next outage must not bring back older values. On a full disk, this may also make space.
         if written.is_err() && is_outdated(path, set) && discard(path).is_ok() {
@@ -157,7 +161,8 @@ impl Cached {
         for KeyJson { key, value, value_base64 } in json.keys {
             set.values.insert(key, decode_value(value, value_base64).ok()??.into());
         }
-        Some(Cached { set, prefix: json.prefix, saved: Timestamp::from_second(json.saved).ok()? })
+        let prefixes = json.bases.into_iter().chain([json.prefix]).collect();
+        Some(Cached { set, prefixes, saved: Timestamp::from_second(json.saved).ok()? })
     }
 }
 
@@ -165,10 +170,13 @@ fn header(body: &str) -> String {
     format!("{MAGIC}1 {:08x}", crc32c::crc32c(body.as_bytes()))
 }
 
-fn encode(prefix: &Prefix, set: &KeySet) -> String {
+fn encode(layers: Layers<'_>, set: &KeySet) -> String {
     let keys = Vec::from_iter(set.values.iter().map(|(key, value)| with_value(json!({"key": key}), value)));
     let saved = Timestamp::now().as_second();
-    let json = json!({"prefix": prefix.0, "saved": saved, "revision": set.revision, "keys": keys});
+    let mut json = json!({"prefix": layers.top.0, "saved": saved, "revision": set.revision, "keys": keys});
+    if !layers.bases.is_empty() {
+        json["bases"] = layers.bases.iter().map(|base| base.0.as_str()).collect();
+    }
     let body = format!("{json}\n");
     format!("{}\n{body}", header(&body))
 }

@@ -2,7 +2,7 @@
 
 mod cache;
 mod program;
-mod variables;
+pub(crate) mod variables;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -17,6 +17,7 @@ use crate::tools::deliver::env::program::{Program, ProgramOptions};
 use crate::tools::deliver::env::variables::{Environment, VariableRules};
 use crate::tools::deliver::fallback::{FALLBACK_DEFAULT, FALLBACK_HELP, Fallback, FirstRead};
 use crate::tools::deliver::follow::DeliveryLoop;
+use crate::tools::deliver::layers::Layers;
 use crate::tools::deliver::prefix::{Prefix, Source};
 use crate::tools::deliver::rollout::link::{Joiner, RolloutLink};
 use crate::tools::reporting::ServiceOption;
@@ -47,6 +48,10 @@ key cannot become a variable.
 
   keva env app/ -- ./server
 
+Several prefixes are layers: a key of a later one replaces the variable of an earlier one.
+
+  keva env common/ shop/prod/ -- ./server
+
 With --restart, keva keeps running, and passes signals on. After a change it stops the command with its child \
 processes, and starts it again. If the new keys are not valid, or the cluster is down, the command keeps \
 running. When the command exits by itself, keva exits too. If it survives SIGQUIT, restarts resume after \
@@ -63,9 +68,13 @@ exits within --check-for, it starts again with the old variables. See keva help 
 Exit codes: 125 if keva failed, 126 if the command cannot be started, 127 if it was not found, and otherwise \
 that of the command.")]
 pub struct Env {
-    /// The keys that begin with this prefix and a slash become variables
-    #[arg(value_parser = Prefix::parse)]
-    prefix: Prefix,
+    /// The keys that begin with this prefix and a slash become variables; of several prefixes, the later one wins
+    #[arg(value_name = "PREFIX", required = true, value_parser = Prefix::parse)]
+    prefixes: Vec<Prefix>,
+
+    /// Accept a prefix without keys
+    #[arg(long)]
+    allow_empty: bool,
 
     #[command(flatten)]
     rules: VariableRules,
@@ -115,7 +124,12 @@ struct Start {
 
 impl Env {
     pub(in crate::tools) fn source(&self) -> Source<'_> {
-        Source { prefix: &self.prefix.0, may_be_empty: false, has_rollout: self.trial.rollout }
+        self.layers().source(self.trial.rollout)
+    }
+
+    fn layers(&self) -> Layers<'_> {
+        let (top, bases) = self.prefixes.split_last().expect("the parser requires one");
+        Layers { bases, top, may_be_empty: self.allow_empty }
     }
 
     /// Runs the command with the keys as variables.
@@ -125,7 +139,7 @@ impl Env {
     }
 
     fn start(&self, mut client: Client, rollout: Option<Rollout>, signals: &Signals) -> Result<(), Failure> {
-        let mut cache = Cache::new(self.cache.as_deref(), &self.prefix, signals);
+        let mut cache = Cache::new(self.cache.as_deref(), self.layers(), signals);
         let cached = cache.load();
         let newest = self.read_first(&mut client, cached.as_ref())?;
         let start = self.choose_start(newest, cached, &mut cache)?;
@@ -183,7 +197,7 @@ impl Env {
                 Joiner { path, service: self.service.name(), templates: None, is_empty: false, cached_start };
             link = Some(RolloutLink::start(&client, rollout, joiner, signals)?);
         }
-        let mirror = Mirror::start(client, self.prefix.0.clone(), self.settle, signals)?;
+        let mirror = Mirror::start(client, self.layers().prefixes(), self.settle, signals)?;
         let mut follower = DeliveryLoop::new(delivery, mirror, link);
 
         if needs_rollout_lock {
@@ -214,7 +228,7 @@ impl Env {
                 "--rollout needs --cache FILE: that file keeps the last good values for a restart",
             ));
         }
-        Ok(Some(Rollout::new(&self.prefix.0)?))
+        self.layers().rollout().map(Some)
     }
 
     fn delivery<'a>(
@@ -224,7 +238,7 @@ impl Env {
         signals: &'a Signals,
     ) -> Delivery<'a, Program<'a>> {
         let options = ProgramOptions {
-            prefix: &self.prefix,
+            layers: self.layers(),
             rules: &self.rules,
             command: &self.command,
             grace: self.grace.unwrap_or(GRACE_DEFAULT),
@@ -238,7 +252,7 @@ impl Env {
             return self.read_or_fall_back(client, cached);
         }
         let mut call = if self.restart { client.call().endless() } else { client.call() };
-        Ok(Some(call.read_set(&self.prefix.0)?))
+        Ok(Some(call.read_layers(&self.layers().prefixes(), false)?))
     }
 
     fn read_or_fall_back(&self, client: &Client, cached: Option<&Cached>) -> Result<Option<KeySet>, Failure> {
@@ -255,7 +269,7 @@ impl Env {
             accepts: &|set| takes_stale && self.environment(set).is_ok(),
         };
 
-        Ok(match fallback.read(client, &self.prefix)? {
+        Ok(match fallback.read(client, self.layers())? {
             FirstRead::Current(set) => Some(set),
             FirstRead::Outage { stale: Some(set), cause } if is_newer(&set) => {
                 let revision = set.revision;
@@ -275,6 +289,6 @@ impl Env {
     }
 
     fn environment(&self, set: &KeySet) -> Result<Environment, Failure> {
-        self.rules.environment(&self.prefix, set)
+        self.rules.environment(self.layers(), set)
     }
 }

@@ -14,7 +14,7 @@ use crate::common::services::{Reason, ReportedState};
 use crate::common::util::holder_name::is_holder_name;
 use crate::tools::deliver::env::cache::Cache;
 use crate::tools::deliver::env::variables::{Environment, VariableRules};
-use crate::tools::deliver::prefix::Prefix;
+use crate::tools::deliver::layers::Layers;
 use crate::tools::deliver::report::Warnings;
 use crate::tools::deliver::rollout::link::leave_rollout;
 use crate::tools::deliver::rules::Fault;
@@ -35,7 +35,7 @@ const STAY_MAX: Duration = Duration::from_secs(5 * 60);
 /// The options of `keva env` that determine how the command runs.
 #[derive(Clone, Copy)]
 pub(super) struct ProgramOptions<'a> {
-    pub(super) prefix: &'a Prefix,
+    pub(super) layers: Layers<'a>,
     pub(super) rules: &'a VariableRules,
     pub(super) command: &'a [OsString],
     pub(super) grace: Duration,
@@ -249,7 +249,7 @@ impl Target for Program<'_> {
     const IS_PROGRAM: bool = true;
 
     fn adopt(&mut self, set: &KeySet) -> bool {
-        let environment = self.options.rules.environment(self.options.prefix, set);
+        let environment = self.options.rules.environment(self.options.layers, set);
         let is_equal = environment.is_ok_and(|environment| self.kept == Some(environment.variables));
         if is_equal {
             self.cache.save(set);
@@ -259,7 +259,7 @@ impl Target for Program<'_> {
 
     fn place(&mut self, set: &KeySet) -> Result<bool, Failure> {
         let variables =
-            self.options.rules.environment(self.options.prefix, set)?.with_warnings(&mut self.warnings);
+            self.options.rules.environment(self.options.layers, set)?.with_warnings(&mut self.warnings);
         if self.kept.as_ref() == Some(&variables) {
             self.cache.save(set);
             return Ok(false);

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
 
 use clap::Args;
 
 use crate::client::watch::KeySet;
 use crate::common::util::holder_name::is_holder_name;
-use crate::tools::deliver::exclude::Exclude;
-use crate::tools::deliver::prefix::{Entry, Prefix};
+use crate::tools::deliver::exclude::{Exclude, is_excluded};
+use crate::tools::deliver::layers::Layers;
+use crate::tools::deliver::prefix::Entry;
 use crate::tools::deliver::target::Variables;
 use crate::tools::failure::Failure;
 use crate::tools::terminal::output::{is_attended, warn};
@@ -117,11 +117,13 @@ impl Environment {
 }
 
 impl VariableRules {
-    pub(super) fn environment(&self, prefix: &Prefix, set: &KeySet) -> Result<Environment, Failure> {
-        let mut entries = prefix.required_entries(set)?;
+    pub(super) fn environment(&self, layers: Layers<'_>, set: &KeySet) -> Result<Environment, Failure> {
+        // A key that is left out replaces none of an earlier layer.
+        let name_of = |entry: &Entry<'_>| variable_name(entry, self).ok().filter(|_| !self.leaves_out(entry));
+        let mut entries = layers.merge(set, name_of)?;
         entries.retain(|entry| !self.leaves_out(entry));
-        if entries.is_empty() {
-            let prefix = quoted(&prefix.0);
+        if entries.is_empty() && !layers.may_be_empty {
+            let prefix = quoted(&layers.top.0);
             return Err(Failure::no(format!(
                 "all keys below {prefix} are locks or excluded; check the prefix and --exclude"
             )));
@@ -139,8 +141,7 @@ impl VariableRules {
     /// of a lock with `--slots` never gives one.
     fn leaves_out(&self, entry: &Entry<'_>) -> bool {
         let is_lock = str::from_utf8(entry.value).is_ok_and(is_holder_name);
-        let is_excluded = self.exclude.iter().any(|pattern| pattern.matches(Path::new(entry.name)));
-        is_excluded || (is_lock && variable_name(entry, self).is_err())
+        is_excluded(&self.exclude, entry.name) || (is_lock && variable_name(entry, self).is_err())
     }
 
     /// A note that the key replaces another value of a variable of this process, if it does.
@@ -228,7 +229,8 @@ fn variable_name(entry: &Entry<'_>, rules: &VariableRules) -> Result<String, Fai
     Ok(name)
 }
 
-fn is_dangerous(name: &str) -> bool {
+/// Whether a variable with this name can make a program run other code.
+pub(crate) fn is_dangerous(name: &str) -> bool {
     DANGEROUS_NAMES.contains(&name) || DANGEROUS_BEGINNINGS.iter().any(|start| name.starts_with(start))
 }
 

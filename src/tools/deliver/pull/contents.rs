@@ -59,15 +59,8 @@ impl<'a> Contents<'a> {
         set: &KeySet,
         take: impl FnOnce(&[Entry<'_>]) -> Result<R, Failure>,
     ) -> Result<R, Failure> {
-        let prefix = &self.options.prefix;
-        let keys = if self.options.allow_empty {
-            prefix.entries(set)
-        } else {
-            prefix.required_entries(set).map_err(|mut failure| {
-                failure.reason += ", or add --allow-empty";
-                failure
-            })?
-        };
+        let mut keys = self.options.layers().merge(set, |entry| Some(entry.name.to_owned()))?;
+        keys.sort_by_key(|entry| entry.name);
         let templates = self.templates.borrow();
         let mut rendered = Vec::new();
         for template in templates.iter() {

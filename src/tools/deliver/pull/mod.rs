@@ -128,11 +128,7 @@ impl Pull {
     }
 
     pub(in crate::tools) fn source(&self) -> Source<'_> {
-        Source {
-            prefix: &self.files.prefix.0,
-            may_be_empty: self.files.allow_empty,
-            has_rollout: self.trial.rollout,
-        }
+        self.files.layers().source(self.trial.rollout)
     }
 
     pub(in crate::tools) fn directory(&self) -> &Path {
@@ -150,7 +146,7 @@ impl Pull {
     }
 
     fn start(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
-        let rollout = if self.trial.rollout { Some(Rollout::new(&self.files.prefix.0)?) } else { None };
+        let rollout = if self.trial.rollout { Some(self.files.layers().rollout()?) } else { None };
         let contents = Contents::new(&self.files, &client.host().name())?;
         let reloader = Reloader::new(&self.command, self.trial.are_given(), signals);
         let files =
@@ -171,6 +167,9 @@ impl Pull {
                 "--rollout needs --watch: keva must keep running, because the hosts take a change one at a \
                  time",
             ));
+        }
+        if self.trial.rollout {
+            self.files.layers().rollout()?;
         }
         if *delete {
             if let Some(access_file) = client.access_path() {
@@ -211,7 +210,7 @@ impl Pull {
         let first = if self.files.stale {
             self.read_or_fall_back(&client, contents)?
         } else {
-            FirstRead::Current(self.files.prefix.read(&mut client)?)
+            FirstRead::Current(client.call().read_layers(&self.files.layers().prefixes(), false)?)
         };
         if let Some(set) = self.choose_first(&mut delivery.target, first, contents) {
             delivery.deliver(&set, &Unsupervised).map_err(Setback::into_failure)?;
@@ -246,7 +245,7 @@ impl Pull {
                 Err(failure) => return Err(failure),
             }
         }
-        let mut mirror = Mirror::start(client, self.files.prefix.0.clone(), self.settle, delivery.signals)?;
+        let mut mirror = Mirror::start(client, self.files.layers().prefixes(), self.settle, delivery.signals)?;
         // Without trials, the command waits for the first pull, which must succeed.
         let awaits_first = !delivery.has_trials();
         if awaits_first {
@@ -317,7 +316,7 @@ impl Pull {
             has_own: self.pulled_revision().is_some(),
             accepts: &|set| contents.with_files(set, |_| Ok(())).is_ok(),
         };
-        fallback.read(client, &self.files.prefix)
+        fallback.read(client, self.files.layers())
     }
 
     /// Chooses the keys to write at the start, from the first read. Returns `None` if the files stay as they are.

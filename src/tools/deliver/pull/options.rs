@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::tools::deliver::directory::FileAccess;
+use crate::tools::deliver::layers::Layers;
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::deliver::pull::owner::{Owner, find_id};
 use crate::tools::failure::Failure;
@@ -18,6 +19,10 @@ pub(super) struct FileOptions {
 
     /// The directory for the files; it is created if necessary
     pub(super) directory: PathBuf,
+
+    /// Also take the keys of this prefix, unless a later --base or PREFIX has the same name; may be repeated
+    #[arg(long = "base", value_name = "PREFIX", value_parser = Prefix::parse)]
+    bases: Vec<Prefix>,
 
     /// Delete all files in the directory that have no key, except on other file systems
     #[arg(long)]
@@ -59,6 +64,10 @@ pub(super) struct FileOptions {
 }
 
 impl FileOptions {
+    pub(super) fn layers(&self) -> Layers<'_> {
+        Layers { bases: &self.bases, top: &self.prefix, may_be_empty: self.allow_empty }
+    }
+
     /// The mode and the owner that the files must have. Fails for an unknown user or group.
     pub(super) fn access(&self, signals: &Signals) -> Result<FileAccess, Failure> {
         let owner = self.owner.clone().unwrap_or_default();

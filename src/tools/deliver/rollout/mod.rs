@@ -67,12 +67,12 @@ impl AwaitRollout {
         let change = rollout.read_change(&mut client.call())?;
         let reports = client.call().read_set(&rollout.folder())?;
         let mut survey = self.survey(&rollout, &change, &reports);
-        if survey.hosts.is_empty() {
-            self.prefix.required_entries(&change.set)?;
+        if survey.hosts.is_empty() && self.prefix.entries(&change.set).is_empty() {
+            return Err(Failure::no(format!("{}; check the prefix with keva keys", self.prefix.describe_absence())));
         }
 
         if survey.verdict(self.hosts_min()) == RolloutVerdict::Open {
-            let mirror = |prefix| Mirror::start(client.another(), prefix, Duration::ZERO, signals);
+            let mirror = |prefix| Mirror::start(client.another(), vec![prefix], Duration::ZERO, signals);
             let mut observer = Observer {
                 key_mirror: mirror(self.prefix.0.clone())?,
                 report_mirror: mirror(rollout.folder())?,

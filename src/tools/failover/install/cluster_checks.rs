@@ -49,13 +49,15 @@ fn check_write_rights(request: &InstallRequest, client: &mut Client) -> Result<(
     )))
 }
 
-/// Fails if the token cannot read the prefix, or if that has no keys.
+/// Fails if the token cannot read the prefix of a layer, or if that has no keys.
 fn check_prefix(source: &Source<'_>, client: &mut Client) -> Result<(), Failure> {
-    if client.call().read_set(source.prefix)?.values.is_empty() && !source.may_be_empty {
-        return Err(Failure::failed(format!(
-            "no key begins with {}; write the keys first, with keva put or keva push",
-            quoted(source.prefix)
-        )));
+    for prefix in source.bases.iter().map(|base| base.0.as_str()).chain([source.prefix]) {
+        if client.call().read_set(prefix)?.values.is_empty() && !source.may_be_empty {
+            return Err(Failure::failed(format!(
+                "no key begins with {}; write the keys first, with keva put or keva push",
+                quoted(prefix)
+            )));
+        }
     }
     Ok(())
 }

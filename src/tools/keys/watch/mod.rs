@@ -175,7 +175,7 @@ impl Watch {
     /// them.
     fn follow_sets(&self, client: Client, signals: &Signals) -> Result<(), Failure> {
         let prefix = self.prefix.clone().expect("--all requires --prefix");
-        let mut mirror = Mirror::start(client, prefix.clone(), self.settle, signals)?;
+        let mut mirror = Mirror::start(client, vec![prefix.clone()], self.settle, signals)?;
         let mut set = mirror.next(signals)?;
         if set.values.is_empty() {
             warn(&format!("no key begins with {} yet; check the prefix with keva keys", quoted(&prefix)));
