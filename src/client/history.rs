@@ -73,13 +73,16 @@ pub(crate) struct OldValue {
     pub(crate) bytes: Option<Vec<u8>>,
 }
 
-/// The wire format of `Previous`.
+/// The wire format of `Previous`. A permanent value has its fields here, and an expiring one in an object of its own.
 #[derive(Deserialize)]
 struct PreviousJson {
     revision: u64,
     kept: bool,
-    #[serde(flatten)]
-    permanent: ContentJson,
+    #[serde(default)]
+    size: u64,
+    content_type: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
     expiring: Option<ContentJson>,
 }
 
@@ -100,7 +103,8 @@ impl<'de> Deserialize<'de> for Previous {
         let Some(json) = Option::<PreviousJson>::deserialize(deserializer)? else {
             return Ok(Previous::Absent);
         };
-        let PreviousJson { revision, kept, permanent, expiring } = json;
+        let PreviousJson { revision, kept, size, content_type, value, value_base64, expiring } = json;
+        let permanent = ContentJson { size, ttl: None, content_type, value, value_base64 };
         let Some(content) = (if kept { Some(permanent) } else { expiring }) else {
             return Ok(Previous::NotKept { revision });
         };

@@ -43,6 +43,7 @@ pub struct ListedKey {
 
 /// A key of a listing, with its value.
 #[derive(Deserialize, Debug)]
+#[serde(from = "KeyJson")]
 pub(crate) struct ValuedKey {
     pub(crate) key: String,
     pub(crate) revision: u64,
@@ -50,22 +51,51 @@ pub(crate) struct ValuedKey {
     /// Remaining time to live, in seconds.
     pub(crate) ttl: Option<u64>,
     pub(crate) content_type: Option<String>,
-    #[serde(flatten)]
     pub(crate) value: ValueFields,
 }
 
 /// A listed key with hints at what it is used for: the start of its value, and whether clients wait for it.
 #[derive(Deserialize, Debug)]
+#[serde(from = "KeyJson")]
 pub(crate) struct Preview {
-    #[serde(flatten)]
     pub(crate) listed: ListedKey,
     /// At least the beginning of the value, if it is text.
-    #[serde(rename = "preview", alias = "value")]
     pub(crate) text: Option<String>,
     pub(crate) content_type: Option<String>,
     /// Whether clients are queued for the key as a lock, or for a semaphore slot in its folder.
-    #[serde(skip)]
     pub(crate) is_awaited: bool,
+}
+
+/// The wire format of a key with its value or its preview. With `serde(flatten)`, the parser would copy each field twice.
+#[derive(Deserialize)]
+struct KeyJson {
+    key: String,
+    revision: u64,
+    size: u64,
+    ttl: Option<u64>,
+    writer: Option<String>,
+    written: Option<String>,
+    #[serde(default)]
+    renewed: bool,
+    content_type: Option<String>,
+    #[serde(alias = "preview")]
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+impl From<KeyJson> for ValuedKey {
+    fn from(json: KeyJson) -> ValuedKey {
+        let KeyJson { key, revision, size, ttl, content_type, value, value_base64, .. } = json;
+        ValuedKey { key, revision, size, ttl, content_type, value: ValueFields { value, value_base64 } }
+    }
+}
+
+impl From<KeyJson> for Preview {
+    fn from(json: KeyJson) -> Preview {
+        let KeyJson { key, revision, size, ttl, writer, written, renewed, content_type, value, .. } = json;
+        let listed = ListedKey { key, revision, size, ttl, writer, written, renewed };
+        Preview { listed, text: value, content_type, is_awaited: false }
+    }
 }
 
 impl Preview {

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -11,12 +11,12 @@ use crate::common::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub(crate) const LINE_BYTES_MAX: usize = 6 * (VALUE_BYTES_MAX + KEY_BYTES_MAX) + 1024;
 
 /// The field of a JSON object that holds a value. One of the two is set.
-#[derive(Serialize, Deserialize, Debug)]
+#[derive(Serialize, Debug)]
 pub(crate) struct ValueFields {
     #[serde(skip_serializing_if = "Option::is_none")]
-    value: Option<String>,
+    pub(super) value: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+    pub(super) value_base64: Option<String>,
 }
 
 impl ValueFields {

@@ -3,6 +3,7 @@
 //! Any web server says 200, and a proxy has statuses of its own. So a *foreign* reply, which does not show that Keva
 //! has made it, is never a success, and never ends the search for a node.
 
+use std::fmt::Display;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde::Deserialize;
@@ -115,8 +116,10 @@ impl Reply {
 
     /// Parses the body as JSON.
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
-        serde_json::from_slice(&self.body)
-            .map_err(|error| Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}")))
+        let unparsed = |error: &dyn Display| Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}"));
+        // The parser would check each string by itself.
+        let text = simdutf8::basic::from_utf8(&self.body).map_err(|error| unparsed(&error))?;
+        serde_json::from_str(text).map_err(|error| unparsed(&error))
     }
 
     /// The node's wall-clock time from the `Date` header, in whole seconds since 1970.

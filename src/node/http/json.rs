@@ -27,6 +27,9 @@ impl Formatter for OneLine {
         out: &mut W,
         fragment: &str,
     ) -> io::Result<()> {
+        if fragment.is_ascii() {
+            return out.write_all(fragment.as_bytes());
+        }
         let mut written = 0;
         for (position, separator) in line_separators(fragment) {
             out.write_all(&fragment.as_bytes()[written..position])?;
@@ -86,13 +89,13 @@ fn has_long_escape(byte: u8) -> bool {
 /// Whether few bytes of the value need a `\u` escape. Each such escape takes six bytes, so text with many of them is
 /// sent as base64.
 fn has_few_long_escapes(value: &[u8]) -> bool {
-    let long_escapes = value.iter().filter(|byte| has_long_escape(**byte)).count();
-    4 * long_escapes <= value.len().max(1024)
+    let long_escapes_max = value.len().max(1024) / 4;
+    value.len() <= long_escapes_max || value.iter().filter(|byte| has_long_escape(**byte)).count() <= long_escapes_max
 }
 
 /// The value as a string, unless it is sent as base64.
 fn as_text(value: &[u8]) -> Option<&str> {
-    let text = std::str::from_utf8(value).ok()?;
+    let text = simdutf8::basic::from_utf8(value).ok()?;
     if has_few_long_escapes(value) { Some(text) } else { None }
 }
 
