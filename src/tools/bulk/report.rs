@@ -173,10 +173,12 @@ impl Report {
             report.add(&KeyReport::of(step, &plan, planner))?;
         }
         report.warn_of_totals();
+        // The keys of an import may share the beginning of a name, but the mark is that of their folder.
+        let folder = planner.prefix.trim_end_matches(|character| character != '/');
         if let Span::Several { revision_before: Some(revision) } = span
             && !planner.prefix.is_empty()
         {
-            let scope = Scope::Prefix(planner.prefix);
+            let scope = Scope::Prefix(if folder.is_empty() { planner.prefix } else { folder });
             let room = client.call().newest_change(scope).ok().and_then(|history| history.extent.room);
             let way_back = if room.is_some_and(|room| plan.history_bytes() > room) {
                 String::from("it exceeds the history, so keva undo cannot take all of it back")

@@ -370,6 +370,17 @@ fn a_large_push_prints_the_command_that_takes_all_of_it_back() {
 }
 
 #[test]
+fn the_way_back_of_a_large_import_names_its_folder() {
+    let (_cluster, caller) = start(&[]);
+    let fields: Vec<String> = (0..FILES).map(|number| format!("\"host{}/{number}\": 1", number % 10)).collect();
+    write(caller.directory.join("file.json"), format!("{{{}}}", fields.join(",")));
+    let (_, _, errors) = run(&caller, "import file.json --prefix p/");
+    let (_, command) = errors.trim().rsplit_once("to take all of it back: keva ").expect("it is named");
+    succeed(&caller, command);
+    assert_eq!(succeed(&caller, "keys --count"), "0\n");
+}
+
+#[test]
 fn a_push_that_exceeds_the_history_promises_no_undo() {
     let (_cluster, caller) = with_old_folder();
     succeed(&caller, "history --keep 512KiB");
