@@ -215,9 +215,10 @@ make_package() {
     if ! "$program" --version >/dev/null 2>&1; then
         if $is_static; then native=$(build_static "$(dpkg --print-architecture)"); else native=$(build_here); fi
     fi
-    "$native" completions bash >"$root/usr/share/bash-completion/completions/keva"
-    "$native" completions fish >"$root/usr/share/fish/vendor_completions.d/keva.fish"
-    "$native" completions zsh >"$root/usr/share/zsh/vendor-completions/_keva"
+    # The scripts must match the installed program, so each shell asks for its own.
+    echo 'source <(keva completions bash)' >"$root/usr/share/bash-completion/completions/keva"
+    echo 'keva completions fish | source' >"$root/usr/share/fish/vendor_completions.d/keva.fish"
+    printf '%s\n' '#compdef keva' 'source <(keva completions zsh)' '_keva "$@"' >"$root/usr/share/zsh/vendor-completions/_keva"
     "$native" manual | gzip -9n >"$root/usr/share/man/man1/keva.1.gz"
     for page in $("$native" manual | tr -d '\134' | sed -n 's/^keva-\(.*\)(1)$/\1/p'); do
         "$native" manual "$page" | gzip -9n >"$root/usr/share/man/man1/keva-$page.1.gz"

@@ -33,7 +33,7 @@ list_files() {
 # What the tests with processes and the commands in the help run.
 readonly TEST_PROGRAMS=(wget python3 kill ps busybox strace jq)
 # The programs without which a few of those tests skip themselves.
-readonly OPTIONAL_PROGRAMS=(ip nft node openssl)
+readonly OPTIONAL_PROGRAMS=(ip nft node openssl zsh fish)
 # What a stage depends on unless it declares its `programs`.
 readonly USUAL_PROGRAMS="curl dpkg-deb objdump mkfs.ext4 losetup ${TEST_PROGRAMS[*]} ${OPTIONAL_PROGRAMS[*]}"
 

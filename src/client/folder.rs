@@ -88,7 +88,8 @@ impl Call<'_> {
         let mut deadline = self.mark_deadline();
         loop {
             let mut sink = FolderSink::default();
-            let revision = self.stream_keys(Listing { with_values: true, ..Listing::of(prefix) }, &mut sink)?;
+            let revision =
+                self.stream_keys(Listing { with_values: true, ..Listing::of(prefix) }, &mut sink)?;
             match sink.keys.iter().find(|stored| is_mark(&stored.key, stored.content_type.as_deref())) {
                 Some(mark) => self.outwait_mark(&mark.key, &mut deadline)?,
                 None => return Ok(Folder { revision, keys: sink.keys }),

@@ -123,11 +123,17 @@ pub(crate) struct PageJson<K> {
     pub(super) next: Option<String>,
 }
 
-/// A key or a folder in the listing of one level.
+/// One page of the listing of one level.
 #[derive(Deserialize)]
-struct NameJson {
-    #[serde(alias = "folder")]
-    key: String,
+struct LevelJson {
+    keys: Vec<ListedKey>,
+    folders: Vec<FolderJson>,
+    next: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct FolderJson {
+    folder: String,
 }
 
 /// One page of the list of lock queues below a prefix.
@@ -213,11 +219,16 @@ impl Call<'_> {
         Ok(first_revision)
     }
 
-    /// The first keys and folders on the level of a prefix. A node answers from its local state.
-    pub(crate) fn first_of_level(&mut self, prefix: &str, limit: usize) -> Result<Vec<String>, Error> {
+    /// The keys and folders on the level of a prefix, unless they are more than `limit`. A node answers from its local
+    /// state.
+    pub(crate) fn level(&mut self, prefix: &str, limit: usize) -> Result<Option<Vec<String>>, Error> {
         let listing = Listing { is_stale: true, ..Listing::limited(prefix, limit) };
-        let page: PageJson<NameJson> = self.page(listing.request().flag("folders"), None)?;
-        Ok(page.keys.into_iter().map(|name| name.key).collect())
+        let request = listing.request().flag("folders").header("Accept", "application/json");
+        let LevelJson { keys, folders, next } = self.execute(request)?.parse()?;
+        let mut names: Vec<String> = keys.into_iter().map(|listed| listed.key).collect();
+        names.extend(folders.into_iter().map(|listed| listed.folder));
+        names.sort_unstable();
+        Ok(if next.is_none() { Some(names) } else { None })
     }
 
     pub(crate) fn probe(&mut self, prefix: &str) -> Result<Probe, Error> {

@@ -5,6 +5,7 @@ mod files;
 #[cfg(feature = "tls")]
 pub(crate) mod followed_links;
 mod interruptions;
+mod layers;
 mod model;
 #[cfg(feature = "tls")]
 mod modes;

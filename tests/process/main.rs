@@ -8,6 +8,7 @@ mod checkers;
 mod command_line;
 mod deliver;
 mod failover;
+mod folders;
 mod history;
 mod import;
 mod isolation;

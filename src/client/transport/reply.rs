@@ -116,7 +116,9 @@ impl Reply {
 
     /// Parses the body as JSON.
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
-        let unparsed = |error: &dyn Display| Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}"));
+        let unparsed = |error: &dyn Display| {
+            Error::bad_reply(format!("cannot parse the reply ({error}); {OTHER_VERSION}"))
+        };
         // The parser would check each string by itself.
         let text = simdutf8::basic::from_utf8(&self.body).map_err(|error| unparsed(&error))?;
         serde_json::from_str(text).map_err(|error| unparsed(&error))

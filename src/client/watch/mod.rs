@@ -5,7 +5,7 @@ mod layers;
 mod progress;
 mod stream;
 
-pub(crate) use self::key_set::{SET_BYTES_MAX, check_set_size};
 pub use self::key_set::{KeySet, Update, Values};
+pub(crate) use self::key_set::{SET_BYTES_MAX, check_set_size};
 pub(crate) use self::progress::EventKind;
 pub use self::stream::{WatchChange, Watched};

@@ -90,7 +90,8 @@ fn has_long_escape(byte: u8) -> bool {
 /// sent as base64.
 fn has_few_long_escapes(value: &[u8]) -> bool {
     let long_escapes_max = value.len().max(1024) / 4;
-    value.len() <= long_escapes_max || value.iter().filter(|byte| has_long_escape(**byte)).count() <= long_escapes_max
+    value.len() <= long_escapes_max
+        || value.iter().filter(|byte| has_long_escape(**byte)).count() <= long_escapes_max
 }
 
 /// The value as a string, unless it is sent as base64.

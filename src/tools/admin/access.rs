@@ -122,7 +122,10 @@ struct Add {
 
 impl Access {
     /// The names of the cluster's tokens.
-    pub(crate) fn token_names(cluster: &ClusterFiles, options: &ClientOptions) -> Result<Vec<String>, Failure> {
+    pub(crate) fn token_names(
+        cluster: &ClusterFiles,
+        options: &ClientOptions,
+    ) -> Result<Vec<String>, Failure> {
         let session = Credentials::find(cluster, options)?.log_in(options)?;
         Ok(session.tokens.into_iter().map(|token| token.name).collect())
     }

@@ -48,6 +48,7 @@ pub(super) fn replace_folder(
 
     let wanted = puts.iter().map(|(key, put)| wanted_of(key, put)).collect::<Result<Vec<_>, _>>()?;
     let reach = Reach::FolderWithDeletion(&|_| true);
-    let committed = commit(client, planner, &wanted, reach, checksum, |_, plan| force.refuse(plan.unfinished.clone()))?;
+    let committed =
+        commit(client, planner, &wanted, reach, checksum, |_, plan| force.refuse(plan.unfinished.clone()))?;
     Report::of(client, committed, planner)
 }

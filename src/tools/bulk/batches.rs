@@ -255,7 +255,8 @@ impl Progress {
 
     /// Forgets the failures that smaller batches avoid. If there are no others, returns the smallest refused size.
     fn take_refused_size(&mut self) -> Option<usize> {
-        let is_divisible = |failed: &mut FailedBatch| failed.error.is_too_large() && failed.positions.len() > 1;
+        let is_divisible =
+            |failed: &mut FailedBatch| failed.error.is_too_large() && failed.positions.len() > 1;
         let smallest = self.errors.extract_if(.., is_divisible).map(|failed| failed.bytes).min();
         smallest.filter(|_| self.errors.is_empty())
     }

@@ -240,7 +240,9 @@ impl Committer<'_> {
         }
         let progress = match batches.write(client, plan, &mut self.marker) {
             Ok(progress) => progress,
-            Err(Interruption { written, failure }) => return Ok(Some(Ending::Interrupted { written, failure })),
+            Err(Interruption { written, failure }) => {
+                return Ok(Some(Ending::Interrupted { written, failure }));
+            }
         };
         let last_batch = progress.revision();
         let is_marked = self.marker.fence().is_some();

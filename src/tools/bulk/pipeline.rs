@@ -139,7 +139,8 @@ impl<'env, J: Send + 'env, R: Send + 'env> Pipeline<'_, 'env, J, R> {
 
     fn receive_oldest(&mut self) -> Result<(), Failure> {
         let (oldest, _) = self.in_flight.pop_front().expect("a batch is in flight");
-        let FinishedBatch { client, result, took } = oldest.join().unwrap_or_else(|panic| resume_unwind(panic));
+        let FinishedBatch { client, result, took } =
+            oldest.join().unwrap_or_else(|panic| resume_unwind(panic));
         self.idle_clients.push(client);
         self.window.on_batch(took);
         (self.take)(result)

@@ -226,7 +226,9 @@ impl Report {
         }
         match &key.decision {
             Decision::Create => self.warn_of_created(key),
-            Decision::OverwriteExpiring if !self.task.lists_changes() => self.warn_of_overwritten_expiring(key),
+            Decision::OverwriteExpiring if !self.task.lists_changes() => {
+                self.warn_of_overwritten_expiring(key)
+            }
             Decision::Equal => self.counts.unchanged += 1,
             Decision::Skip(reason) => self.skip(key, reason),
             Decision::Overwrite | Decision::OverwriteExpiring | Decision::Delete => {}

@@ -96,8 +96,8 @@ Example:
 
     /// Print the script with which Tab completes commands, keys, tokens and services
     #[command(after_help = "\
-Names come from the cluster that the typed options or the variables name. Tab gives up after a second, and offers no name \
-with a space or with shell syntax.
+Names come from the cluster that the typed options or the variables name. Tab gives up after a second, or after the \
+--timeout of the line. It offers no name with a space or with shell syntax.
 
 Examples (they take effect in new shells):
   echo 'source <(keva completions bash)' >> ~/.bashrc

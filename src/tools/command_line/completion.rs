@@ -8,6 +8,7 @@ use std::ffi::{OsStr, OsString};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, FromArgMatches as _};
 use clap_complete::engine::{ArgValueCompleter, CompletionCandidate, complete};
 
@@ -20,13 +21,14 @@ use crate::tools::options::ClientOptions;
 use crate::tools::process::worker::start_thread;
 use crate::tools::terminal::output::print;
 
-/// How long Tab waits for the cluster.
+/// How long Tab waits for the cluster, unless the line has a `--timeout`.
 const PATIENCE: Duration = Duration::from_secs(1);
 /// The maximum number of keys and folders that are offered. A shell inserts what all offers have in common, so a level
 /// with more gets none.
 const NAMES_MAX: usize = 2_000;
 /// The arguments whose values are keys or prefixes.
-const KEY_ARGUMENTS: &str = "key prefix same_prefix prefixes bases folder first second old new source target read write";
+const KEY_ARGUMENTS: &str =
+    "key prefix same_prefix prefixes bases folder first second old new source target read write";
 /// The characters of an offered name, besides letters and digits. No shell gives them a meaning within a word.
 const HARMLESS_SIGNS: &str = "/._-:@+,";
 
@@ -91,31 +93,41 @@ impl Names {
     }
 
     /// The names that begin with `current`. There are none if the cluster fails, refuses, or is slow.
-    fn complete(self, typed: &Arc<[OsString]>, current: &OsStr) -> Vec<CompletionCandidate> {
+    fn complete(self, typed: &[OsString], current: &OsStr) -> Vec<CompletionCandidate> {
         let Some(start) = current.to_str().filter(|start| !start.starts_with('-')) else { return Vec::new() };
-        let (sender, receiver) = mpsc::sync_channel(1);
-        let typed = Arc::clone(typed);
-        let owned_start = start.to_owned();
-        // The lookup of a host name or the read of a file can block, too.
-        let started = start_thread(move || drop(sender.send(self.look_up(&typed, &owned_start))));
-        let Ok(Ok(Ok(names))) = started.map(|_| receiver.recv_timeout(PATIENCE)) else { return Vec::new() };
+        let names = self.look_up_in_time(typed, start).unwrap_or_default();
 
         let is_harmless = |character: char| character.is_alphanumeric() || HARMLESS_SIGNS.contains(character);
-        let offered = names.into_iter().filter(|name| name.starts_with(start) && name.chars().all(is_harmless));
+        let offered =
+            names.into_iter().filter(|name| name.starts_with(start) && name.chars().all(is_harmless));
         offered.map(CompletionCandidate::new).collect()
     }
 
-    fn look_up(self, typed: &[OsString], start: &str) -> Result<Vec<String>, Failure> {
-        let matches = typed_options(typed).ok_or_else(|| Failure::usage("the command asks no cluster"))?;
-        let options = ClientOptions::from_arg_matches(&matches).map_err(Failure::usage)?;
+    fn look_up_in_time(self, typed: &[OsString], start: &str) -> Option<Vec<String>> {
+        let matches = typed_options(typed)?;
+        let options = ClientOptions::from_arg_matches(&matches).ok()?;
+        let has_timeout = matches.value_source("timeout") == Some(ValueSource::CommandLine);
+        let patience = if has_timeout { options.timeout } else { PATIENCE };
+
+        // The lookup of a host name or the read of a file can block, too.
+        let (sender, receiver) = mpsc::sync_channel(1);
+        let start = start.to_owned();
+        start_thread(move || drop(sender.send(self.look_up(&matches, &options, &start)))).ok()?;
+        receiver.recv_timeout(patience).ok()?.ok()
+    }
+
+    fn look_up(
+        self,
+        matches: &ArgMatches,
+        options: &ClientOptions,
+        start: &str,
+    ) -> Result<Vec<String>, Failure> {
         match self {
-            Names::Keys => {
-                let names = options.client()?.call().first_of_level(start, NAMES_MAX + 1)?;
-                Ok(if names.len() > NAMES_MAX { Vec::new() } else { names })
-            }
-            Names::Tokens => {
-                Access::token_names(&ClusterFiles::from_arg_matches(&matches).map_err(Failure::usage)?, &options)
-            }
+            Names::Keys => Ok(options.client()?.call().level(start, NAMES_MAX)?.unwrap_or_default()),
+            Names::Tokens => Access::token_names(
+                &ClusterFiles::from_arg_matches(matches).map_err(Failure::usage)?,
+                options,
+            ),
             Names::Services => {
                 let (overview, _) = options.client()?.call().services(&[])?;
                 Ok(overview.services.into_iter().map(|verdict| verdict.name).collect())
@@ -130,7 +142,11 @@ fn typed_options(typed: &[OsString]) -> Option<ArgMatches> {
     let mut program = without_empty_variables(command_line()).ignore_errors(true);
     // An option that still lacks its value would stop the parser.
     let complete_words = match typed {
-        [earlier @ .., last] if last.as_encoded_bytes().starts_with(b"--") && !last.as_encoded_bytes().contains(&b'=') => earlier,
+        [earlier @ .., last]
+            if last.as_encoded_bytes().starts_with(b"--") && !last.as_encoded_bytes().contains(&b'=') =>
+        {
+            earlier
+        }
         _ => typed,
     };
     let all = program.try_get_matches_from_mut(complete_words).ok()?;

@@ -64,7 +64,9 @@ impl Shell {
             (Shell::Bash, _) | (Shell::Fish, None) => format!("{word}\n"),
             (Shell::Fish, Some(description)) => format!("{word}\t{description}\n"),
             (Shell::Zsh, None) => format!("{}\n", for_zsh()),
-            (Shell::Zsh, Some(description)) => format!("{}:{}\n", for_zsh(), description.trim_end_matches('/')),
+            (Shell::Zsh, Some(description)) => {
+                format!("{}:{}\n", for_zsh(), description.trim_end_matches('/'))
+            }
         }
     }
 }

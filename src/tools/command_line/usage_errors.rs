@@ -122,7 +122,9 @@ fn usage_line(error: &clap::Error, word: &str, parser: &clap::Command) -> String
 fn position_advice(word: &str, command: Option<&str>) -> Option<&'static str> {
     let is_recursive = matches!(word, "-r" | "-R" | "--recursive" | "--recurse");
     match command {
-        Some("env" | "push" | "pull" | "rollout" | "diff" | "copy" | "export" | "tree" | "grep") if word == "--prefix" => {
+        Some("env" | "push" | "pull" | "rollout" | "diff" | "copy" | "export" | "tree" | "grep")
+            if word == "--prefix" =>
+        {
             Some("give the prefix without an option")
         }
         Some("import") if !word.starts_with('-') => Some("give one file, and a prefix with --prefix"),

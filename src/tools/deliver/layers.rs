@@ -53,7 +53,9 @@ impl<'a> Layers<'a> {
             let entries = prefix.entries(set);
             if entries.is_empty() && !self.may_be_empty {
                 let absence = prefix.describe_absence();
-                return Err(Failure::no(format!("{absence}; check the prefix with keva keys, or add --allow-empty")));
+                return Err(Failure::no(format!(
+                    "{absence}; check the prefix with keva keys, or add --allow-empty"
+                )));
             }
             if !merged.is_empty() {
                 let names: BTreeSet<String> = entries.iter().filter_map(&name_of).collect();

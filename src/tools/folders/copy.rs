@@ -68,7 +68,8 @@ impl CopyKeys {
     /// Copies a key or a folder.
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.check_names()?;
-        let mut keys = if self.is_folder() { self.read_folder(&mut client)? } else { self.read_key(&mut client)? };
+        let mut keys =
+            if self.is_folder() { self.read_folder(&mut client)? } else { self.read_key(&mut client)? };
         for stored in &mut keys {
             stored.key.replace_range(..self.source.len(), &self.target);
             if stored.key.len() > KEY_BYTES_MAX {
@@ -102,7 +103,9 @@ impl CopyKeys {
         check_two_names(&self.source, &self.target)?;
         let (source, target) = (quoted(&self.source), quoted(&self.target));
         if !self.is_folder() && (self.delete || !self.exclude.is_empty()) {
-            return Err(Failure::usage("--delete and --exclude are for folders; end both names with a slash"));
+            return Err(Failure::usage(
+                "--delete and --exclude are for folders; end both names with a slash",
+            ));
         }
         if self.is_folder() && self.target.starts_with(&self.source) {
             return Err(Failure::usage(format!(
@@ -125,7 +128,9 @@ impl CopyKeys {
     fn read_key(&self, client: &mut Client) -> Result<Vec<StoredKey>, Failure> {
         let source = quoted(&self.source);
         let Some(item) = client.call().get(&self.source)? else {
-            return Err(Failure::no(format!("there is no key {source}; to copy a folder, end both names with a slash")));
+            return Err(Failure::no(format!(
+                "there is no key {source}; to copy a folder, end both names with a slash"
+            )));
         };
         let stored = StoredKey {
             key: self.source.clone(),
@@ -135,7 +140,9 @@ impl CopyKeys {
             value: item.value,
         };
         if !is_setting(&stored) {
-            return Err(Failure::no(format!("{source} belongs to a lock or a job, and its copy would have no holder")));
+            return Err(Failure::no(format!(
+                "{source} belongs to a lock or a job, and its copy would have no holder"
+            )));
         }
         Ok(vec![stored])
     }

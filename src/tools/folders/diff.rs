@@ -135,7 +135,9 @@ impl Diff {
 
         let past = folder_at(client, folder, target)?;
         if let Some(keys) = past.left_out.describe("key") {
-            warn(&format!("the history may lack changes of {keys} with a time to live; they are not compared"));
+            warn(&format!(
+                "the history may lack changes of {keys} with a time to live; they are not compared"
+            ));
         }
         let mut keys = Vec::with_capacity(past.keys.len());
         for key in past.keys {
@@ -158,7 +160,9 @@ impl Diff {
 
         let mut keys = read_settings(&mut client, folder)?.keys;
         if self.at.is_some() {
-            keys.retain(|stored| stored.ttl.is_none() || first.values.contains_key(&stored.key[folder.len()..]));
+            keys.retain(|stored| {
+                stored.ttl.is_none() || first.values.contains_key(&stored.key[folder.len()..])
+            });
         }
         Ok(Side::new(label, folder, keys.into_iter().map(key_and_value)))
     }

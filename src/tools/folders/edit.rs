@@ -62,10 +62,11 @@ pub(crate) fn edit_folder(
 
 impl<'a> FolderEdit<'a> {
     fn new(folder: &'a str, found: &'a Folder) -> FolderEdit<'a> {
-        let (shown, hidden) = found.keys.iter().map(|stored| (stored.key.as_str(), stored)).partition(|(key, stored)| {
-            let is_text = !stored.value.contains(&0) && str::from_utf8(&stored.value).is_ok();
-            is_text && stored.ttl.is_none() && *key != folder && is_setting(stored)
-        });
+        let (shown, hidden) =
+            found.keys.iter().map(|stored| (stored.key.as_str(), stored)).partition(|(key, stored)| {
+                let is_text = !stored.value.contains(&0) && str::from_utf8(&stored.value).is_ok();
+                is_text && stored.ttl.is_none() && *key != folder && is_setting(stored)
+            });
         FolderEdit { folder, revision: found.revision, shown, hidden }
     }
 
@@ -91,7 +92,8 @@ impl<'a> FolderEdit<'a> {
     /// The keys and values of the edited text.
     fn parse(&self, edited: &[u8], allows_empty: bool) -> Result<BTreeMap<String, Vec<u8>>, Failure> {
         let refusal = |problem: String| Failure::usage(format!("nothing was written: {problem}"));
-        let text = decode(edited).map_err(|error| refusal(format!("line {}: {}", error.line, error.defect)))?;
+        let text =
+            decode(edited).map_err(|error| refusal(format!("line {}: {}", error.line, error.defect)))?;
         let mut values = BTreeMap::new();
         for entry in yaml::read(&text).map_err(refusal)? {
             let key = format!("{}{}", self.folder, entry.key);
@@ -100,7 +102,10 @@ impl<'a> FolderEdit<'a> {
                 return Err(refusal(String::from("a name is empty")));
             }
             if self.hidden.contains_key(key.as_str()) {
-                return Err(refusal(format!("{} is binary or expiring; change it with keva put", quoted(&key))));
+                return Err(refusal(format!(
+                    "{} is binary or expiring; change it with keva put",
+                    quoted(&key)
+                )));
             }
             if values.contains_key(&key) {
                 return Err(refusal(format!("the name {} occurs twice; delete one", quoted(&entry.key))));
@@ -113,7 +118,12 @@ impl<'a> FolderEdit<'a> {
         Ok(values)
     }
 
-    fn save(&self, client: &mut Client, values: &BTreeMap<String, Vec<u8>>, draft: &Draft) -> Result<(), Failure> {
+    fn save(
+        &self,
+        client: &mut Client,
+        values: &BTreeMap<String, Vec<u8>>,
+        draft: &Draft,
+    ) -> Result<(), Failure> {
         let mut wanted = Vec::with_capacity(values.len());
         for (key, value) in values {
             let content_type = self.shown.get(key.as_str()).and_then(|old| old.content_type.as_deref());
@@ -122,9 +132,11 @@ impl<'a> FolderEdit<'a> {
         let was_shown = |key: &str| self.shown.contains_key(key);
         // A member of a tool such as Patroni has a key with a time to live, which may be beside the folder.
         let in_use = InUse::within(client, self.folder, &Folders::All)?;
-        let planner = Planner { task: Task::Edit, mode: Mode::Write, prefix: self.folder, in_use: Some(&in_use) };
+        let planner =
+            Planner { task: Task::Edit, mode: Mode::Write, prefix: self.folder, in_use: Some(&in_use) };
         let reach = Reach::FolderWithDeletion(&was_shown);
-        let committed = commit(client, planner, &wanted, reach, checksum(&wanted), |_, plan| self.check(plan))?;
+        let committed =
+            commit(client, planner, &wanted, reach, checksum(&wanted), |_, plan| self.check(plan))?;
 
         if committed.is_complete() {
             draft.discard();

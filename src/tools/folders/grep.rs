@@ -65,7 +65,8 @@ impl Grep {
     pub(crate) fn run(&self, mut client: Client) -> Result<(), Failure> {
         self.force.refuse(pattern_hint(&self.prefix))?;
         let text = self.folded(&self.text);
-        let mut matches = Matches { options: self, finder: Finder::new(&*text), has_match: false, error: None };
+        let mut matches =
+            Matches { options: self, finder: Finder::new(&*text), has_match: false, error: None };
         print_listing(&mut client, Listing { with_values: true, ..Listing::of(&self.prefix) }, &mut matches)?;
         if matches.has_match { Ok(()) } else { Err(Failure::silent_no()) }
     }

@@ -19,7 +19,8 @@ pub(super) fn read_settings(client: &mut Client, folder: &str) -> Result<Folder,
 pub(super) fn is_setting(stored: &StoredKey) -> bool {
     let StoredKey { key, value, ttl, .. } = stored;
     let is_of_process = ttl.is_some()
-        && (str::from_utf8(value).is_ok_and(is_held_value) || Origin::of_value(key, true, value) != Origin::User);
+        && (str::from_utf8(value).is_ok_and(is_held_value)
+            || Origin::of_value(key, true, value) != Origin::User);
     !is_of_process && !is_bookkeeping(key, value) && !is_folder_key(key, value)
 }
 

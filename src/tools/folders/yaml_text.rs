@@ -63,7 +63,8 @@ pub(super) fn append_quoted(text: &str, out: &mut String) {
 
 /// Whether YAML takes the character as it is. Version 1.1 ends a line at the separators of Unicode.
 fn is_printable(character: char) -> bool {
-    !character.is_control() && !matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
+    !character.is_control()
+        && !matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }
 
 fn is_plain(text: &str) -> bool {
@@ -100,7 +101,8 @@ mod tests {
     #[test]
     fn only_what_no_program_misreads_has_no_quotes() {
         let mut text = String::new();
-        let values = ["postgres://db:5432/a", "80", "true", "NO", "1.10", "01234", "", "a #b", "a\n\n b", "\x1b"];
+        let values =
+            ["postgres://db:5432/a", "80", "true", "NO", "1.10", "01234", "", "a #b", "a\n\n b", "\x1b"];
         for value in values {
             append_pair("k", value, &mut text);
         }

@@ -12,8 +12,8 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 /// The quotes that word processors and chat programs put in.
 const TYPOGRAPHIC_QUOTES: [char; 5] = ['\u{2018}', '\u{2019}', '\u{201c}', '\u{201d}', '\u{201e}'];
 
-const NO_ASSIGNMENT: &str = "expected NAME=value, a comment with # or an empty line; name another format with \
-                             --format, convert INI or XML to JSON, or run etcdctl get with -w json";
+const NO_ASSIGNMENT: &str = "expected NAME=value, a comment with # or an empty line; for YAML or TOML, name the \
+                             format with --format; convert INI or XML to JSON; run etcdctl get with -w json";
 const BAD_NAME: &str = "a name consists of letters, digits, _, . and -; put # before a line to skip it";
 
 /// Parses a `.env` file, and returns its variables in order. An error begins with the line number.

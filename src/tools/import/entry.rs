@@ -4,7 +4,8 @@
 pub(super) const ENTRIES_MAX: usize = 1_000_000;
 /// The maximum depth of nested objects.
 pub(super) const DEPTH_MAX: usize = 32;
-pub(super) const TOO_DEEP: &str = "its objects are nested too deeply for keys; store the file with keva put --file";
+pub(super) const TOO_DEEP: &str =
+    "its objects are nested too deeply for keys; store the file with keva put --file";
 
 /// Fails if `count`, the number of keys read so far, exceeds `ENTRIES_MAX`.
 pub(super) fn check_count(count: usize) -> Result<(), String> {

@@ -38,7 +38,10 @@ impl ParsedFile {
     ) -> Result<ParsedFile, String> {
         let bytes = read_bytes(path).map_err(|error| error.to_string())?;
         if bytes.len() as u64 > FILE_BYTES_MAX {
-            return Err(format!("it is longer than {}; export one prefix at a time", show_bytes(FILE_BYTES_MAX)));
+            return Err(format!(
+                "it is longer than {}; export one prefix at a time",
+                show_bytes(FILE_BYTES_MAX)
+            ));
         }
         if bytes.starts_with(b"\x1f\x8b") {
             return Err(String::from("it is compressed; unpack it first, with gunzip"));
@@ -46,7 +49,8 @@ impl ParsedFile {
 
         let mut suspicions = Vec::new();
         let (mut entries, completeness) = options.read(path, &bytes, lowercase, &mut suspicions)?;
-        for entry in entries.extract_if(.., |entry| mark::is_mark(&entry.key, entry.content_type.as_deref())) {
+        for entry in entries.extract_if(.., |entry| mark::is_mark(&entry.key, entry.content_type.as_deref()))
+        {
             suspicions.push(mark::describe_copy("export", &entry.key));
         }
         Ok(ParsedFile { entries, completeness, suspicions })

@@ -111,7 +111,10 @@ impl Import {
             notices: keys.notices(&self.naming),
         };
         let upload = Upload {
-            task: Task::Import { has_exported_ttl: keys.has_exported_ttl, has_content_types: keys.has_content_types },
+            task: Task::Import {
+                has_exported_ttl: keys.has_exported_ttl,
+                has_content_types: keys.has_content_types,
+            },
             mode: Mode::of(self.dry_run, self.diff),
             prefix: self.naming.prefix(),
             overwrites: self.overwrite,
@@ -130,7 +133,8 @@ impl Import {
         // A recurring job needs --overwrite.
         let lowercase = if self.overwrite { LowercaseWarning::ForProxies } else { LowercaseWarning::Always };
         let ParsedFile { entries, completeness, suspicions } =
-            ParsedFile::read(&self.file, &self.reading, lowercase).map_err(|problem| self.refusal(problem))?;
+            ParsedFile::read(&self.file, &self.reading, lowercase)
+                .map_err(|problem| self.refusal(problem))?;
         self.refuse_empty(&entries)?;
         if self.delete {
             let is_regular_file = !is_standard_input(&self.file) && self.file.is_file();

@@ -49,12 +49,18 @@ mod tests {
         let pair = |entry: Entry| format!("{}={}", entry.key, String::from_utf8_lossy(&entry.value));
         let pairs: Vec<String> = read(text).expect("it is TOML").into_iter().map(pair).collect();
         let hosts = r#"hosts=[{"port":80,"mode":"0o644"}]"#;
-        assert_eq!(pairs, ["version=1.10", "at=2027-01-10 08:00:00Z", "db/size=1_000", "db/name=a\tb", hosts]);
+        assert_eq!(
+            pairs,
+            ["version=1.10", "at=2027-01-10 08:00:00Z", "db/size=1_000", "db/name=a\tb", hosts]
+        );
     }
 
     #[test]
     fn an_error_names_its_line_and_no_value() {
         let problem = read("a = 1\npassword = hunter2\n").expect_err("the string lacks its quotes");
-        assert!(problem.starts_with("line 2: it is not valid TOML") && !problem.contains("hunter2"), "{problem}");
+        assert!(
+            problem.starts_with("line 2: it is not valid TOML") && !problem.contains("hunter2"),
+            "{problem}"
+        );
     }
 }

@@ -114,7 +114,12 @@ impl Upload<'_> {
     }
 
     /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there.
-    fn check_cluster(&self, client: &mut Client, prefix: &str, wanted: &[Wanted<'_>]) -> Result<InUse, Failure> {
+    fn check_cluster(
+        &self,
+        client: &mut Client,
+        prefix: &str,
+        wanted: &[Wanted<'_>],
+    ) -> Result<InUse, Failure> {
         probe(client, prefix).map_err(|reason| {
             let text = format!("cannot list the keys that begin with {prefix:?}: {reason}");
             Failure::caused_by(reason, self.nothing_written(&text))
@@ -162,7 +167,9 @@ impl Upload<'_> {
 
         let verb = if count == 1 { "exists" } else { "exist" };
         let alternative = if self.prefix.is_empty() { ", or use --prefix" } else { "" };
-        Err(Failure::no(self.nothing_written(&format!("{existing} {verb} already; add --overwrite{alternative}"))))
+        Err(Failure::no(
+            self.nothing_written(&format!("{existing} {verb} already; add --overwrite{alternative}")),
+        ))
     }
 
     /// Asks whether the nodes take the keys.

@@ -71,7 +71,9 @@ impl<'a> Reader<'a> {
                 Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
                 Event::Scalar(text, ScalarStyle::Plain, ..) if is_null(&text) => {}
                 _ if root.is_some() => {
-                    return Err(String::from("a second document begins; give each document a file of its own"));
+                    return Err(String::from(
+                        "a second document begins; give each document a file of its own",
+                    ));
                 }
                 event => root = Some(self.read_node(event, 1)?),
             }
@@ -84,7 +86,8 @@ impl<'a> Reader<'a> {
         self.reach(depth)?;
         let (node, anchor) = match event {
             Event::Alias(anchor) => {
-                let (node, levels) = self.anchors.get(&anchor).cloned().ok_or("an alias is part of its own anchor")?;
+                let (node, levels) =
+                    self.anchors.get(&anchor).cloned().ok_or("an alias is part of its own anchor")?;
                 self.reach(depth + levels)?;
                 (node, NO_ANCHOR)
             }
@@ -140,7 +143,9 @@ impl<'a> Reader<'a> {
             }
             if matches!(&event, Event::Scalar(text, ScalarStyle::Plain, _, None) if text == MERGE) {
                 if merged.is_some() {
-                    return Err(format!("{MERGE} occurs twice in one mapping; write {MERGE}: [*first, *second]"));
+                    return Err(format!(
+                        "{MERGE} occurs twice in one mapping; write {MERGE}: [*first, *second]"
+                    ));
                 }
                 merged = Some(self.read_value(depth)?);
                 continue;
@@ -156,7 +161,9 @@ impl<'a> Reader<'a> {
         // A mapping's own names win, and then those of the earlier source.
         for source in merged.as_ref().map(merge_sources).unwrap_or_default() {
             let Node::Mapping(inherited) = &**source else {
-                return Err(format!("{MERGE} in the mapping that ends here needs a mapping, or a list of mappings"));
+                return Err(format!(
+                    "{MERGE} in the mapping that ends here needs a mapping, or a list of mappings"
+                ));
             };
             self.budget.spend(0)?;
             for (name, value) in inherited {
@@ -178,7 +185,11 @@ impl<'a> Reader<'a> {
         let name: Rc<str> = match (&*self.read_node(event, depth + 1)?, written) {
             (_, Some(written)) => written,
             (Node::Text(text) | Node::Bare(text), None) => Rc::from(text.as_str()),
-            _ => return Err(String::from("a name must be text; put quotes around a value that begins with {")),
+            _ => {
+                return Err(String::from(
+                    "a name must be text; put quotes around a value that begins with {",
+                ));
+            }
         };
         self.budget.spend(name.len())?;
         Ok(name)
@@ -237,7 +248,10 @@ mod tests {
         let text = "version: 1.10\r\nland: NO\r\ndb:\r\n  zip: 01234\r\n  null: ~\r\n  text: |\r\n    a\r\n    b\r\n\
                     list: [1.10, 01234, NO, true, 'true', ~, {a: b}]\r\n---\r\n";
         let list = r#"list=[1.10,"01234","NO",true,"true",null,{"a":"b"}]"#;
-        assert_eq!(pairs(text), ["version=1.10", "land=NO", "db/zip=01234", "db/null=", "db/text=a\nb\n", list]);
+        assert_eq!(
+            pairs(text),
+            ["version=1.10", "land=NO", "db/zip=01234", "db/null=", "db/text=a\nb\n", list]
+        );
     }
 
     #[test]

@@ -62,7 +62,8 @@ pub struct Edit {
 impl Edit {
     /// The folder to edit, if the arguments name one. With `--force`, such a name is that of a single key.
     pub(crate) fn folder(&self) -> Option<&str> {
-        let is_folder = unfinished_key(&self.key).is_some() && self.command.is_empty() && !self.force.is_given();
+        let is_folder =
+            unfinished_key(&self.key).is_some() && self.command.is_empty() && !self.force.is_given();
         if is_folder { Some(&self.key) } else { None }
     }
 

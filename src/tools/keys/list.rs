@@ -132,8 +132,10 @@ impl Lines<'_> {
     /// Names the columns for a user at a terminal. Each heading ends before the same tab stop as its usual values.
     fn write_headings(&self, out: &mut Vec<u8>) {
         let Keys { long, writers, folders, null, .. } = *self.options;
-        let columns = [(folders, "KEYS\tBYTES\t"), (long, "REV\tBYTES\tTTL\t"), (writers, "WRITTEN\t\t\tWRITER\t")];
-        let headings: String = columns.into_iter().filter(|(is_shown, _)| *is_shown).map(|(_, text)| text).collect();
+        let columns =
+            [(folders, "KEYS\tBYTES\t"), (long, "REV\tBYTES\tTTL\t"), (writers, "WRITTEN\t\t\tWRITER\t")];
+        let headings: String =
+            columns.into_iter().filter(|(is_shown, _)| *is_shown).map(|(_, text)| text).collect();
         if self.is_terminal && !null && (long || folders) {
             writeln!(out, "{headings}NAME").expect("writing to memory cannot fail");
         }

@@ -193,7 +193,8 @@ fn keep_current(
     take: impl Fn(Update) -> Result<(), Error>,
 ) {
     while !shared.is_dismissed() {
-        let watched = client.call().endless().watch_set(prefix, |update| take(update).map(ControlFlow::Continue));
+        let watched =
+            client.call().endless().watch_set(prefix, |update| take(update).map(ControlFlow::Continue));
         shared.tell_main(|state| {
             state.is_refused = watched.is_err();
             state.failure = watched.err().map(Failure::from);

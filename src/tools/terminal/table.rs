@@ -7,7 +7,8 @@ const NAMES_MAX: usize = 3;
 
 /// Quotes and escapes text that could be misread in a list, or could control the terminal.
 pub(crate) fn quoted(text: &str) -> String {
-    let is_harmless = |character: char| matches!(character, '/' | '.' | '_' | '-' | ':') || character.is_alphanumeric();
+    let is_harmless =
+        |character: char| matches!(character, '/' | '.' | '_' | '-' | ':') || character.is_alphanumeric();
     let is_plain = text != UNKNOWN && text.chars().all(is_harmless);
     if is_plain { text.to_owned() } else { format!("{text:?}") }
 }

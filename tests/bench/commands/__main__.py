@@ -18,13 +18,11 @@ from .actions import ROOT
 from .cases import COMMAND_CASES
 from .coverage import WITHOUT_ROW, check_coverage, is_named
 from .measure import Bench
-from .model import Case
+from .model import FACTOR_MAX, Case
 from .package_cases import PACKAGE_CASES
 from .processes import TimeLimitExceeded
 
 CASES = [*COMMAND_CASES, *PACKAGE_CASES]
-# A larger input would exceed the limits of a value and of a transaction.
-FACTOR_MAX = 100
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 

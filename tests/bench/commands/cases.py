@@ -13,6 +13,8 @@ CHANGED_KEYS = Input(20, "keys")
 # A hundred times as many must fit into one transaction.
 FEW_KEYS = Input(9, "keys")
 FILES = Input(10, "files")
+FOLDER = Input(10, "keys", growth=100)
+FOLDER_TARGET = 2.0
 
 
 def scattered(keys: Input) -> Input:
@@ -148,6 +150,41 @@ KEY_CASES = [
         TXN,
         etcdctl([steps.etcd_transaction_file], "txn < input", checks.has_new_values),
     ),
+]
+
+ALL_VALUES = checks.prints_new_values
+COMPARED = [steps.equal_folders]
+AS_GET = Baseline("keva get --prefix", GET_PREFIX, FOLDER_TARGET)
+AS_IMPORT = Baseline("keva import", IMPORT, FOLDER_TARGET)
+# It reads both sides of a diff.
+GET_BOTH = job(COMPARED, "keva get --prefix {prefix}", checks.prints_for_each('"}\n', times=2))
+
+FOLDER_CASES = [
+    Case(
+        "diff",
+        FOLDER,
+        job(COMPARED, "keva diff {prefix}old/ {prefix}new/", checks.prints_nothing),
+        Baseline("keva get --prefix", GET_BOTH, FOLDER_TARGET),
+    ),
+    Case("copy", FOLDER, job([new_keys], "keva copy {prefix} {far_prefix}", checks.has_copied_keys), AS_IMPORT),
+    *(
+        Case(f"export {name}", FOLDER, job([new_keys], f"keva export {{prefix}} --format {name}", ALL_VALUES), AS_GET)
+        for name in ("json", "yaml")
+    ),
+    Case(
+        "import yaml",
+        FOLDER,
+        job([steps.yaml_file], "keva import input --format yaml", checks.has_new_values),
+        AS_IMPORT,
+    ),
+    Case(
+        "edit (folder)",
+        FOLDER,
+        job([old_keys], "env VISUAL='sed -i /^d/y/x/y/' keva edit {prefix}", checks.has_new_values),
+        AS_IMPORT,
+    ),
+    Case("tree", FOLDER, job([new_keys], "keva tree {prefix}", checks.prints_for_each("── k")), AS_GET),
+    Case("grep", FOLDER, job([new_keys], "keva grep yyy {prefix}", ALL_VALUES), AS_GET),
 ]
 
 APPLICATION_CASES = [
@@ -301,4 +338,4 @@ CLUSTER_CASES = [
     ),
 ]
 
-COMMAND_CASES = [*KEY_CASES, *APPLICATION_CASES, *CLUSTER_CASES]
+COMMAND_CASES = [*KEY_CASES, *FOLDER_CASES, *APPLICATION_CASES, *CLUSTER_CASES]

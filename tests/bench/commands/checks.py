@@ -33,6 +33,10 @@ def has_moved_keys(trial: Trial, _: str) -> bool:
     return not stored(trial) and len(trial.store.read(trial.far_prefix)) == trial.count
 
 
+def has_copied_keys(trial: Trial, _: str) -> bool:
+    return list(trial.store.read(trial.far_prefix).values()) == [trial.new_value] * trial.count
+
+
 def lives_for_an_hour(trial: Trial, _: str) -> bool:
     seconds = Command("keva keys --long {key}").run(trial.direct()).output.split()[2]
     return 3000 < float(seconds) <= 3600
@@ -81,8 +85,12 @@ def prints(text: str) -> Check:
     return lambda trial, output: trial.expand(text) in output
 
 
-def prints_for_each(text: str) -> Check:
-    return lambda trial, output: output.count(text) == trial.count
+def prints_for_each(text: str, times: int = 1) -> Check:
+    return lambda trial, output: output.count(text) == times * trial.count
+
+
+def prints_nothing(_: Trial, output: str) -> bool:
+    return not output
 
 
 def shown_by(line: str, text: str) -> Check:

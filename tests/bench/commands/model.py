@@ -14,6 +14,8 @@ from .stores import Keva, Store
 VALUE_BYTES = 100
 FOLDERS = 10
 SECONDS_MAX = 120
+# A larger input would exceed the limits of a value and of a transaction.
+FACTOR_MAX = 100
 # The other keys of the large store sort between the two folders that a trial uses.
 NEAR_FOLDER, OTHER_FOLDER, FAR_FOLDER = "app/", "other/", "zone/"
 
@@ -28,9 +30,11 @@ class Input(NamedTuple):
     unit: str
     # Half of the keys sort before the other keys of the store, and half after them.
     is_scattered: bool = False
+    # The large input of such a case is larger by this further factor, if the run has the full factor.
+    growth: int = 1
 
     def times(self, factor: int) -> "Input":
-        return self._replace(size=self.size * factor)
+        return self._replace(size=self.size * factor * (self.growth if factor == FACTOR_MAX else 1))
 
 
 # For a command whose input cannot grow. It gets one key.

@@ -19,6 +19,11 @@ def new_keys(trial: Trial) -> None:
     trial.notes["new_revision"] = trial.store.write(trial.keys, trial.new_value)
 
 
+def equal_folders(trial: Trial) -> None:
+    for folder in ("old/", "new/"):
+        trial.store.write([trial.prefix + folder + path for path in trial.paths], trial.new_value)
+
+
 def service_reports(trial: Trial) -> None:
     trial.store.write([f"_services/job{number}/host" for number in range(trial.count)], "26h 0")
 
@@ -34,6 +39,10 @@ def value_file(trial: Trial) -> None:
 
 def json_file(trial: Trial) -> None:
     (trial.directory / "input").write_text(json.dumps(dict.fromkeys(trial.keys, trial.new_value)))
+
+
+def yaml_file(trial: Trial) -> None:
+    (trial.directory / "input").write_text("".join(f"{key}: {trial.new_value}\n" for key in trial.keys))
 
 
 def transaction_file(trial: Trial) -> None:

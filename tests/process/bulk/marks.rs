@@ -11,13 +11,13 @@ use crate::program::{outcome, read, write};
 use support::caller::Caller;
 use support::cluster::{Cluster, wait_until};
 
-const FILES: usize = 2_500;
+pub(crate) const FILES: usize = 2_500;
 const UNFINISHED: &str = "p/ is in the middle of a large change";
 const DISK_FULL: &str = "HTTP/1.1 507 x\r\nContent-Length: 17\r\n\r\n{\"detail\":\"full\"}";
 const TOO_LARGE: &str = "HTTP/1.1 413 x\r\nContent-Length: 0\r\n\r\n";
 
 /// A caller whose transactions are refused after the mark and the first batch.
-fn stopping_halfway(caller: &Caller) -> Caller {
+pub(crate) fn stopping_halfway(caller: &Caller) -> Caller {
     Proxy::start(caller, |number, _| if number < 2 { None } else { Some(DISK_FULL.to_owned()) }).0
 }
 
@@ -372,7 +372,8 @@ fn a_large_push_prints_the_command_that_takes_all_of_it_back() {
 #[test]
 fn the_way_back_of_a_large_import_names_its_folder() {
     let (_cluster, caller) = start(&[]);
-    let fields: Vec<String> = (0..FILES).map(|number| format!("\"host{}/{number}\": 1", number % 10)).collect();
+    let fields: Vec<String> =
+        (0..FILES).map(|number| format!("\"host{}/{number}\": 1", number % 10)).collect();
     write(caller.directory.join("file.json"), format!("{{{}}}", fields.join(",")));
     let (_, _, errors) = run(&caller, "import file.json --prefix p/");
     let (_, command) = errors.trim().rsplit_once("to take all of it back: keva ").expect("it is named");

@@ -4,7 +4,7 @@ mod conflicts;
 mod costs;
 mod deletion;
 mod differences;
-mod marks;
+pub(crate) mod marks;
 pub(crate) mod proxy;
 
 use std::fs;
@@ -18,7 +18,7 @@ use support::cluster::Cluster;
 use support::http_client::HttpClient;
 
 /// A cluster with these keys. Each may have a query, as in `lock?ttl=1h`.
-fn start(keys: &[(&str, &str)]) -> (Cluster, Caller) {
+pub(crate) fn start(keys: &[(&str, &str)]) -> (Cluster, Caller) {
     let cluster = Cluster::start(1);
     let caller = Caller::new(&cluster, "caller");
     for (target, value) in keys {
@@ -27,14 +27,14 @@ fn start(keys: &[(&str, &str)]) -> (Cluster, Caller) {
     (cluster, caller)
 }
 
-fn put(node: SocketAddr, target: &str, value: &str) {
+pub(crate) fn put(node: SocketAddr, target: &str, value: &str) {
     let answer =
         HttpClient::new(node).ask("PUT", &format!("/v1/storage/key/{target}"), &[], value.as_bytes());
     assert_eq!(answer.status, 200);
 }
 
 /// Writes the keys `PREFIX00000`, `PREFIX00001` and so on.
-fn put_many(caller: &Caller, prefix: &str, count: usize, value: &str) {
+pub(crate) fn put_many(caller: &Caller, prefix: &str, count: usize, value: &str) {
     let puts: Vec<Value> =
         (0..count).map(|number| json!({"put": format!("{prefix}{number:05}"), "value": value})).collect();
     for batch in puts.chunks(1000) {
@@ -58,21 +58,21 @@ fn create_many_files(caller: &Caller, count: usize, content: &str) {
 }
 
 /// Runs a command. Returns its exit code, its standard output and its standard error.
-fn run(caller: &Caller, line: &str) -> (i32, String, String) {
+pub(crate) fn run(caller: &Caller, line: &str) -> (i32, String, String) {
     let words: Vec<&str> = line.split(' ').chain(["--timeout", "4m"]).collect();
     outcome(&mut caller.keva(&words))
 }
 
 /// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
-fn succeed(caller: &Caller, line: &str) -> String {
+pub(crate) fn succeed(caller: &Caller, line: &str) -> String {
     let (code, output, errors) = run(caller, line);
     assert_eq!(code, 0, "{line}: {errors}");
     output
 }
 
 /// One field of each key with this prefix, as in `a=1 b=2`.
-fn fields(caller: &Caller, prefix: &str, name: &str) -> String {
+pub(crate) fn fields(caller: &Caller, prefix: &str, name: &str) -> String {
     let pair = |line: &str| {
         let json: Value = serde_json::from_str(line).expect("JSON");
         let key = &json["key"].as_str().expect("a key")[prefix.len()..];
@@ -81,10 +81,10 @@ fn fields(caller: &Caller, prefix: &str, name: &str) -> String {
     succeed(caller, &format!("get --prefix {prefix}")).lines().map(pair).collect::<Vec<String>>().join(" ")
 }
 
-fn values(caller: &Caller, prefix: &str) -> String {
+pub(crate) fn values(caller: &Caller, prefix: &str) -> String {
     fields(caller, prefix, "value")
 }
 
-fn revisions(caller: &Caller, prefix: &str) -> String {
+pub(crate) fn revisions(caller: &Caller, prefix: &str) -> String {
     fields(caller, prefix, "revision")
 }

@@ -89,16 +89,13 @@ fn help_and_version() {
 }
 
 #[test]
-fn manual_and_completions() {
+fn manual_pages() {
     let directory = scratch();
     for (words, part) in [
         (&["manual"][..], "keva\\-put(1)\nSet the value of a key\n"),
         (&["manual", "put"], "\\-\\-if\\-absent"),
         (&["manual", "access"], "\\fBkeva access add\\fR\n"),
         (&["manual", "access"], "\\-\\-write"),
-        (&["completions", "bash"], "--if-absent"),
-        (&["completions", "fish"], "-l if-absent"),
-        (&["completions", "zsh"], "--if-absent"),
     ] {
         let (code, stdout, stderr) = outcome(keva(directory.path()).args(words));
         assert_eq!((code, stderr.as_str()), (0, ""), "{words:?}");

@@ -20,10 +20,11 @@ const SETTINGS: &str = "secret_file = 'keva.secret'\n[anonymous]\nread = ['site/
 /// Each row begins with these keys. Their value is `precious`.
 const KEYS: [&str; 5] = ["app/a", "app/config", "app-prod/a", "db/password", "site/index.html"];
 
-const TABLES: [&str; 5] = [
+const TABLES: [&str; 6] = [
     include_str!("mistakes/backups.toml"),
     include_str!("mistakes/cluster.toml"),
     include_str!("mistakes/deliver.toml"),
+    include_str!("mistakes/folders.toml"),
     include_str!("mistakes/keys.toml"),
     include_str!("mistakes/services.toml"),
 ];

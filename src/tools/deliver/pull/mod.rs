@@ -245,7 +245,8 @@ impl Pull {
                 Err(failure) => return Err(failure),
             }
         }
-        let mut mirror = Mirror::start(client, self.files.layers().prefixes(), self.settle, delivery.signals)?;
+        let mut mirror =
+            Mirror::start(client, self.files.layers().prefixes(), self.settle, delivery.signals)?;
         // Without trials, the command waits for the first pull, which must succeed.
         let awaits_first = !delivery.has_trials();
         if awaits_first {

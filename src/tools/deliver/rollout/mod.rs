@@ -68,7 +68,10 @@ impl AwaitRollout {
         let reports = client.call().read_set(&rollout.folder())?;
         let mut survey = self.survey(&rollout, &change, &reports);
         if survey.hosts.is_empty() && self.prefix.entries(&change.set).is_empty() {
-            return Err(Failure::no(format!("{}; check the prefix with keva keys", self.prefix.describe_absence())));
+            return Err(Failure::no(format!(
+                "{}; check the prefix with keva keys",
+                self.prefix.describe_absence()
+            )));
         }
 
         if survey.verdict(self.hosts_min()) == RolloutVerdict::Open {

@@ -78,7 +78,10 @@ impl WatchCheck {
         let state: BTreeMap<_, _> =
             state.map(|(key, content)| (key.to_string(), content.value.to_vec())).collect();
         assert!(*values == state, "a client's set is not the state at {revision}: {values:?}, not {state:?}");
-        assert!(!is_marked(&record.model, prefix, revision), "a client shows {prefix} under a mark at {revision}");
+        assert!(
+            !is_marked(&record.model, prefix, revision),
+            "a client shows {prefix} under a mark at {revision}"
+        );
 
         if self.has_set && (self.revision_min..revision).any(|at| is_marked(&record.model, prefix, at)) {
             env.mark(Mark::ReaderSkippedLargeChange);
