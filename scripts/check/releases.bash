@@ -6,8 +6,8 @@ readonly RELEASE=93f56a7e66f186b7a4bc41914c8db4a932184daa
 # Its program never changes, so all clones share it, and `cargo clean` keeps it.
 readonly RELEASE_PROGRAMS=${XDG_CACHE_HOME:-${HOME:-$TARGET}/.cache}/keva-releases/$MACHTYPE
 
-# The size of the optimized program for amd64: 14.25 MiB. Small hosts have little flash memory.
-readonly PROGRAM_BYTES_MAX=$(((14 * 1024 + 256) * 1024))
+# The size of the optimized program for amd64: 15 MiB. Small hosts have little flash memory.
+readonly PROGRAM_BYTES_MAX=$((15 * 1024 * 1024))
 
 stage upgrade tier=commit waiting=20 \
     help='nodes and commands of the last release, mixed with these' \

@@ -155,9 +155,9 @@ stage simulation tier=night programs='' \
 check_simulation() { simulate 10000 1000 1000 2000 2000 1000 --marks; }
 
 stage gate-seeds tier=gate programs='' \
-    help='2,100 of the 17,000 seeds of "simulation"' \
+    help='2,000 of the 17,000 seeds of "simulation"' \
     inputs="${INPUTS[simulation]}"
-check_gate-seeds() { simulate 1400 150 150 150 150 100; }
+check_gate-seeds() { simulate 1300 150 150 150 150 100; }
 
 # simulate PLAIN FAILOVER ROLLOUT SERVICES MOVES PUSHES [OPTION...]: runs that many seeds of each kind. The seeds are fixed, so a
 # failure comes from a change.

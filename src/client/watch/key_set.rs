@@ -190,7 +190,7 @@ impl Call<'_> {
 }
 
 /// What the events of a watch have added up to.
-enum Collected {
+pub(super) enum Collected {
     Whole(Update),
     /// This folder is in the middle of a large change. It is said once for each listing or change.
     Marked(String),
@@ -198,7 +198,7 @@ enum Collected {
 
 /// Collects watch events into an `Update` until their revision is complete, and no folder has a mark.
 #[derive(Default)]
-struct Collector {
+pub(super) struct Collector {
     update: Update,
     /// Full listings that have begun since the last complete update.
     listings: u32,
@@ -208,7 +208,11 @@ struct Collector {
 }
 
 impl Collector {
-    fn add(&mut self, change: WatchChange) -> Result<Option<Collected>, Error> {
+    pub(super) fn has_marks(&self) -> bool {
+        !self.marks.is_empty()
+    }
+
+    pub(super) fn add(&mut self, change: WatchChange) -> Result<Option<Collected>, Error> {
         if change.kind == EventKind::Reset {
             self.listings += 1;
             if self.listings > LISTINGS_MAX {

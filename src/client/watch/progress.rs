@@ -59,6 +59,8 @@ pub(crate) struct EventJson {
 pub(crate) struct WatchProgress {
     /// The next stream must start after this revision. `None`: it starts with the next change.
     pub(crate) since: Option<u64>,
+    /// The watch ends when it has delivered all changes up to this revision.
+    until: Option<u64>,
     /// A full listing is in progress.
     pub(super) is_listing: bool,
     /// The last revision of which any events were delivered to the caller, perhaps not all. `delivered` counts them.
@@ -72,6 +74,15 @@ impl WatchProgress {
     /// Creates the progress of a watch that starts after the revision `since`, and has delivered nothing yet.
     pub(crate) fn new(since: Option<u64>) -> WatchProgress {
         WatchProgress { since, ..WatchProgress::default() }
+    }
+
+    /// Like [`WatchProgress::new`], for a watch that ends at the revision `until`, or soon after it.
+    pub(super) fn between(since: u64, until: u64) -> WatchProgress {
+        WatchProgress { until: Some(until), ..WatchProgress::new(Some(since)) }
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.until.is_some() && self.since >= self.until
     }
 
     /// Records that a stream started at this revision.

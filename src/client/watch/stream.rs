@@ -105,7 +105,7 @@ impl Call<'_> {
         }
     }
 
-    /// Watches on one node. Returns `Break` if `deliver` does. Otherwise the stream has ended, and the caller
+    /// Watches on one node. Returns `Break` if `deliver` does, or `progress` ends. Otherwise the stream has ended, and the caller
     /// must open the next one.
     pub(super) fn read_stream<E: From<Error>>(
         &mut self,
@@ -202,6 +202,9 @@ fn follow<E: From<Error>>(
             if flow.is_break() {
                 return Ok(StreamEnd::Stopped);
             }
+        }
+        if progress.has_ended() {
+            return Ok(StreamEnd::Stopped);
         }
     }
 }

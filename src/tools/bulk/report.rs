@@ -113,6 +113,8 @@ pub(crate) struct Report {
     missed: u64,
     /// The revision of the last write, if it is known.
     revision: Option<u64>,
+    /// Whether that write has all changes.
+    is_one_write: bool,
     warnings: u64,
     /// The number of keys with a time to live that were created in a cluster that is in use.
     revived: u64,
@@ -135,6 +137,7 @@ impl Report {
             counts: ChangeCounts::default(),
             missed: 0,
             revision: None,
+            is_one_write: false,
             warnings: 0,
             revived: 0,
             overwritten_expiring: 0,
@@ -155,6 +158,7 @@ impl Report {
         let span = match ending {
             Ending::Complete { revision, span } => {
                 report.revision = revision;
+                report.is_one_write = matches!(span, Span::AtMostOne);
                 span
             }
             Ending::Interrupted { written, failure } if written.is_empty() => return Err(failure),
@@ -227,7 +231,7 @@ impl Report {
         match &key.decision {
             Decision::Create => self.warn_of_created(key),
             Decision::OverwriteExpiring if !self.task.lists_changes() => {
-                self.warn_of_overwritten_expiring(key)
+                self.warn_of_overwritten_expiring(key);
             }
             Decision::Equal => self.counts.unchanged += 1,
             Decision::Skip(reason) => self.skip(key, reason),
@@ -279,6 +283,9 @@ impl Report {
         let mut summary = self.counts.summary("key", self.is_dry_run);
         if let Some(revision) = self.revision {
             summary += &format!("; revision {revision}");
+            if self.is_one_write && matches!(self.task, Task::Copy | Task::Edit) {
+                summary += &format!("; to undo: {}", next_command::undo(revision, Scope::All));
+            }
         }
 
         if !self.task.lists_changes() && self.is_dry_run {

@@ -97,7 +97,7 @@ impl Task {
     pub(crate) fn interrupted_by(self, reason: &Failure) -> Failure {
         let repeat = match self {
             Task::Push | Task::Undo => "run the same command again",
-            Task::Edit => "import your text with --overwrite --force",
+            Task::Edit => "import your text with --prefix, --overwrite and --force",
             Task::Copy | Task::Import { .. } => "run the same command with --overwrite",
             Task::Restore { .. } => "run the same command with --merge",
         };

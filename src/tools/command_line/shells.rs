@@ -28,6 +28,8 @@ complete -F _keva keva
 const ZSH: &str = r#"_keva() {
     local -a found folders others
     found=(${(f)"$(keva completions zsh -- "${(@Q)words[1,CURRENT-1]}" "${(Q)PREFIX}" 2>/dev/null)"})
+    # The shell would quote the tilde.
+    if compset -P '\~/'; then found=(${found#\~/}); fi
     folders=(${(M)found:#*/})
     others=(${found:#*/})
     _describe folders folders -S '' -- others

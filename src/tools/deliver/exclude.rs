@@ -4,6 +4,8 @@ use std::path::Path;
 
 use glob::{MatchOptions, Pattern};
 
+use crate::tools::terminal::table::quoted;
+
 const OPTIONS: MatchOptions = MatchOptions {
     case_sensitive: true,
     require_literal_separator: true,
@@ -38,6 +40,14 @@ impl Exclude {
     /// Like [`Exclude::matches`], for the name of a key below a folder.
     pub(crate) fn matches_name(&self, name: &str) -> bool {
         self.matches(Path::new(name))
+    }
+
+    /// Describes the mistake if the pattern matches no key. `place` says where the command has looked.
+    pub(crate) fn describe_miss(&self, place: &str) -> String {
+        format!(
+            "--exclude {} matches no key {place}; a pattern matches names such as db/url, in the same case",
+            quoted(&self.text)
+        )
     }
 
     /// Whether the pattern is a path from the top, and not a name at any depth.

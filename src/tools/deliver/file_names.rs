@@ -1,7 +1,5 @@
 //! Decides whether keys can be the files of one directory.
 
-use std::collections::BTreeSet;
-
 use crate::tools::deliver::directory::{GIT_FOLDER, UNDO_FOLDER, is_temp_name};
 use crate::tools::deliver::prefix::Entry;
 use crate::tools::failure::Failure;
@@ -27,12 +25,12 @@ pub(in crate::tools) fn check_paths<'a>(paths: impl Iterator<Item = &'a str>) ->
 
 /// Checks that no key is also the folder of another key, as `a` is for `a/b`.
 pub(super) fn check_folders(entries: &[Entry<'_>]) -> Result<(), Failure> {
-    let keys: BTreeSet<&str> = entries.iter().map(|entry| entry.key).collect();
-    for entry in entries {
-        let folder = format!("{}/", entry.key);
-        let next_key = keys.range(folder.as_str()..).next();
-        if let Some(inner) = next_key
-            && inner.starts_with(&folder)
+    let mut sorted: Vec<&Entry<'_>> = entries.iter().collect();
+    sorted.sort_unstable_by_key(|entry| entry.name);
+    for (position, entry) in sorted.iter().enumerate() {
+        let mut longer = sorted[position + 1..].iter().take_while(|later| later.name.starts_with(entry.name));
+        if let Some(Entry { key: inner, .. }) =
+            longer.find(|later| later.name[entry.name.len()..].starts_with('/'))
         {
             let problem = format!("is also the folder of {}; rename or delete one of them", quoted(inner));
             return Err(entry.failure(&problem));

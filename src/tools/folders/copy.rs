@@ -12,7 +12,7 @@ use crate::tools::bulk::existing::Wanted;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::deliver::exclude::Exclude;
 use crate::tools::failure::Failure;
-use crate::tools::folders::settings::{empty_folder, is_setting, read_settings};
+use crate::tools::folders::settings::empty_folder;
 use crate::tools::import::upload::{Input, Upload};
 use crate::tools::keys::rename::check_two_names;
 use crate::tools::mistakes::force::Force;
@@ -29,7 +29,9 @@ Examples:
   keva copy app/config app/config.old
   keva copy staging/ prod/ --overwrite --delete --exclude '*_URL' --dry-run --diff
   keva copy staging/ prod/ --overwrite --delete --exclude '*_URL'
-  keva undo --prefix prod/ --to 10m     (takes back the changes of the last ten minutes)
+  keva undo --rev 345     (the way back; keva copy prints it at a terminal, and keva history shows it)
+
+A pattern matches the key's own name, in the same case: '*_URL' spares DB_URL, but db/url needs its own --exclude.
 
 More help: keva help environments")]
 pub struct CopyKeys {
@@ -70,16 +72,17 @@ impl CopyKeys {
         self.check_names()?;
         let mut keys =
             if self.is_folder() { self.read_folder(&mut client)? } else { self.read_key(&mut client)? };
+        let mut input = Input::default();
         for stored in &mut keys {
+            let is_setting = stored.is_setting();
             stored.key.replace_range(..self.source.len(), &self.target);
-            if stored.key.len() > KEY_BYTES_MAX {
-                return Err(Failure::usage(format!(
-                    "the name of a copy would have more than {KEY_BYTES_MAX} bytes; choose a shorter target"
-                )));
+            if is_setting {
+                self.check_new_name(&stored.key)?;
+                input.wanted.push(wanted_of(stored));
+            } else {
+                input.left_out.insert(&stored.key);
             }
         }
-
-        let mut input = Input { wanted: keys.iter().map(wanted_of).collect(), ..Input::default() };
         if literal_arguments() == 0 {
             input.suspicions.extend(mistaken_prefix(&self.target));
         }
@@ -120,9 +123,24 @@ impl CopyKeys {
         Ok(())
     }
 
+    fn check_new_name(&self, key: &str) -> Result<(), Failure> {
+        if key.len() > KEY_BYTES_MAX {
+            return Err(Failure::usage(format!(
+                "the name of a copy would have more than {KEY_BYTES_MAX} bytes; choose a shorter target"
+            )));
+        }
+        if self.is_folder() && key.starts_with(&self.source) {
+            return Err(Failure::usage(format!(
+                "the copy {} would be in the source; choose another target",
+                quoted(key)
+            )));
+        }
+        Ok(())
+    }
+
     fn read_folder(&self, client: &mut Client) -> Result<Vec<StoredKey>, Failure> {
-        let keys = read_settings(client, &self.source)?.keys;
-        if keys.is_empty() { Err(empty_folder(&self.source)) } else { Ok(keys) }
+        let keys = client.call().read_folder(&self.source)?.keys;
+        if keys.iter().any(StoredKey::is_setting) { Ok(keys) } else { Err(empty_folder(&self.source)) }
     }
 
     fn read_key(&self, client: &mut Client) -> Result<Vec<StoredKey>, Failure> {
@@ -139,7 +157,7 @@ impl CopyKeys {
             content_type: item.content_type.filter(|name| name != guessed_content_type(&item.value)),
             value: item.value,
         };
-        if !is_setting(&stored) {
+        if !stored.is_setting() {
             return Err(Failure::no(format!(
                 "{source} belongs to a lock or a job, and its copy would have no holder"
             )));

@@ -10,7 +10,7 @@ use crate::client::folder::StoredKey;
 use crate::tools::deliver::exclude::{Exclude, is_excluded};
 use crate::tools::deliver::prefix::Prefix;
 use crate::tools::failure::Failure;
-use crate::tools::folders::settings::{is_folder_key, read_settings};
+use crate::tools::folders::settings::{is_folder_key, is_setting, read_settings};
 use crate::tools::history::past::folder_at;
 use crate::tools::history::rewind::Target;
 use crate::tools::import::file::{ParsedFile, input_name};
@@ -111,9 +111,12 @@ impl Diff {
         }
         if first.values.is_empty() && second.values.is_empty() {
             return Err(Failure::no(format!(
-                "neither {} nor {} has a key to compare; check the names with keva tree",
+                "neither {} nor {} has a key to compare; give two folders, and check their names with keva tree",
                 first.label, second.label
             )));
+        }
+        for side in [&first, &second].into_iter().filter(|side| side.values.is_empty()) {
+            warn(&format!("{} has no key to compare; is its name right?", side.label));
         }
 
         let differences = self.describe(&first, &second);
@@ -177,7 +180,11 @@ impl Diff {
         for warning in file.suspicions.into_iter().chain(keys.suspicions(&naming)) {
             warn(&warning);
         }
-        Ok(Side::new(label, "", keys.writes.into_iter().map(|(name, write)| (name, write.value))))
+        let settings = keys
+            .writes
+            .into_iter()
+            .filter(|(name, write)| is_setting(name, &write.value, write.ttl.is_some()));
+        Ok(Side::new(label, "", settings.map(|(name, write)| (name, write.value))))
     }
 
     /// A line for each name that differs, in their order. With `--values`, the diff of its values follows.

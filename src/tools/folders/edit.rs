@@ -14,7 +14,6 @@ use crate::tools::bulk::plan::{Decision, Plan, Planner};
 use crate::tools::bulk::report::Report;
 use crate::tools::bulk::task::{Mode, Task};
 use crate::tools::failure::Failure;
-use crate::tools::folders::settings::is_setting;
 use crate::tools::folders::yaml_text::append_pair;
 use crate::tools::import::keys::check_limits;
 use crate::tools::import::yaml;
@@ -53,10 +52,7 @@ pub(crate) fn edit_folder(
         }
         edit.save(&mut client, &edit.parse(&edited, allows_empty)?, &draft)
     });
-    let advice = format!(
-        "; keva diff {0} --file FILE compares it, and keva import FILE --prefix {0} --overwrite writes it",
-        shell_word(folder)
-    );
+    let advice = format!("; edit {} again, and take your changes from there", shell_word(folder));
     draft.conclude(result, &advice)
 }
 
@@ -65,7 +61,7 @@ impl<'a> FolderEdit<'a> {
         let (shown, hidden) =
             found.keys.iter().map(|stored| (stored.key.as_str(), stored)).partition(|(key, stored)| {
                 let is_text = !stored.value.contains(&0) && str::from_utf8(&stored.value).is_ok();
-                is_text && stored.ttl.is_none() && *key != folder && is_setting(stored)
+                is_text && stored.ttl.is_none() && *key != folder && stored.is_setting()
             });
         FolderEdit { folder, revision: found.revision, shown, hidden }
     }
@@ -100,6 +96,12 @@ impl<'a> FolderEdit<'a> {
             check_limits(&key, &entry).map_err(refusal)?;
             if entry.key.is_empty() {
                 return Err(refusal(String::from("a name is empty")));
+            }
+            if entry.is_null() {
+                return Err(refusal(format!(
+                    "{} has no value; put quotes around one that begins with # or &, and write \"\" for an empty one",
+                    quoted(&entry.key)
+                )));
             }
             if self.hidden.contains_key(key.as_str()) {
                 return Err(refusal(format!(

@@ -12,6 +12,8 @@ use crate::tools::deliver::prefix::Prefix;
 use crate::tools::failure::Failure;
 use crate::tools::folders::settings::{empty_folder, read_settings};
 use crate::tools::folders::yaml_text::{append_pair, append_quoted};
+use crate::tools::import::json_object::has_export_fields;
+use crate::tools::mistakes::force::Force;
 use crate::tools::terminal::output::{print, warn};
 use crate::tools::terminal::table::{NameList, quoted};
 
@@ -21,7 +23,7 @@ const SHELL_NAMES: &str = "\
     ARGV0 BASHPID COLUMNS EGID ERRNO EUID FCEDIT FPATH FUNCNEST GID HISTCMD HISTFILE HISTSIZE KEYTIMEOUT LINENO LINES \
     LISTMAX MAILCHECK MAILPATH MODULE_PATH NULLCMD OPTIND PPID PROMPT PROMPT2 PROMPT3 PROMPT4 PROMPT_COMMAND PS0 PS1 PS2 \
     PS3 RANDOM READNULLCMD RPROMPT RPROMPT2 RPS1 RPS2 SAVEHIST SECONDS SHLVL SPROMPT SRANDOM STTY TRY_BLOCK_ERROR \
-    TRY_BLOCK_INTERRUPT UID ZLE_RPROMPT_INDENT aliases argv cdpath commands fpath functions mailpath module_path path prompt";
+    TRY_BLOCK_INTERRUPT UID USERNAME ZLE_RPROMPT_INDENT aliases argv cdpath commands fpath functions mailpath module_path path prompt";
 /// The beginnings and the end of further such names.
 const SHELL_BEGINNINGS: [&str; 2] = ["BASH_", "ZSH_"];
 const ZSH_HOOKS_END: &str = "_functions";
@@ -56,6 +58,9 @@ pub struct Export {
     /// Leave out these keys: a name such as '*_URL', or a path below the folder such as db/url; may be repeated
     #[arg(long, value_name = "PATTERN", value_parser = Exclude::parse)]
     exclude: Vec<Exclude>,
+
+    #[command(flatten)]
+    force: Force,
 }
 
 impl Export {
@@ -66,7 +71,14 @@ impl Export {
         if keys.is_empty() {
             return Err(empty_folder(folder));
         }
+        self.force.refuse(self.unmatched_patterns(&keys))?;
         keys.retain(|stored| !is_excluded(&self.exclude, &stored.key[folder.len()..]));
+        if keys.is_empty() {
+            return Err(Failure::no(format!(
+                "--exclude leaves no key of {}; check its patterns",
+                quoted(folder)
+            )));
+        }
 
         let mut pairs = Vec::with_capacity(keys.len());
         let mut expiring = NameList::default();
@@ -87,6 +99,15 @@ impl Export {
         print(text.as_bytes())
     }
 
+    /// Describes the patterns that match no key. With a typo in such a pattern, the export would have a secret.
+    fn unmatched_patterns(&self, keys: &[StoredKey]) -> Vec<String> {
+        let folder = &self.folder.0;
+        let has_match =
+            |pattern: &Exclude| keys.iter().any(|stored| pattern.matches_name(&stored.key[folder.len()..]));
+        let unmatched = self.exclude.iter().filter(|pattern| !has_match(pattern));
+        unmatched.map(|pattern| pattern.describe_miss(&format!("in {}", quoted(folder)))).collect()
+    }
+
     /// The name and the value of a key, unless the format cannot hold them.
     fn pair_of<'a>(&self, stored: &'a StoredKey) -> Result<(&'a str, &'a str), Failure> {
         let name = &stored.key[self.folder.0.len()..];
@@ -104,7 +125,10 @@ impl Export {
         if self.format == ExportFormat::Env
             && let Some(problem) = why_no_variable(name, value)
         {
-            return refuse(problem, "use --format yaml, or leave it out with --exclude");
+            return refuse(
+                problem,
+                "use --format yaml, or leave it out with --exclude; keva env gives keys to a program",
+            );
         }
         Ok((name, value))
     }
@@ -143,6 +167,12 @@ fn json_text(pairs: &[(&str, &str)]) -> Result<String, Failure> {
              JSON; use --format yaml",
         )
     })?;
+    if has_export_fields(&Vec::from_iter(pairs.iter().map(|(name, _)| *name))) {
+        warn(
+            "these names look like the fields of a listing, so keva import and keva diff need --format json",
+        );
+    }
+
     let mut text = String::from("{");
     for (position, (name, value)) in pairs.iter().enumerate() {
         text.push_str(if position == 0 { "\n  " } else { ",\n  " });

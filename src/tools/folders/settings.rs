@@ -11,14 +11,19 @@ use crate::tools::terminal::table::quoted;
 /// Reads the settings of a folder, all at one revision.
 pub(super) fn read_settings(client: &mut Client, folder: &str) -> Result<Folder, Failure> {
     let mut found = client.call().read_folder(folder)?;
-    found.keys.retain(is_setting);
+    found.keys.retain(StoredKey::is_setting);
     Ok(found)
 }
 
+impl StoredKey {
+    pub(super) fn is_setting(&self) -> bool {
+        is_setting(&self.key, &self.value, self.ttl.is_some())
+    }
+}
+
 /// Whether a key is data of a user.
-pub(super) fn is_setting(stored: &StoredKey) -> bool {
-    let StoredKey { key, value, ttl, .. } = stored;
-    let is_of_process = ttl.is_some()
+pub(super) fn is_setting(key: &str, value: &[u8], has_ttl: bool) -> bool {
+    let is_of_process = has_ttl
         && (str::from_utf8(value).is_ok_and(is_held_value)
             || Origin::of_value(key, true, value) != Origin::User);
     !is_of_process && !is_bookkeeping(key, value) && !is_folder_key(key, value)

@@ -42,6 +42,13 @@ pub(crate) struct Entry {
     pub(super) doubt: Option<Doubt>,
 }
 
+impl Entry {
+    /// Whether the file has `null` or nothing in place of the value.
+    pub(crate) fn is_null(&self) -> bool {
+        self.doubt == Some(Doubt::Null)
+    }
+}
+
 /// Why a value may not be what its author meant.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Doubt {

@@ -64,11 +64,15 @@ impl<'de> Visitor<'de> for FieldsVisitor {
 pub(super) fn is_settings(text: &str) -> bool {
     let mut parser = serde_json::Deserializer::from_str(text);
     let Ok(Fields(fields)) = Fields::deserialize(&mut parser) else { return false };
-    let has = |wanted: &&str| fields.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
+    !has_export_fields(&Vec::from_iter(fields.iter().map(|(name, _)| name.as_str())))
+}
+
+/// Whether an object with these names is taken for an export, unless `--format` says otherwise.
+pub(crate) fn has_export_fields(names: &[&str]) -> bool {
+    let has = |wanted: &&str| names.iter().any(|name| name.eq_ignore_ascii_case(wanted));
     // This is all that etcd sends if it has no keys, and what is left of a page of Keva without its revision.
-    let is_bare_listing =
-        fields.iter().all(|(name, _)| ["header", "count", "more", "keys", "next"].contains(&name.as_str()));
-    !is_bare_listing && !EXPORT_FIELDS.iter().any(|row| row.iter().all(has))
+    let is_bare_listing = names.iter().all(|name| ["header", "count", "more", "keys", "next"].contains(name));
+    is_bare_listing || EXPORT_FIELDS.iter().any(|row| row.iter().all(has))
 }
 
 /// Flattens a JSON object of settings into keys, in the order of the file.

@@ -52,7 +52,7 @@ impl KeyOptions {
 pub(crate) struct Write {
     pub(crate) value: Vec<u8>,
     pub(super) content_type: Option<String>,
-    pub(super) ttl: Option<Duration>,
+    pub(crate) ttl: Option<Duration>,
 }
 
 /// All keys of a file, with their names in the cluster.

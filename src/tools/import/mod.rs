@@ -10,7 +10,7 @@ mod expand;
 pub(super) mod file;
 pub(super) mod format;
 mod json;
-mod json_object;
+pub(super) mod json_object;
 pub(super) mod keys;
 mod properties;
 mod toml_file;

@@ -104,13 +104,7 @@ impl Upload<'_> {
             })?;
         }
 
-        let describe = |pattern: &Exclude| {
-            format!(
-                "--exclude {} matches no key on either side; a pattern matches names such as db/url, in the same case",
-                quoted(&pattern.text)
-            )
-        };
-        Ok(unmatched.into_iter().map(describe).collect())
+        Ok(unmatched.into_iter().map(|pattern| pattern.describe_miss("on either side")).collect())
     }
 
     /// Finds out before the first write whether the cluster takes the keys. Returns what is in use there.

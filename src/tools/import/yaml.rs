@@ -179,6 +179,11 @@ impl<'a> Reader<'a> {
     /// Reads a name of the mapping at `depth`. A name such as `null` stays as it is written.
     fn read_name(&mut self, event: Event<'a>, depth: usize) -> Result<Rc<str>, String> {
         let written = match &event {
+            Event::Scalar(text, ScalarStyle::Plain, ..) if text.trim() != text => {
+                return Err(String::from(
+                    "a name begins or ends with a space such as the no-break space; type it again",
+                ));
+            }
             Event::Scalar(text, ..) => Some(Rc::from(&**text)),
             _ => None,
         };
@@ -271,6 +276,7 @@ mod tests {
             ("a: &a [*a]\n", "line 1: an alias is part of its own anchor"),
             ("a: {<<: 1}\n", "line 1: << in the mapping that ends here needs a mapping"),
             ("a: 1\n b: 2\n", "line 2: it is not valid YAML"),
+            ("a:\n\u{a0}\u{a0}b: 1\n", "line 2: a name begins or ends with a space"),
             ("A=1\n", "it must be a mapping"),
         ] {
             let found = read(text).expect_err(text);

@@ -69,7 +69,8 @@ impl Edit {
 
     /// Changes a value with compare-and-swap. After a conflict, a command runs again, but an editor does not.
     pub(crate) fn run(&self, mut client: Client, signals: &Signals) -> Result<(), Failure> {
-        self.force.refuse(unfinished_key(&self.key))?;
+        let for_folder = |suspicion| suspicion + " Only an editor can change a whole folder";
+        self.force.refuse(unfinished_key(&self.key).map(for_folder))?;
         client.ask_for_records();
         if self.command.is_empty() {
             self.edit_with_editor(&mut client, signals)

@@ -172,7 +172,7 @@ fn keep_layers_current(client: Client, prefixes: &[String], settle: Duration, sh
         for prefix in &prefixes[1..] {
             let start = || {
                 let watcher = client.another();
-                start_scoped(scope, || keep_current(watcher, prefix, shared, &read_again))
+                start_scoped(scope, || keep_current(watcher, prefix, shared, read_again))
             };
             while !shared.is_dismissed()
                 && let Err(failure) = start()
@@ -181,7 +181,7 @@ fn keep_layers_current(client: Client, prefixes: &[String], settle: Duration, sh
                 shared.pause(RETRY_PAUSE);
             }
         }
-        keep_current(client, &prefixes[0], shared, &read_again);
+        keep_current(client, &prefixes[0], shared, read_again);
     });
 }
 

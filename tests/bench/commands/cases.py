@@ -166,9 +166,16 @@ FOLDER_CASES = [
         job(COMPARED, "keva diff {prefix}old/ {prefix}new/", checks.prints_nothing),
         Baseline("keva get --prefix", GET_BOTH, FOLDER_TARGET),
     ),
-    Case("copy", FOLDER, job([new_keys], "keva copy {prefix} {far_prefix}", checks.has_copied_keys), AS_IMPORT),
+    Case(
+        "copy", FOLDER, job([new_keys], "keva copy {prefix} {far_prefix}", checks.has_copied_keys), AS_IMPORT
+    ),
     *(
-        Case(f"export {name}", FOLDER, job([new_keys], f"keva export {{prefix}} --format {name}", ALL_VALUES), AS_GET)
+        Case(
+            f"export {name}",
+            FOLDER,
+            job([new_keys], f"keva export {{prefix}} --format {name}", ALL_VALUES),
+            AS_GET,
+        )
         for name in ("json", "yaml")
     ),
     Case(

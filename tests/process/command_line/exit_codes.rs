@@ -19,6 +19,8 @@ use support::cluster::{Cluster, ClusterOptions};
 use support::launch;
 
 const WRAPPERS: [&str; 4] = ["lock", "hold", "once", "env"];
+/// These exit with 1 for the answer no, and with 2 for each failure.
+const QUESTIONS: [&str; 2] = ["diff", "grep"];
 const FUNCTION: &str = r#"keva() { "$KEVA" --timeout "$TIMEOUT" "$@"; }"#;
 const PREPARATION: &str = "
     keva put app/a 1; keva put lease 1 --ttl 1h; keva backup saved
@@ -84,8 +86,9 @@ fn every_client_command_has_a_row() {
     assert_eq!(client_commands(), table.keys().cloned().collect());
     for (command, rows) in table {
         assert!(rows[0].run.starts_with(&format!("keva {command}")), "{command}");
-        assert_eq!(rows[0].codes.get(&Situation::Revoked), Some(&116), "{command}");
-        assert_eq!(rows[0].codes.get(&Situation::Down), Some(&117), "{command}");
+        let (denied, unserved) = if QUESTIONS.contains(&command.as_str()) { (2, 2) } else { (116, 117) };
+        assert_eq!(rows[0].codes.get(&Situation::Revoked), Some(&denied), "{command}");
+        assert_eq!(rows[0].codes.get(&Situation::Down), Some(&unserved), "{command}");
     }
 }
 

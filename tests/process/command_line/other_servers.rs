@@ -37,7 +37,7 @@ const IS_CHANGED: &str = r#"[ "$(keva get app/a)" = 2 ]"#;
 const HAS_READ: &str = r#"[ "$(cat out)" = 1 ]"#;
 
 /// A command that succeeds in a healthy cluster, and a script that sees its effect.
-const ROWS: [(&str, &str); 30] = [
+const ROWS: [(&str, &str); 35] = [
     ("keva get app/a > out", HAS_READ),
     ("keva put app/a 2", IS_CHANGED),
     ("keva delete app/a", "! keva get app/a"),
@@ -45,6 +45,11 @@ const ROWS: [(&str, &str); 30] = [
     ("keva keys app/ --count > out", HAS_READ),
     ("keva edit app/a -- printf 2", IS_CHANGED),
     ("keva rename app/a new/b", r#"[ "$(keva get new/b)" = 1 ]"#),
+    ("keva copy app/a new/b", r#"[ "$(keva get new/b)" = 1 ]"#),
+    ("keva diff app/ --file a.env > out || [ $? = 1 ]", "grep differs out"),
+    ("keva export app/ --format yaml > out", "grep 'a: 1' out"),
+    ("keva tree app/ > out", "grep '1 key' out"),
+    ("keva grep 1 app/ > out", "grep 'app/a: 1' out"),
     ("keva watch app/a --since 0 | sed /sync/q | grep app/a > out", "[ -s out ]"),
     ("keva env app/ -- sh -c 'echo $A > out'", HAS_READ),
     ("keva push in app/", IS_CHANGED),

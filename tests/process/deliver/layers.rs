@@ -1,5 +1,7 @@
 //! Several prefixes for one `keva env` or `keva pull`.
 
+use std::thread;
+
 use support::caller::Caller;
 use support::cluster::Cluster;
 
@@ -49,6 +51,41 @@ fn a_change_of_each_layer_restarts_the_command_and_a_move_between_them_does_not(
     }
     change(&caller, &[("shop/color", None)]);
     wait_text(&caller, "runs", "red eu\nred us\ngrey us\n");
+}
+
+#[test]
+fn all_layers_are_from_one_revision_while_transactions_change_them_together() {
+    let (_cluster, caller) = start();
+    let write_both = |value| change(&caller, &[("base/x", Some(value)), ("top/y", Some(value))]);
+    write_both("0");
+    thread::scope(|scope| {
+        let reader = scope.spawn(|| {
+            for _ in 0..30 {
+                caller.check(
+                    &["env", "base/", "top/", "--timeout", "4m", "--", "sh", "-c", "test $X = $Y"],
+                    0,
+                    "",
+                    "",
+                );
+            }
+        });
+        while !reader.is_finished() {
+            write_both("1");
+            write_both("0");
+        }
+    });
+}
+
+#[test]
+fn a_file_of_one_layer_cannot_be_a_folder_of_another() {
+    let (_cluster, caller) = with_layers();
+    set(&caller, "shop/db", "1");
+    caller.check(
+        &["pull", "shop/", "out", "--base", "common/", "--dry-run"],
+        1,
+        "",
+        "shop/db is also the folder of common/db/url",
+    );
 }
 
 #[test]

@@ -19,13 +19,14 @@ const SHELLS: [(&str, &str, &str); 3] = [
     ("fish", "--no-config", "keva completions fish | source"),
 ];
 /// What the user types after the options, and the words that the shell then has.
-const LINES: [(&str, &str); 8] = [
+const LINES: [(&str, &str); 9] = [
     ("get {} sh\tp\td\t", "shop/prod/db"),
     ("get {} --prefix=sho\t", "--prefix=shop/"),
     ("diff {} shop/ h\t", "hosts/"),
     ("get {} hosts/web:8\t", "hosts/web:80"),
     ("put {} a --if-ab\t", "--if-absent"),
     ("import {} my\t", "my $(touch run).env"),
+    ("import {} ~/ho\t", "~/home.env"),
     ("get {} my\t", "my"),
     ("get {} odd/\t", "odd/"),
 ];
@@ -55,6 +56,7 @@ fn offers(caller: &Caller, line: &str) -> String {
 fn tab_completes_keys_options_and_files_in_each_shell() {
     let (_cluster, caller) = with_keys();
     write(caller.directory.join("my $(touch run).env"), "");
+    write(caller.directory.join("home.env"), "");
     for (shell, options, setup) in SHELLS {
         if launch::command(shell).arg("--version").output().is_err() {
             report(&format!("SKIPPED: the completions of {shell}"));
@@ -81,7 +83,8 @@ fn tab_completes_keys_options_and_files_in_each_shell() {
 
         for (number, (typed, expected)) in LINES.iter().enumerate() {
             let words = read(caller.directory.join(format!("{shell}{number}")));
-            assert_eq!(words.lines().last(), Some(*expected), "{shell}: {typed:?}");
+            let expected = expected.replace('~', &caller.directory.to_string_lossy());
+            assert_eq!(words.lines().last(), Some(&*expected), "{shell}: {typed:?}");
         }
     }
     assert!(!caller.directory.join("run").exists());

@@ -52,8 +52,8 @@ fn one_side_can_be_a_file() {
         differs("only in prod/: OLD\ndiffers: web/workers\n")
     );
 
-    write(caller.directory.join("export"), succeed(&caller, "get --prefix prod/"));
-    assert_eq!(succeed(&caller, "diff prod/ --file export --strip-prefix prod/"), "");
+    write(caller.directory.join("export"), succeed(&caller, "get --prefix staging/"));
+    assert_eq!(succeed(&caller, "diff staging/ --file export --strip-prefix staging/"), "", "it has a lock");
 }
 
 #[test]

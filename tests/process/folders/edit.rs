@@ -79,6 +79,7 @@ fn a_mistake_keeps_the_text_and_writes_nothing() {
         ("echo 'c: [1' >> \"$1\"", "it is not valid YAML"),
         ("echo 'db: {url: y}' >> \"$1\"", "the name db/url occurs twice"),
         ("echo 'logo: y' >> \"$1\"", "app/logo is binary or expiring"),
+        ("echo 'c: #fff' >> \"$1\"", "c has no value"),
         ("echo '# nothing' > \"$1\"", "the text has no keys"),
         ("echo 'c: 1' >> \"$1\"; false", "the command failed"),
     ] {

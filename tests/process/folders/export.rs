@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use serde_json::{Value, json};
 use support::caller::Caller;
+use support::cluster::report;
 use support::launch;
 
 use crate::bulk::{run, start, succeed};
@@ -137,7 +138,11 @@ fn a_shell_gets_each_value_as_text() {
 
     let variables: String = folder.keys().map(|name| format!(" \"${name}\"")).collect();
     let expected: String = folder.values().map(|value| format!("{value}\0")).collect();
-    for shell in ["sh", "bash"] {
+    for shell in ["sh", "bash", "zsh"] {
+        if launch::command(shell).args(["-c", "true"]).output().is_err() {
+            report(&format!("SKIPPED: an export in {shell}"));
+            continue;
+        }
         let mut command = launch::command(shell);
         command.args(["-c", &format!(". ./file; printf '%s\\0'{variables}")]).current_dir(&caller.directory);
         assert_eq!(outcome(&mut command), (0, expected.clone(), String::new()), "{shell}");

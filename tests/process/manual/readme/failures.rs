@@ -83,7 +83,7 @@ fn an_export_of_keys_fails_if_they_cannot_be_read() {
     let mut exports = examples("console");
     exports.retain(|example| example.command.starts_with("keva get --prefix"));
     exports.retain(|example| example.command.contains(" jq "));
-    assert_eq!(exports.len(), 3, "a .env file, Consul and etcd");
+    assert_eq!(exports.len(), 2, "Consul and etcd");
 
     for export in exports {
         let script = format!("keva() {{ return 7; }}\n{}", export.command);
