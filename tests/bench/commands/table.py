@@ -35,7 +35,7 @@ def line(cells: Sequence[object]) -> str:
 def heading(factor: int, other_keys: int, rounds: int) -> str:
     return f"""\
 small        processor time of the client and three nodes in an empty store; least of {rounds} rounds
-large        the same for {factor} times the input; with the full factor, 100,000 keys for the commands for folders
+large        the same for {factor} times the input; with the full factor, 100,000 keys for a whole folder
 large store  the same for the small input beside {other_keys:,} other keys
 link         wall time for the large input, with {ROUND_TRIP_SECONDS * 1000:.0f} ms for each round trip
 requests     for the large input, as are the syncs

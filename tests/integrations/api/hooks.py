@@ -17,7 +17,8 @@ import schemathesis
 
 JsonObject = dict[str, Any]
 
-# A response that never ends escapes the timeout of a request. A limit for the whole run would fail on a slow machine.
+# A response that never ends escapes the timeout of a request.
+# A limit for the whole run would fail on a slow machine.
 STANDSTILL_SECONDS_MAX = 300
 STANDARD_ERROR = 2
 

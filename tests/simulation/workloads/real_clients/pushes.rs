@@ -77,14 +77,18 @@ impl Job {
         let planner = Planner { task: Task::Push, mode: Mode::Write, prefix: FOLDER, in_use: None };
         let result = commit(client, planner, &wanted, reach, checksum(&wanted), |_, plan| {
             let Some(unfinished) = &plan.unfinished else { return Ok(()) };
-            host.mark(Mark::PushRefusedBesideMark);
+            host.mark(Mark::PushRefusedBesideAnother);
             Err(Failure::usage(unfinished))
         });
 
         match result.map(|committed| committed.ending) {
             Ok(Ending::Complete { revision, span }) => {
                 let is_atomic = matches!(span, Span::AtMostOne);
-                host.mark(if is_atomic { Mark::PushInOneTransaction } else { Mark::PushUnderMark });
+                host.mark(if is_atomic {
+                    Mark::PushInOneTransaction
+                } else {
+                    Mark::PushInSeveralTransactions
+                });
                 host.report(Report::Push(PushEnd { version, revision }));
             }
             Ok(Ending::Interrupted { written, failure }) => {
@@ -126,7 +130,7 @@ pub(super) fn check_history(env: &mut Env) {
         let revision = change.revision;
         if change.key.ends_with('/') && change.value.is_some() {
             if model.at(&change.key, revision - 1).is_some() {
-                marks.push(Mark::MarkTakenOver);
+                marks.push(Mark::PushTookOver);
             } else if *change.key != *FOLDER {
                 marks.push(Mark::SubfolderMarked);
             }
