@@ -61,7 +61,8 @@ fn token_in(credentials: &[u8]) -> Option<Vec<u8>> {
 
     let pair = STANDARD.decode(rest).ok()?;
     let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some(pair[colon + 1..].to_vec())
+    // A token that is pasted from a terminal often has a space beside it.
+    Some(pair[colon + 1..].trim_ascii().to_vec())
 }
 
 #[cfg(test)]
@@ -76,5 +77,11 @@ mod tests {
             assert!(hash == Some(TokenHash::of(token.as_bytes())), "{token}");
         }
         assert!(last.hash_of(b"Other abd").is_none());
+    }
+
+    #[test]
+    fn spaces_around_a_password_are_no_part_of_the_token() {
+        let credentials = format!("Basic {}", STANDARD.encode("alice: abc \n"));
+        assert_eq!(token_in(credentials.as_bytes()), Some(b"abc".to_vec()));
     }
 }
