@@ -95,7 +95,7 @@ fn the_first_page_is_text_for_shells_and_html_for_browsers() {
             assert!(policy.contains(part), "{policy}");
         }
         assert!(!policy.contains("unsafe") && policy.contains("connect-src 'self'"), "{policy}");
-        assert!(answer.body.len() < 170_000, "{} bytes", answer.body.len());
+        assert!(answer.body.len() < 200_000, "{} bytes", answer.body.len());
         let head = client.tell("HEAD", "/", accept, "");
         assert_eq!((head.status, head.headers), (200, answer.headers));
     }

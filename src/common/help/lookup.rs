@@ -2,7 +2,7 @@
 
 use crate::common::help::search::search;
 use crate::common::help::section::Section;
-use crate::common::help::{HelpPage, find, index};
+use crate::common::help::{HelpPage, find, index, messages};
 
 const QUESTIONS: [&str; 3] = ["how do i ", "how can i ", "how to "];
 
@@ -22,7 +22,7 @@ impl Found {
 
 /// Asks the index, and searches the text.
 pub(crate) fn look_up(query: &str) -> Found {
-    let query = subject_of(query);
+    let query = subject_of(messages::without_log_head(query));
     let meanings = index::look_up(query);
     let mut mentions = find_sections(query);
     mentions.retain(|section| meanings.iter().all(|meaning| meaning.markdown != section.markdown));
@@ -72,5 +72,17 @@ mod tests {
     #[test]
     fn a_question_finds_its_subject() {
         assert_eq!(look_up("How do I retire a host?").meanings[0].title(), "Retire a host");
+    }
+
+    #[test]
+    fn a_log_line_finds_what_its_message_finds() {
+        let titles = |query: &str| look_up(query).all().iter().map(Section::title).collect::<Vec<_>>();
+        let message = "stopping; send a second signal to stop at once";
+        assert!(!titles(message).is_empty());
+        for head in
+            ["2027-01-10T01:36:33.122Z INFO  server:", "Jan 10 01:36:33 host1 keva[812]: INFO  server:"]
+        {
+            assert_eq!(titles(&format!("{head} {message}")), titles(message), "{head}");
+        }
     }
 }

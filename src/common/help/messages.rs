@@ -1,20 +1,33 @@
-//! Recognizes the program's messages in a query, by the phrases that the page `troubleshooting` quotes.
+//! Recognizes the program's messages in a query, by the phrases that the manual quotes.
 //!
 //! Counting words cannot do that: most words of a pasted message are names and advice, which other sections have too.
 
 use crate::common::help::section::Section;
 use crate::common::help::words::words;
 
-/// The page whose tables begin each row with the messages that the row explains.
-const PAGE: &str = "troubleshooting";
+/// The pages whose tables begin each row with the messages that the row explains.
+const PAGES: [&str; 2] = ["troubleshooting", "console"];
+const LOG_LEVELS: [&str; 4] = ["ERROR", "WARN", "INFO", "DEBUG"];
 /// What stands in a quotation for a name or a number.
 const GAP: &str = "...";
 /// The fewest words of a quotation that identify a message. One word, such as `failed`, is in many other queries.
 const WORDS_MIN: usize = 2;
 
+/// The message of a pasted log line, without the time, the level and the module before it. Any other text stays whole.
+pub(super) fn without_log_head(line: &str) -> &str {
+    for (position, _) in line.match_indices(": ") {
+        let mut head = line[..position].split_whitespace().rev();
+        let level = head.nth(1);
+        if level.is_some_and(|level| LOG_LEVELS.contains(&level)) {
+            return line[position + 1..].trim_start();
+        }
+    }
+    line
+}
+
 /// The number of words of the longest message that the section quotes and the query contains.
 pub(super) fn longest_quotation(section: &Section, query: &[String]) -> Option<usize> {
-    if section.page.name != PAGE {
+    if !PAGES.contains(&section.page.name) {
         return None;
     }
     let lengths =

@@ -1,14 +1,21 @@
 //! The console in a real browser: `scripts/check.sh browser`.
 
 mod access;
+mod actions;
 mod cluster;
+mod copies;
+mod drafts;
+mod finding;
 mod folders;
 mod help;
 mod keys;
 mod locks_and_changes;
 mod other_users;
 mod outages;
+mod present_state;
+mod remote;
 mod services;
+mod walk;
 mod whole_picture;
 
 use std::fs::OpenOptions;
@@ -80,6 +87,11 @@ impl Console {
 
     fn fill(&mut self, label: &str, text: &str) {
         self.browser.wait(&format!("fill({}, {})", json!(label), json!(text)));
+    }
+
+    /// Goes to a view by its URL, and waits until the page has begun to show it.
+    fn go(&mut self, view: &str) {
+        self.browser.run(&format!("go({})", json!(format!("#/{view}"))));
     }
 
     /// Waits until a field has this text.
@@ -156,6 +168,11 @@ fn put(client: &mut HttpClient, key: &str, value: &str) {
 
 fn get(client: &mut HttpClient, key: &str) -> String {
     client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").text()
+}
+
+/// A header of the answer to a read of the key.
+fn header_of(client: &mut HttpClient, key: &str, name: &str) -> Option<String> {
+    client.ask("GET", &format!("/v1/storage/key/{key}"), &[], b"").header(name).map(String::from)
 }
 
 /// The number of changes that the history has of a key.

@@ -4,10 +4,13 @@ import { byId, focusHeading } from "./base/dom.js";
 import { health, refreshHealth } from "./base/health.js";
 import { currentAddress } from "./base/links.js";
 import { pause, showFailure } from "./base/live.js";
+import { clearRefusals } from "./base/notices.js";
 import { showAccess } from "./cluster/access.js";
 import { takeSample } from "./cluster/charts.js";
 import { showCluster } from "./cluster/cluster.js";
 import { showServices } from "./cluster/services.js";
+import { showCompare } from "./folders/compare.js";
+import { showCopy, showRename } from "./folders/forms.js";
 import { showHelp } from "./help/help.js";
 import { showChanges } from "./history/changes.js";
 import { showKey, showNewKey } from "./keys/key.js";
@@ -23,6 +26,9 @@ const VIEWS = new Map([
   ["keys", [showKeys, "keys"]],
   ["key", [showKey, "keys"]],
   ["new", [showNewKey, "keys"]],
+  ["rename", [showRename, "keys"]],
+  ["copy", [showCopy, "keys"]],
+  ["compare", [showCompare, "keys"]],
   ["services", [showServices, "services"]],
   ["locks", [showLocks, "locks"]],
   ["changes", [showChanges, "changes"]],
@@ -84,7 +90,7 @@ async function start() {
   health.addEventListener("change", showTitle);
   setInterval(refreshHiddenPage, HIDDEN_REFRESH_MS);
   addEventListener("hashchange", () => {
-    byId("notice").querySelector(".bad")?.remove();
+    clearRefusals();
     showView();
     // The link that had the focus may be gone, and a screen reader must hear of the new view.
     if (!byId("view").contains(document.activeElement)) {

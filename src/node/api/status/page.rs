@@ -6,8 +6,9 @@
 //! | folder | what it holds |
 //! |---|---|
 //! | `html`, `style` | the templates that this file fills, and the style sheets |
-//! | `base` | what all views use: requests, elements, dialogs, the viewer's rights |
-//! | `keys` | the views Keys and Locks, and the editor |
+//! | `base` | what all views use: requests, elements, actions and their notices, the viewer's rights |
+//! | `keys` | the views Keys and Locks, the drafts, and their editor |
+//! | `folders` | the views Rename, Copy and Compare |
 //! | `history` | the view Changes, the versions of a key, and undo |
 //! | `cluster` | the views Services, Cluster and Access |
 //! | `help` | the view Help |
@@ -51,10 +52,13 @@ fn modules() -> String {
         "base/dom.js",
         "base/api.js",
         "base/notices.js",
+        "base/actions.js",
+        "base/session.js",
         "base/write.js",
         "base/download.js",
-        "base/session.js",
+        "base/position.js",
         "base/format.js",
+        "keys/search.js",
         "keys/previews.js",
         "keys/tools.js",
         "base/links.js",
@@ -63,11 +67,20 @@ fn modules() -> String {
         "base/health.js",
         "keys/value.js",
         "history/diff.js",
+        "history/restored.js",
         "history/undo.js",
+        "folders/exclude.js",
+        "folders/contents.js",
+        "folders/plan.js",
+        "folders/rename.js",
+        "folders/copy.js",
+        "folders/forms.js",
+        "folders/compare.js",
         "keys/upload.js",
         "keys/delete_folder.js",
-        "keys/keys.js",
+        "keys/drafts.js",
         "keys/editor.js",
+        "keys/keys.js",
         "history/versions.js",
         "keys/key.js",
         "keys/locks.js",
@@ -76,6 +89,7 @@ fn modules() -> String {
         "cluster/picture.js",
         "cluster/next_steps.js",
         "cluster/charts.js",
+        "cluster/backup.js",
         "cluster/cluster.js",
         "cluster/services.js",
         "cluster/rights.js",

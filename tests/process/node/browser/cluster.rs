@@ -82,6 +82,30 @@ fn a_node_without_a_majority_shows_its_copy_and_the_way_out() {
 
 #[test]
 #[ignore = "needs a browser: apt-get install chromium"]
+fn the_advice_says_how_many_nodes_must_start() {
+    let mut cluster = Cluster::start(5);
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, 0))) else { return };
+    console.sees("would survive the loss of 2 more nodes");
+
+    cluster.kill_at_once(&[1, 2, 3, 4]);
+    console.sees("Start 2 of host");
+    console.check_view();
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_page_whose_node_is_dead_offers_no_change_of_the_cluster() {
+    let mut cluster = Cluster::start(3);
+    let Some(mut console) = Console::open(&format!("{}#/cluster", url(&cluster, 0))) else { return };
+    console.sees("Make leader");
+
+    cluster.node(0).kill();
+    console.sees("This is the last known state.");
+    assert!(!console.shows("Make leader"));
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
 fn paused_nodes_are_named() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();

@@ -41,6 +41,32 @@
     return element !== undefined;
   }
 
+  /** Resolves when the console has handled the new URL. @param {string} hash */
+  function go(hash) {
+    return new Promise((resolve) => {
+      if (location.hash === hash) {
+        resolve(null);
+      }
+      addEventListener("hashchange", () => resolve(null), { once: true });
+      location.hash = hash;
+    });
+  }
+
+  /** The texts of the notices, including those that are not visible yet. */
+  function notices() {
+    return Array.from(document.querySelectorAll("#notice > * > span"), ({ textContent }) => textContent);
+  }
+
+  /** Whether an element shows all of its text. @param {string} selector */
+  function isWhole(selector) {
+    const element = document.querySelector(selector);
+    return (
+      element !== null &&
+      element.scrollWidth <= element.clientWidth &&
+      element.scrollHeight <= element.clientHeight
+    );
+  }
+
   /** @param {File[]} files */
   function chooseFiles(files) {
     const transfer = new DataTransfer();
@@ -127,6 +153,24 @@
     };
   }
 
+  /** Plays a node that stops in the middle of its answers for one path. @param {string} path */
+  function stallBody(path) {
+    const send = window.fetch;
+    window.fetch = async (url, options) => {
+      const response = await send(url, options);
+      if (new URL(String(url)).pathname !== path) {
+        return response;
+      }
+      const body = new ReadableStream({
+        start(stream) {
+          stream.enqueue(new Uint8Array(1));
+          options?.signal?.addEventListener("abort", () => stream.error(options.signal?.reason));
+        },
+      });
+      return new Response(body);
+    };
+  }
+
   /** Lets so many writes through. The next one waits for `releaseWrite()`. @param {number} count */
   function holdWritesAfter(count) {
     const send = window.fetch;
@@ -161,6 +205,10 @@
     control,
     click,
     fill,
+    go,
+    notices,
+    isWhole,
+    stallBody,
     upload,
     uploadAll,
     holdWritesAfter,

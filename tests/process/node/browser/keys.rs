@@ -84,7 +84,7 @@ fn an_edit_overwrites_no_other_change() {
     console.browser.run("history.back()");
     console.has_value("Value", "mine\n2\n");
     console.click("Save my text anyway");
-    console.sees("Saved:");
+    console.sees("Saved.");
     assert_eq!(get(&mut client, "a"), "mine\r\n2\r\n");
 
     console.sees("Undo - theirs + mine");
@@ -96,9 +96,11 @@ fn an_edit_overwrites_no_other_change() {
     console.fill("Value", "[{\"n\": 12345678901234567890}]");
     console.sees("Valid JSON");
     console.click("Indent JSON");
-    let double_click = "click('Save'), click('Save'), getComputedStyle(control('Save')).cursor";
-    assert_eq!(console.browser.run(double_click), "progress");
-    console.sees("Saved:");
+    console.browser.run("holdWritesAfter(0), click('Save'), click('Save')");
+    console.browser.wait("'releaseWrite' in window");
+    assert_eq!(console.browser.run("getComputedStyle(control('Save')).cursor"), "progress");
+    console.browser.run("releaseWrite()");
+    console.sees("Saved.");
     assert_eq!(get(&mut client, "a"), "[\r\n  {\r\n    \"n\": 12345678901234567890\r\n  }\r\n]");
 
     console.fill("Value", "{\"n\": }");
@@ -133,13 +135,13 @@ fn drafts_are_kept_and_saved_with_the_latest_type_and_time_to_live() {
     console.fill("Key", "b");
     console.fill("Time to live", "1h");
     console.click("Keys");
-    // A node would guess another type for this value.
+    // The value stays, so the new type is meant for it. A node would guess another.
     let json = "application/json; charset=utf-8";
-    assert_eq!(client.ask("PUT", "/v1/storage/key/a", &[("Content-Type", json)], b"2").status, 200);
+    assert_eq!(client.ask("PUT", "/v1/storage/key/a", &[("Content-Type", json)], b"1").status, 200);
     console.click("a");
     console.has_value("Value", "mine");
     console.click("Save my text anyway");
-    console.sees("Saved:");
+    console.sees("Saved.");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     assert_eq!(
         (saved.text().as_str(), saved.header("content-type"), saved.header("keva-ttl")),
@@ -190,7 +192,7 @@ fn the_keyboard_is_enough() {
     console.browser.press("Enter");
     console.sees("Delete b/first?");
     console.enter("Delete");
-    console.sees("Key deleted:");
+    console.sees("Deleted.");
     console.browser.wait("document.activeElement.matches('h1')");
 
     console.enter("Help");
@@ -337,9 +339,9 @@ fn a_key_can_be_deleted_before_the_page_has_read_its_own_save() {
     console.browser.run("stallReads()");
     console.fill("Value", "two");
     console.click("Save");
-    console.sees("Saved:");
+    console.sees("Saved.");
     console.click("Delete");
     console.answer("Delete a?", "Delete");
-    console.sees("Key deleted:");
+    console.sees("Deleted.");
     assert_eq!(get(&mut client, "a"), "");
 }

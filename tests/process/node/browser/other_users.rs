@@ -6,10 +6,10 @@ use crate::program::{keva, outcome};
 use support::cluster::Cluster;
 use support::network;
 
-const READ_FIELD: &str = "May read (one prefix on each line)";
+pub(super) const READ_FIELD: &str = "May read (one prefix on each line)";
 
 /// Runs `keva access` as root, and returns its output.
-fn access(cluster: &Cluster, words: &str) -> String {
+pub(super) fn access(cluster: &Cluster, words: &str) -> String {
     let mut command = keva(cluster.directory());
     command.env_remove("KEVA_ENDPOINT").arg("access").args(words.split(' '));
     if !words.starts_with("show") {
@@ -21,7 +21,7 @@ fn access(cluster: &Cluster, words: &str) -> String {
     output
 }
 
-fn log_in(cluster: &Cluster, token: &str) -> Option<Console> {
+pub(super) fn log_in(cluster: &Cluster, token: &str) -> Option<Console> {
     let mut console = Console::open(&url(cluster, 0))?;
     console.browser.use_token(token);
     console.click("Log in");
@@ -82,9 +82,10 @@ fn doubtful_prefixes_and_an_unsaved_token_get_a_question() {
     console.click("root");
 
     console.fill("Name", "web");
-    console.fill(READ_FIELD, "app/*\napp/, shop/");
+    console.fill(READ_FIELD, "app/*\napp/, shop/\n''\napp/ shop/");
     console.click("Add token");
     console.sees("app/* has a star");
+    assert!(console.shows("'' has quotes") && console.shows("app/ shop/ is one prefix with a space"));
     console.check_view();
     console.answer("app/, shop/ is one prefix with a comma", "Cancel");
 
@@ -114,20 +115,20 @@ fn a_save_keeps_the_type_and_the_time_to_live_that_the_key_has() {
     assert_eq!(client.ask("POST", "/v1/storage/key/a?renew&ttl=30d", &[], b"").status, 200);
     console.click("Save");
     console.answer("Change a?", "Save");
-    console.sees("Saved:");
+    console.sees("Saved.");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     let seconds: u64 = saved.header("keva-ttl").expect("it has one").parse().expect("a number");
     assert_eq!((saved.header("content-type"), seconds.div_ceil(86_400)), (Some(plain), 30));
     console.browser.wait("/^(30d|29d23h)/.test(control('Time to live').value)");
 
     console.fill("Value", "mine");
-    assert!(!console.shows("Saved:"));
+    assert!(!console.shows("Saved."));
     client.ask("DELETE", "/v1/storage/key/a", &[], b"");
     console.sees("It had a time to live, and would have none.");
     console.check_view();
     console.click("Save my text anyway");
     console.loses("while you were editing");
-    console.sees("Saved:");
+    console.sees("Saved.");
     assert_eq!(get(&mut client, "a"), "mine");
     assert_eq!(client.ask("GET", "/v1/storage/key/a", &[], b"").header("content-type"), Some(plain));
 }
@@ -144,10 +145,10 @@ fn a_save_keeps_a_time_to_live_that_the_page_has_not_read_yet() {
     console.browser.run("stallReads()");
     console.fill("Time to live", "1h");
     console.click("Save");
-    console.sees("Saved:");
+    console.sees("Saved.");
     console.fill("Value", "new");
     console.click("Save");
-    console.sees("Saved:");
+    console.sees("Saved.");
     let saved = client.ask("GET", "/v1/storage/key/a", &[], b"");
     assert_eq!(saved.text(), "new");
     assert!(saved.header("keva-ttl").is_some());
@@ -164,7 +165,7 @@ fn a_second_click_on_save_writes_nothing() {
 
     console.fill("Value", "new");
     console.click("Save");
-    console.sees("Saved:");
+    console.sees("Saved.");
     console.click("Save");
     console.sees("Undo - old + new");
     console.click("Undo");

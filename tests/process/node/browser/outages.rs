@@ -7,13 +7,13 @@ use support::cluster::{Cluster, wait_until};
 use support::network::{self, Host};
 use support::relay::Relays;
 
-const BROWSER: usize = 0;
-const NODE: usize = 1;
+pub(super) const BROWSER: usize = 0;
+pub(super) const NODE: usize = 1;
 /// Lets routing rules drop the packets between local addresses.
 const RULES_BEFORE_LOCAL: &str = "ip rule add priority 2 lookup local; ip rule delete priority 0";
 
 /// A relay between the browser and the first node, and the console's URL behind it.
-fn relay(cluster: &Cluster) -> (Relays, String) {
+pub(super) fn relay(cluster: &Cluster) -> (Relays, String) {
     // Only this cluster uses its IP address, so the port stays free.
     let probe = TcpListener::bind(SocketAddr::from((cluster.ip(), 0))).expect("a free port");
     let address = probe.local_addr().expect("it is bound");
@@ -24,7 +24,7 @@ fn relay(cluster: &Cluster) -> (Relays, String) {
 }
 
 /// Opens the key `a`, which has the value `old`, and types `new`.
-fn edit(url: &str) -> Option<Console> {
+pub(super) fn edit(url: &str) -> Option<Console> {
     let mut console = Console::open(&format!("{url}#/key?key=a"))?;
     console.has_value("Value", "old");
     console.fill("Value", "new");
@@ -33,7 +33,7 @@ fn edit(url: &str) -> Option<Console> {
 
 /// Waits until the page knows that the edit is saved, and checks that it was written once.
 fn check_saved_once(console: &mut Console, cluster: &Cluster) {
-    console.sees("Saved:");
+    console.sees("Saved.");
     assert!(!console.shows("not saved") && !console.shows("Unsaved") && !console.shows("Not known"));
     assert!(!console.asks_before_leaving());
     assert_eq!(get(&mut cluster.client(0), "a"), "new");
@@ -73,7 +73,10 @@ fn a_refused_retry_says_nothing_about_the_first_attempt() {
     relays.hold_answers(NODE);
     console.click("Save");
     wait_until("the write", || get(&mut client, "a") == "new");
+    console.sees("Not known yet");
     console.browser.run("refuse('/v1/storage/key/a', 403, 'forbidden')");
+    relays.break_links(NODE);
+    relays.heal();
     console.sees("Possibly saved:");
 }
 
@@ -165,7 +168,7 @@ fn a_slow_save_keeps_what_was_typed_after_a_visit_to_another_view() {
     console.has_value("Value", "new");
     console.fill("Value", "newer");
     console.browser.run("releaseWrite()");
-    console.sees("Saved:");
+    console.sees("Saved, without what you have typed since.");
     console.sees("Undo - old + new");
     assert_eq!(console.browser.run("control('Value').value"), "newer");
     assert!(console.asks_before_leaving());
@@ -185,7 +188,7 @@ fn a_slow_save_of_a_new_key_leaves_the_viewer_in_another_view() {
     console.click("Cluster");
     console.sees("Download a backup");
     console.browser.run("releaseWrite()");
-    console.sees("Saved:");
+    console.sees("Saved.");
     assert_eq!(console.browser.run("location.hash"), "#/cluster");
     assert!(!console.asks_before_leaving());
 }
@@ -247,8 +250,10 @@ fn an_undo_that_is_interrupted_says_how_far_it_got_and_goes_on() {
 
     cluster.start_node(0);
     console.click("Continue");
+    console.sees("Already back: 1,000 keys.");
+    assert!(!console.shows("Left alone"));
     console.answer("and 992 more keys", "Undo");
-    console.sees("Undone for 1,000");
+    console.sees("Undone for 2,000 keys.");
     assert_eq!(cluster.client(0).ask("GET", "/v1/storage/keys?count", &[], b"").text(), "2000\n");
 }
 

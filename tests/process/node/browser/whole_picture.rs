@@ -195,8 +195,11 @@ fn a_draft_stays_visible_when_its_key_can_no_longer_be_edited() {
 
     put(&mut client, "a", "mixed\r\nline\nends");
     console.browser.run("location.hash = '#/key?key=a'");
+    console.sees("while you were editing");
+    console.has_value("Value", "my draft");
+
+    console.browser.run("answerWith('/v1/whoami', 200, { read: [''], write: [] })");
     console.sees("you can no longer edit this key my draft");
-    assert!(console.shows("This text has mixed line ends"));
     console.check_view();
     console.click("Discard my text");
     assert!(!console.asks_before_leaving());

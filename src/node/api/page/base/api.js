@@ -9,10 +9,11 @@
  * @property {string} [writer]
  * @property {string} [written]
  * @property {string | null} [preview]
+ * @property {boolean} [renewed] With a preview: a client has renewed its time to live.
  * @property {string} [content_type] With a preview, if the writer gave one.
  */
 /** @typedef {{folder: string, count: number}} Folder */
-/** @typedef {{revision: number, keys: Listed[], folders?: Folder[], next: string | null}} Page */
+/** @typedef {{revision: number, keys: (Listed & EncodedValue)[], folders?: Folder[], next: string | null}} Page */
 /** @typedef {{value?: string, value_base64?: string}} EncodedValue */
 /** @typedef {EncodedValue & {content_type?: string, ttl?: number}} OldValue */
 /** @typedef {OldValue & {revision: number, kept: boolean, expiring?: OldValue}} Previous */
@@ -33,7 +34,9 @@ export const KEYS_PATH = "/v1/storage/keys";
 export const TRANSACTION_PATH = "/v1/storage/txn";
 const ACCEPT_JSON = { Accept: "application/json" };
 /** Twice the time that a node gives a request by default. */
-const ANSWER_TIMEOUT_MS = 10_000;
+export const ANSWER_TIMEOUT_MS = 10_000;
+/** The time for a whole answer. A slow link needs it for large values. */
+const BODY_TIMEOUT_MS = 120_000;
 
 /** A refusal by the node. */
 export class ApiError extends Error {
@@ -76,11 +79,12 @@ export function urlOf(target) {
   return location.origin + target;
 }
 
-/** Limits only the wait for the answer's head, because a backup may take long. @param {string} url @param {RequestInit} options */
+/** Limits the wait for the answer's head, and for all of it. @param {string} url @param {RequestInit} options */
 function fetchInTime(url, options) {
   const wait = new AbortController();
   const timer = setTimeout(() => wait.abort(new DOMException("", "TimeoutError")), ANSWER_TIMEOUT_MS);
-  return fetch(url, { ...options, signal: wait.signal }).finally(() => clearTimeout(timer));
+  const signal = AbortSignal.any([wait.signal, AbortSignal.timeout(BODY_TIMEOUT_MS)]);
+  return fetch(url, { ...options, signal }).finally(() => clearTimeout(timer));
 }
 
 /**
@@ -98,6 +102,22 @@ export async function ask(path, query = {}, options = {}) {
     return response;
   }
   throw new ApiError(response, await response.json().catch(() => ({})));
+}
+
+/** The parts of an answer's body, as they arrive. Leaving the loop ends the request. @param {Response} response */
+export async function* chunksOf(response) {
+  const reader = response.body?.getReader();
+  if (!reader) {
+    return;
+  }
+  try {
+    for (let part = await reader.read(); !part.done; part = await reader.read()) {
+      yield part.value;
+    }
+  } finally {
+    // A broken stream has thrown its error already.
+    reader.cancel().catch(() => {});
+  }
 }
 
 /**
@@ -143,6 +163,14 @@ export function keyPages(query, signal) {
 /** @param {string} path @param {Query} query @param {AbortSignal | null} signal @returns {AsyncGenerator<HistoryPage>} */
 export function historyPages(path, query, signal) {
   return pages(path, { history: "", ...query }, signal);
+}
+
+/** The key as a listing has it, if it exists. @param {string} key @param {Query} query @param {AbortSignal | null} signal */
+export async function listKey(key, query, signal) {
+  for await (const page of keyPages({ ...query, prefix: key, limit: 1 }, signal)) {
+    return page.keys.find((listed) => listed.key === key);
+  }
+  return undefined;
 }
 
 /** The condition that a key has this revision, or for 0 that it does not exist. @param {number} revision */

@@ -47,6 +47,31 @@ export function exactDurationText(seconds) {
   return `${seconds / unit}${name}`;
 }
 
+/** A duration in its two largest units, such as `2d11h`. @param {number} seconds */
+export function fineDurationText(seconds) {
+  const position = TIME_UNITS.findIndex(([, length]) => seconds >= length);
+  if (position < 0) {
+    return `${Math.max(seconds, 1)}s`;
+  }
+  const [name, unit] = TIME_UNITS[position];
+  const [smallName, smallUnit] = TIME_UNITS[position + 1] ?? ["s", 1];
+  const rounded = Math.round(seconds / smallUnit) * smallUnit;
+  const rest = (rounded % unit) / smallUnit;
+  const large = `${Math.floor(rounded / unit)}${name}`;
+  return rest === 0 ? large : `${large}${rest}${smallName}`;
+}
+
+/** The spellings of a search: an accented letter is one character, or a letter and its accent. @param {string} search */
+export function spellingsOf(search) {
+  return [...new Set([search, search.normalize("NFC"), search.normalize("NFD")])];
+}
+
+/** Whether a name has the text of a search, in any case and spelling. @param {string} name @param {string} search */
+export function nameContains(name, search) {
+  const lowerName = name.toLowerCase();
+  return spellingsOf(search.toLowerCase()).some((spelling) => lowerName.includes(spelling));
+}
+
 /** How long ago a write was, by the node's clock. @param {string | undefined} written */
 export function age(written) {
   if (!written) {

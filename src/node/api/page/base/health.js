@@ -5,7 +5,7 @@ import { ApiError, ask, connection, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
 import { counted } from "./format.js";
 import { needsAttention, readOverview, serviceGrade } from "./overview.js";
-import { loadViewer } from "./session.js";
+import { forgetViewer, loadViewer } from "./session.js";
 
 /**
  * @typedef {object} Member
@@ -155,6 +155,9 @@ export async function refreshHealth() {
   } catch (error) {
     health.lostAt ??= new Date();
     health.isRefused = error instanceof ApiError && error.status === 401;
+    if (health.isRefused) {
+      forgetViewer();
+    }
     health.overview = { services: [], failure: messageOf(error) };
     const silence = `this node has not answered since ${health.lostAt.toLocaleTimeString()}: try another node`;
     const refusal = health.isRefused

@@ -2,11 +2,12 @@
 
 import { ApiError, ask, connection, KEYS_PATH, messageOf } from "./api.js";
 import { byId, renew } from "./dom.js";
+import { resumeScrolling } from "./position.js";
 import { mayRead } from "./session.js";
 
 /** @typedef {{prefix: string, revision: number}} Watched The keys that a view shows, and their revision. */
 
-const POLL_MS = 2000;
+export const POLL_MS = 2000;
 const REFRESH_PAUSE_MS_MIN = 500;
 const REFRESH_PAUSE_MS_MAX = 5000;
 /** A pause is this many times as long as the refresh before it, so that a view stays a small load for its node. */
@@ -79,12 +80,22 @@ export function showFailure(text) {
  * @param {AbortSignal} viewSignal @param {(signal: AbortSignal) => Promise<Watched | undefined>} refresh
  */
 export function keepCurrent(viewSignal, refresh) {
+  let hasContent = false;
+  const refreshInPlace = async (/** @type {AbortSignal} */ signal) => {
+    const watched = await refresh(signal);
+    if (!hasContent && !signal.aborted) {
+      hasContent = true;
+      resumeScrolling(viewSignal);
+    }
+    return watched;
+  };
+
   let round = new AbortController();
   const restart = () => {
     round.abort();
     round = new AbortController();
     if (!viewSignal.aborted) {
-      repeat(refresh, round.signal);
+      repeat(refreshInPlace, round.signal);
     }
   };
 

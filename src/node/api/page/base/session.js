@@ -6,6 +6,8 @@ import { clearNotice, tell } from "./notices.js";
 
 /** @typedef {{quota?: number, used?: number, ttl?: number, expires?: string}} Limits A token's quota and end, if it has them. */
 
+const LOGIN_NOTICE = { id: "login", subject: "" };
+
 /** The answer of `/v1/whoami`, without the limits. */
 export const viewer = {
   /** @type {string | null} */
@@ -58,7 +60,11 @@ function setViewer({ quota, used, ttl, expires, ...caller }) {
   Object.assign(viewer, caller);
   // Firefox drops a refused token, and then asks without one. So the page may never see the refusal.
   if (name !== null && viewer.name === null) {
-    tell(`You are logged out: this node no longer knows the token ${name}. Choose Log in.`, "bad");
+    tell(
+      LOGIN_NOTICE,
+      `You are logged out: this node no longer knows the token ${name}. Choose Log in.`,
+      "bad",
+    );
   }
   showViewer();
   if (JSON.stringify(viewer) !== before) {
@@ -66,17 +72,15 @@ function setViewer({ quota, used, ttl, expires, ...caller }) {
   }
 }
 
-/** Asks who the viewer is now. A refused token has no rights. @param {AbortSignal} signal */
+/** Asks who the viewer is now. @param {AbortSignal} signal */
 export async function loadViewer(signal) {
-  try {
-    const response = await ask("/v1/whoami", {}, { signal });
-    setViewer(await response.json());
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 401) {
-      setViewer({ name: null, read: [], write: [], root: false });
-    }
-    throw error;
-  }
+  const response = await ask("/v1/whoami", {}, { signal });
+  setViewer(await response.json());
+}
+
+/** A refused token has neither a name nor rights. */
+export function forgetViewer() {
+  setViewer({ name: null, read: [], write: [], root: false });
 }
 
 function showViewer() {
@@ -91,7 +95,7 @@ export async function logIn() {
   try {
     // The signal lifts the time limit: the viewer may need long to find the token.
     const response = await ask("/v1/whoami", { login: "" }, { signal: new AbortController().signal });
-    clearNotice();
+    clearNotice(LOGIN_NOTICE.id);
     setViewer(await response.json());
   } catch (error) {
     if (error instanceof ApiError && error.code === "https-needed") {
@@ -100,7 +104,7 @@ export async function logIn() {
       secure.port = location.port || "80";
       location.assign(secure);
     } else {
-      tell(`Not logged in: ${messageOf(error)}`, "bad");
+      tell(LOGIN_NOTICE, `Not logged in: ${messageOf(error)}`, "bad");
     }
     return;
   }

@@ -1,13 +1,23 @@
-// The one way to write. An action runs once, and ends with "done", "not done" or "not known", and with what to do next.
+// The one way to write.
 //
 // A write has an idempotency key. If its answer is lost, it is sent again until the cluster tells its outcome.
 
+/** @import {Action} from "./actions.js" */
 /** @import {Query} from "./api.js" */
-import { ApiError, ask, messageOf } from "./api.js";
+import { Refusal, reasonOf, UnknownOutcome } from "./actions.js";
+import { ApiError, ask, isConflict } from "./api.js";
 import { button } from "./dom.js";
-import { clearNotice, tell } from "./notices.js";
+import { viewer } from "./session.js";
 
 /** @typedef {{method: string, headers?: Record<string, string>, body?: string | Uint8Array<ArrayBuffer>}} WriteOptions */
+/** @typedef {{revision: number, text: string}} WriteAnswer */
+/**
+ * @typedef {object} OpenWrite A write whose outcome is not known yet.
+ * @property {(signal: AbortSignal) => Promise<WriteAnswer>} retry
+ * @property {string} reason Why the first attempt has no outcome.
+ * @property {number} lastAttemptAt
+ * @property {string | null} tokenName The token of the first attempt.
+ */
 
 /** How long the node may work on one attempt. */
 const NODE_TIMEOUT_MS = 5000;
@@ -19,62 +29,6 @@ const RETRY_PAUSE_MS = 1000;
 const RETRY_MS_MAX = 9 * 60_000;
 /** These answers to a retry are the outcome of the write. Any other refusal says nothing about an earlier attempt. */
 const FINAL_STATUSES = [400, 404, 409, 412, 413];
-
-/** The body's class while an action is in progress. A second click must not start it again. */
-const ACTING = "acting";
-
-/** The action in progress: a word such as "saved", and a sentence on how far it has got. */
-const currentAction = { outcome: "", progress: "" };
-
-/** A write that may have been applied. */
-export class UnknownOutcome extends Error {}
-
-/** Says why a request has failed. The node's own text for an outage gives advice to programs. @param {unknown} error */
-export function reasonOf(error) {
-  if (error instanceof UnknownOutcome) {
-    return error.message;
-  }
-  if (error instanceof ApiError && error.status === 504) {
-    return "no majority of the nodes has confirmed it";
-  }
-  if (error instanceof ApiError && error.code === "no-leader") {
-    return "this node reached no majority; try again when the cluster works, or at another node";
-  }
-  return messageOf(error);
-}
-
-/** Sets the sentence that a notice of an unknown outcome adds. @param {string} progress */
-export function noteProgress(progress) {
-  currentAction.progress = progress;
-}
-
-/**
- * Runs one action at a time. `action` returns what to tell, or nothing. `outcome` is a word such as "saved".
- * @param {string} outcome @param {() => Promise<string | undefined>} action
- */
-export async function act(outcome, action) {
-  if (document.body.classList.contains(ACTING)) {
-    return;
-  }
-
-  document.body.classList.add(ACTING);
-  Object.assign(currentAction, { outcome, progress: "" });
-  clearNotice();
-  try {
-    const text = await action();
-    if (text) {
-      tell(text);
-    }
-  } catch (error) {
-    if (error instanceof UnknownOutcome) {
-      tell(`Possibly ${outcome}: ${error.message}. Look at the present state before you try again.`, "bad");
-    } else {
-      tell(`Not ${outcome}: ${reasonOf(error)}.`, "bad");
-    }
-  } finally {
-    document.body.classList.remove(ACTING);
-  }
-}
 
 /** @param {string} path @param {Query} query @param {WriteOptions} options @param {AbortSignal[]} signals */
 async function attemptWrite(path, query, options, ...signals) {
@@ -106,56 +60,78 @@ export async function writeOnce(path, query, options) {
 /**
  * Sends a write, and returns its revision and its answer. Throws an `ApiError` if it had no effect, and otherwise an
  * `UnknownOutcome`.
- * @param {string} path @param {Query} query @param {WriteOptions} options
+ * @param {Action} action @param {string} path @param {Query} query @param {WriteOptions} options
  */
-export async function write(path, query, options) {
+export async function write(action, path, query, options) {
   const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
   // A person's change of a key with a time to live belongs in the history, unlike that of a lock.
   const keyed = { ...options, headers: { ...options.headers, "Idempotency-Key": key, "Keva-Record": "?1" } };
   // The wall clock also counts the time in which the computer sleeps.
   const lastAttemptAt = Date.now() + RETRY_MS_MAX;
+  const tokenName = viewer.name;
   try {
     return await attemptWrite(path, query, keyed);
   } catch (error) {
     if (hadNoEffect(error)) {
       throw error;
     }
-    return learnOutcome((signal) => attemptWrite(path, query, keyed, signal), reasonOf(error), lastAttemptAt);
+    const retry = (/** @type {AbortSignal} */ signal) => attemptWrite(path, query, keyed, signal);
+    return learnOutcome(action, { retry, reason: reasonOf(error), lastAttemptAt, tokenName });
+  }
+}
+
+/** Awaits a write with a condition. If that fails, it throws a `Refusal`. @template T @param {Promise<T>} writing @param {string} reason */
+export async function explainConflict(writing, reason) {
+  try {
+    return await writing;
+  } catch (error) {
+    throw isConflict(error) ? new Refusal(reason) : error;
+  }
+}
+
+/** Repeats a write until the cluster tells its outcome, the time is up, or the viewer stops that. @param {Action} action @param {OpenWrite} open */
+async function learnOutcome(action, open) {
+  const asking = new AbortController();
+  const text = `Not known yet whether it was ${action.outcome}: ${open.reason}. This page keeps asking. ${action.progress}`;
+  const stop = button("Stop asking", () => asking.abort());
+  action.tell(text.trim(), "waiting", stop);
+  try {
+    for (;;) {
+      await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS));
+      if (asking.signal.aborted || Date.now() > open.lastAttemptAt) {
+        throw new UnknownOutcome(open.reason);
+      }
+      try {
+        return await retryWithSameToken(open, asking.signal);
+      } catch (error) {
+        throwIfFinal(error, open.reason);
+      }
+    }
+  } finally {
+    action.tellBusy();
   }
 }
 
 /**
- * Repeats a write whose outcome is unknown, until the cluster tells it, the time is up, or the viewer stops that.
- * @template T @param {(signal: AbortSignal) => Promise<T>} retry @param {string} reason @param {number} lastAttemptAt
+ * Each token has its own idempotency keys. So a retry with another token would be a second write, and its refusal would
+ * say nothing about the first.
+ * @param {OpenWrite} open @param {AbortSignal} signal
  */
-async function learnOutcome(retry, reason, lastAttemptAt) {
-  const asking = new AbortController();
-  const { outcome, progress } = currentAction;
-  const text = `Not known yet whether it was ${outcome}: ${reason}. This page keeps asking. ${progress}`;
-  tell(
-    text.trim(),
-    "warn",
-    button("Stop asking", () => asking.abort()),
-  );
-  try {
-    for (;;) {
-      await new Promise((resolve) => setTimeout(resolve, RETRY_PAUSE_MS));
-      if (asking.signal.aborted || Date.now() > lastAttemptAt) {
-        throw new UnknownOutcome(reason);
-      }
-      try {
-        return await retry(asking.signal);
-      } catch (error) {
-        throwIfFinal(error, reason);
-      }
-    }
-  } finally {
-    clearNotice();
+async function retryWithSameToken(open, signal) {
+  const timeout = AbortSignal.timeout(NODE_TIMEOUT_MS);
+  const response = await ask("/v1/whoami", {}, { signal: AbortSignal.any([timeout, signal]) });
+  const { name } = await response.json();
+  if (name !== open.tokenName) {
+    throw new UnknownOutcome(`${open.reason}, and then your token has changed`);
   }
+  return open.retry(signal);
 }
 
 /** Throws if another retry cannot tell more than this failure. @param {unknown} error @param {string} reason */
 function throwIfFinal(error, reason) {
+  if (error instanceof UnknownOutcome) {
+    throw error;
+  }
   if (!(error instanceof ApiError)) {
     return;
   }

@@ -1,15 +1,17 @@
 // The view "Access": the tokens, their rights and limits. A new token is made in the browser, and the cluster gets only its hash.
 
+/** @import {Action} from "../base/actions.js" */
 /** @import {Limits} from "../base/session.js" */
 /** @import {LimitsChange, Rights} from "./rights.js" */
-import { ask, connection, isConflict } from "../base/api.js";
+import { act, Refusal } from "../base/actions.js";
+import { ask, connection } from "../base/api.js";
 import { button, code, emptyState, field, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { saveFile } from "../base/download.js";
 import { helpLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
-import { confirmAction, tell } from "../base/notices.js";
+import { confirmAction } from "../base/notices.js";
 import { logIn, viewer, viewerLimits } from "../base/session.js";
-import { act, write } from "../base/write.js";
+import { explainConflict, write } from "../base/write.js";
 import {
   confirmPrefixes,
   describeRights,
@@ -19,7 +21,7 @@ import {
   rightsCell,
 } from "./rights.js";
 
-/** @typedef {Rights & Limits & {name: string, source: string}} Token */
+/** @typedef {Rights & Limits & {name: string, source: string, sha256: string}} Token */
 
 const TOKEN_BYTES = 32;
 /** @type {[string, string][]} */
@@ -56,41 +58,30 @@ async function readTokens(signal) {
 
 /** @param {string} name @param {() => void} refresh */
 function removeToken(name, refresh) {
-  return act("removed", async () => {
+  return act("removed", name, async (action) => {
     const details = "Clients that use it are refused within a second. This cannot be undone.";
     const agrees = await confirmAction(`Remove the token ${name}?`, "Remove", details);
     if (agrees) {
-      await write(tokenPath(name), {}, { method: "DELETE" }).finally(refresh);
+      await write(action, tokenPath(name), {}, { method: "DELETE" }).finally(refresh);
       return `The token ${name} was removed.`;
     }
   });
 }
 
-/**
- * Sets a token's rights, unless they differ from those that the viewer has seen. Returns whether it has set them.
- * @param {Token} seen @param {Rights} rights
- */
-async function replaceRights(seen, rights) {
-  const condition = { if_read: seen.read, if_write: seen.write };
-  try {
-    await write(
-      tokenPath(seen.name),
-      { rights: "" },
-      { method: "PUT", body: JSON.stringify({ ...rights, ...condition }) },
-    );
-    return true;
-  } catch (error) {
-    if (!isConflict(error)) {
-      throw error;
-    }
-    return false;
-  }
+/** Sets a token's rights, unless they differ from those that the viewer has seen. @param {Action} action @param {Token} seen @param {Rights} rights */
+function replaceRights(action, seen, rights) {
+  const body = JSON.stringify({ ...rights, if_read: seen.read, if_write: seen.write });
+  const conflict = `the rights of ${seen.name} were changed meanwhile. Check them, and choose Change again`;
+  return explainConflict(
+    write(action, tokenPath(seen.name), { rights: "" }, { method: "PUT", body }),
+    conflict,
+  );
 }
 
 /** The client keeps its token. @param {Token} token @param {() => void} refresh */
 function changeRights(token, refresh) {
   const { name } = token;
-  return act("changed", async () => {
+  return act("changed", `Rights of ${name}`, async (action) => {
     const readField = prefixesField("May read", "for example app/", token.read);
     const writeField = prefixesField("May write and read", "for example visits/", token.write);
     const fields = make("div", { class: "stack" }, readField.element, writeField.element);
@@ -102,13 +93,7 @@ function changeRights(token, refresh) {
       rights = { read: readField.prefixes(), write: writeField.prefixes() };
     } while (!(await confirmPrefixes(rights, [...token.read, ...token.write])));
 
-    if (!(await replaceRights(token, rights).finally(refresh))) {
-      tell(
-        `Not changed: the rights of ${name} were changed meanwhile. Check them, and choose Change again.`,
-        "bad",
-      );
-      return;
-    }
+    await replaceRights(action, token, rights).finally(refresh);
     return `The token ${name} has its new rights: it may ${describeRights(rights)}.`;
   });
 }
@@ -116,7 +101,7 @@ function changeRights(token, refresh) {
 /** Sends only the limits that the viewer has entered. @param {Token} token @param {() => void} refresh */
 function changeLimits(token, refresh) {
   const { name } = token;
-  return act("changed", async () => {
+  return act("changed", `Limits of ${name}`, async (action) => {
     const badges = limitBadges(token);
     const fields = limitsFields();
     const details = make(
@@ -135,7 +120,7 @@ function changeLimits(token, refresh) {
       return `The token ${name} keeps its limits.`;
     }
     const body = JSON.stringify(change);
-    await write(tokenPath(name), { limits: "" }, { method: "PUT", body }).finally(refresh);
+    await write(action, tokenPath(name), { limits: "" }, { method: "PUT", body }).finally(refresh);
     return `The token ${name} has its new limits.`;
   });
 }
@@ -171,8 +156,8 @@ function tokenRow(token, refresh) {
   );
 }
 
-/** Stores a new token, and returns its access file. @param {string} name @param {Rights} rights @param {LimitsChange} limits */
-async function createToken(name, rights, limits) {
+/** Stores a new token, and returns its access file and its hash. @param {Action} action @param {string} name @param {Rights} rights @param {LimitsChange} limits */
+async function createToken(action, name, rights, limits) {
   // This comes first, so that no token is stored whose file cannot be made.
   const rest = await (await ask("/v1/access", { file: "" })).text();
 
@@ -181,12 +166,12 @@ async function createToken(name, rights, limits) {
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(token)));
   const sha256 = [...digest].map((byte) => byte.toString(16).padStart(2, "0")).join("");
   const body = JSON.stringify({ sha256, ...rights, ...limits });
-  await write(tokenPath(name), {}, { method: "PUT", body });
-  return `${rest}header = "Authorization: Bearer ${token}"\n`;
+  await write(action, tokenPath(name), {}, { method: "PUT", body });
+  return { text: `${rest}header = "Authorization: Bearer ${token}"\n`, sha256 };
 }
 
-/** @param {string} name @param {Rights} rights @param {string} text */
-function accessFilePanel(name, rights, text) {
+/** @param {string} name @param {Rights} rights @param {{text: string, sha256: string}} created */
+function accessFilePanel(name, rights, { text, sha256 }) {
   const file = `${name}.access`;
   const close = async () => {
     const question = `Close without saving ${file}?`;
@@ -200,7 +185,7 @@ function accessFilePanel(name, rights, text) {
     }
   };
   const copy = () =>
-    act("copied", async () => {
+    act("copied", file, async () => {
       await navigator.clipboard.writeText(text);
       unsavedFiles.delete(panel);
       return "Copied.";
@@ -213,7 +198,7 @@ function accessFilePanel(name, rights, text) {
   const download = button(`Download ${file}`, save, { class: "primary" });
   const panel = make(
     "section",
-    { class: "card good", "data-token": name },
+    { class: "card good", "data-hash": sha256 },
     make("h2", {}, `The token ${name} is ready`),
     make("p", { class: "new-rights" }, `It may ${describeRights(rights)}.`),
     make(
@@ -238,10 +223,10 @@ function accessFilePanel(name, rights, text) {
   return panel;
 }
 
-/** Shows the present rights of each new token, and drops the file of a removed one. @param {Token[]} tokens */
-function updateNewFiles(tokens) {
-  for (const panel of [...newFiles.children]) {
-    const token = tokens.find(({ name }) => name === panel.getAttribute("data-token"));
+/** Shows the present rights of each new token, and drops the file of a removed or replaced one. @param {Element[]} panels @param {Token[]} tokens */
+function updateNewFiles(panels, tokens) {
+  for (const panel of panels) {
+    const token = tokens.find(({ sha256 }) => sha256 === panel.getAttribute("data-hash"));
     if (token) {
       panel.querySelector(".new-rights")?.replaceChildren(`It may ${describeRights(token)}.`);
     } else {
@@ -269,23 +254,21 @@ function tokenForm(knownTokens, refresh) {
 
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    act("added", async () => {
-      const newName = name.value;
+    const newName = name.value;
+    act("added", newName, async (action) => {
       const rights = { read: readField.prefixes(), write: writeField.prefixes() };
       if (rights.read.length + rights.write.length === 0) {
-        tell("Not added: give the token at least one prefix, such as app/.", "bad");
-        return undefined;
+        throw new Refusal("give the token at least one prefix, such as app/");
       }
       if (knownTokens().some((token) => token.name === newName)) {
-        tell(`Not added: the token ${newName} exists. Choose another name, or remove it first.`, "bad");
-        return undefined;
+        throw new Refusal(`the token ${newName} exists. Choose another name, or remove it first`);
       }
       if (!(await confirmPrefixes(rights))) {
         return undefined;
       }
 
-      const text = await createToken(newName, rights, limits.change()).finally(refresh);
-      newFiles.prepend(accessFilePanel(newName, rights, text));
+      const created = await createToken(action, newName, rights, limits.change()).finally(refresh);
+      newFiles.prepend(accessFilePanel(newName, rights, created));
       newFiles.querySelector("button")?.focus();
       // In a new form, no field can pass its content on to the next token.
       form.replaceWith(tokenForm(knownTokens, refresh));
@@ -349,8 +332,10 @@ export function showAccess(view, _parameters, viewSignal) {
       return undefined;
     }
 
+    // A token that is added during this read may be missing from its answer.
+    const panels = [...newFiles.children];
     known = await readTokens(signal);
-    updateNewFiles(known);
+    updateNewFiles(panels, known);
     const rows = known.flatMap((token) => [tokenRow(token, refresh), limitsRow(token.name, token)]);
     renew(list, table(TOKEN_COLUMNS, rows));
     return undefined;

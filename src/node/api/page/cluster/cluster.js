@@ -2,20 +2,20 @@
 
 /** @import {Child} from "../base/dom.js" */
 /** @import {Cluster, Member} from "../base/health.js" */
-import { ask } from "../base/api.js";
+import { act, Refusal } from "../base/actions.js";
 import { button, make, renew, table } from "../base/dom.js";
-import { saveFile } from "../base/download.js";
 import { age, counted, sizeText } from "../base/format.js";
 import { health, refreshHealth } from "../base/health.js";
-import { confirmAction, tell } from "../base/notices.js";
+import { confirmAction } from "../base/notices.js";
 import { mayRead, mayWrite } from "../base/session.js";
-import { act, writeOnce } from "../base/write.js";
+import { writeOnce } from "../base/write.js";
+import { downloadBackup } from "./backup.js";
 import { chartFigures, latestMetric } from "./charts.js";
 import { problemCards } from "./next_steps.js";
 import { clusterPicture, isUp, roleOf } from "./picture.js";
 import { drainCards } from "./services.js";
 
-/** @typedef {{label: string, outcome: string, question: string, details: string, send: () => Promise<string>}} Offer */
+/** @typedef {{node: string, label: string, outcome: string, question: string, details: string, send: () => Promise<string>}} Offer */
 
 /** @type {[string, string][]} */
 const MEMBER_COLUMNS = [
@@ -30,6 +30,7 @@ const MEMBER_COLUMNS = [
 /** @param {string} name @param {string} leader @returns {Offer} */
 function transferOffer(name, leader) {
   return {
+    node: name,
     label: "Make leader",
     outcome: "transferred",
     question: `Make ${name} the leader instead of ${leader}?`,
@@ -47,6 +48,7 @@ function removalOffer({ identity: name, votes }, cluster) {
   const majority = `Unless a spare gets its vote, ${Math.floor(left / 2) + 1} of the ${left} remaining voters must then run.`;
   const path = `/v1/cluster/members/${encodeURIComponent(name)}`;
   return {
+    node: name,
     label: "Remove",
     outcome: "removed",
     question: `Remove ${name} from the cluster?`,
@@ -60,7 +62,8 @@ function offerFor(member, cluster) {
   const name = member.identity;
   // A removal goes by name, so it would also remove the node that is replacing a lost one.
   const hasNamesake = cluster.members.some((other) => other !== member && other.identity === name);
-  if (!mayWrite("") || cluster.leader === null || name === cluster.leader || hasNamesake) {
+  const canAct = mayWrite("") && health.lostAt === null;
+  if (!canAct || cluster.leader === null || name === cluster.leader || hasNamesake) {
     return null;
   }
 
@@ -75,7 +78,7 @@ function offerFor(member, cluster) {
 
 /** @param {Offer} offer */
 function accept(offer) {
-  return act(offer.outcome, async () => {
+  return act(offer.outcome, offer.node, async () => {
     const agrees = await confirmAction(offer.question, offer.label, offer.details);
     if (!agrees) {
       return;
@@ -85,10 +88,8 @@ function accept(offer) {
     await refreshHealth();
     const { cluster } = health;
     if (!cluster?.members.some((member) => offerFor(member, cluster)?.question === offer.question)) {
-      tell(`Not ${offer.outcome}: the cluster has changed meanwhile. Check its nodes.`, "bad");
-      return;
+      throw new Refusal("the cluster has changed meanwhile. Check its nodes");
     }
-    tell("Waiting for the cluster …", "busy");
     return offer.send().finally(refreshHealth);
   });
 }
@@ -158,18 +159,6 @@ function figuresOf({ cluster, cluster_name, keys, history, node }) {
     ),
     disk !== undefined && figureOf(`Disk of ${node}`, `${sizeText(free)} free of ${sizeText(disk)}`),
   );
-}
-
-/** Saves the file only if all of it has arrived. @param {boolean} isStale */
-function downloadBackup(isStale) {
-  return act("downloaded", async () => {
-    tell("Reading the backup …", "busy");
-    const response = await ask("/v1/snapshot", { consistency: isStale ? "stale" : undefined });
-    const content = await response.blob();
-    const time = new Date().toISOString().slice(0, 16).replace(":", "");
-    saveFile(`keva-${time}Z.backup`, content);
-    return `Downloaded ${sizeText(content.size)}.`;
-  });
 }
 
 /** @param {Cluster} cluster */

@@ -92,6 +92,11 @@ function nextStep({ code: problem, node }) {
   }
 }
 
+/** As in "host2 or host3", and "2 of host2, host3, host4". @param {number} needed @param {string[]} names */
+function choiceOf(needed, names) {
+  return needed === 1 ? names.join(" or ") : `${needed} of ${names.join(", ")}`;
+}
+
 /** @param {Cluster} cluster */
 function outageCard(cluster) {
   const voters = cluster.members.filter((member) => member.votes);
@@ -110,6 +115,7 @@ function outageCard(cluster) {
     );
   }
 
+  const needed = cluster.quorum - (voters.length - missing.length);
   return make(
     "section",
     { class: "card bad", "data-id": "recovery" },
@@ -117,7 +123,7 @@ function outageCard(cluster) {
     make(
       "p",
       {},
-      `It needs ${cluster.quorum} of ${voters.length} voters. Start ${missing.join(" or ")}, or repair the network: the cluster then continues by itself. Other nodes may still have a majority, so check them first.`,
+      `It needs ${cluster.quorum} of ${voters.length} voters. Start ${choiceOf(needed, missing)}, or repair the network: the cluster then continues by itself. Other nodes may still have a majority, so check them first.`,
     ),
     make(
       "p",

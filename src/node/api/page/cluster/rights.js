@@ -77,6 +77,12 @@ function doubtAbout(prefix) {
   if (/,\s|\/,/.test(prefix)) {
     return "is one prefix with a comma in it. Put each prefix on its own line.";
   }
+  if (/^(["']).*\1$/.test(prefix)) {
+    return "has quotes, which are ordinary characters. Leave them out, or choose all keys.";
+  }
+  if (/\s/.test(prefix)) {
+    return "is one prefix with a space in it. Put each prefix on its own line.";
+  }
   return /[\p{L}\p{N}]$/u.test(prefix)
     ? "also covers all longer names. For a folder, end it with a slash."
     : null;

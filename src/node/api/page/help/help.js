@@ -1,9 +1,10 @@
 // The view "Help": the pages of `/help`, with links that stay in the console.
 
-import { ask, messageOf } from "../base/api.js";
+import { ApiError, ask, messageOf } from "../base/api.js";
 import { byId, make, nameInput } from "../base/dom.js";
 import { addressOf } from "../base/links.js";
-import { showFailure } from "../base/live.js";
+import { POLL_MS, pause, showFailure } from "../base/live.js";
+import { resumeScrolling } from "../base/position.js";
 
 const FIRST_TOPIC = "console";
 
@@ -44,6 +45,27 @@ async function readArticle(topic, search, signal) {
   return article;
 }
 
+/** Tries again until the node answers. `null` if it refuses, or the view ends. @param {string} topic @param {string} search @param {AbortSignal} viewSignal */
+async function waitForArticle(topic, search, viewSignal) {
+  while (!viewSignal.aborted) {
+    try {
+      const article = await readArticle(topic, search, viewSignal);
+      showFailure("");
+      return article;
+    } catch (error) {
+      if (viewSignal.aborted) {
+        break;
+      }
+      showFailure(`There is no help here: ${messageOf(error)}`);
+      if (error instanceof ApiError && error.status < 500) {
+        break;
+      }
+      await pause(POLL_MS);
+    }
+  }
+  return null;
+}
+
 /** @param {string} search */
 function helpSearchForm(search) {
   const input = nameInput({
@@ -64,8 +86,6 @@ function helpSearchForm(search) {
 export async function showHelp(view, parameters, viewSignal) {
   const topic = parameters.get("topic") ?? FIRST_TOPIC;
   const search = parameters.get("search")?.trim() ?? "";
-  /** Where the viewer has left this entry of the browser's history. @type {number | undefined} */
-  const leftAt = history.state?.scrollY;
   const template = /** @type {HTMLTemplateElement} */ (byId("topics"));
   const topics = make("nav", { "aria-label": "Topics" }, template.content.cloneNode(true));
   if (!search) {
@@ -75,23 +95,22 @@ export async function showHelp(view, parameters, viewSignal) {
   const manual = make("div", { class: "manual" }, helpSearchForm(search), topics);
   view.append(manual);
 
-  try {
-    manual.append(await readArticle(topic, search, viewSignal));
-  } catch (error) {
-    if (!viewSignal.aborted) {
-      showFailure(`There is no help here: ${messageOf(error)}`);
-    }
+  const article = await waitForArticle(topic, search, viewSignal);
+  if (!article) {
     return;
   }
+  manual.append(article);
 
   const section = document.getElementById(`help-${parameters.get("section")}`);
-  if (leftAt === undefined) {
+  if (!resumeScrolling(viewSignal)) {
     section?.scrollIntoView();
-  } else {
-    scrollTo(0, leftAt);
   }
   (section ?? manual.querySelector("h1"))?.focus({ preventScroll: true });
-  for (const event of ["scrollend", "click"]) {
-    addEventListener(event, () => history.replaceState({ scrollY }, ""), { signal: viewSignal });
-  }
+  // A link to the present URL causes no navigation.
+  article.addEventListener("click", ({ target }) => {
+    if (target instanceof Element && target.closest("a")?.hash === location.hash) {
+      section?.scrollIntoView();
+      section?.focus({ preventScroll: true });
+    }
+  });
 }

@@ -18,6 +18,7 @@ import { age, commonFolder, counted } from "../base/format.js";
 import { health } from "../base/health.js";
 import { addressOf, currentAddress, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
+import { rowsWanted, wantMoreRows } from "../base/position.js";
 import { viewer } from "../base/session.js";
 import { isRecent, isSelected, matchesFilter, nodeTimeMs, parseSince, routineFolderOf } from "./filter.js";
 import { canUndo, undoWrite } from "./undo.js";
@@ -104,12 +105,12 @@ function changedKeys({ changes, isComplete }) {
   return [count, ...links.slice(1), keys.length > KEYS_NAMED_MAX && ", …"];
 }
 
-/** @param {Write} write @param {() => void} refresh */
-function writeRow(write, refresh) {
+/** Its Undo takes back only the keys that the row shows. @param {Write} write @param {string} search @param {() => void} refresh */
+function writeRow(write, search, refresh) {
   const [{ revision, writer, written }] = write.changes;
   const verbs = new Set(write.changes.map(verbOf));
   const verb = verbs.size === 1 ? [...verbs][0] : "changed";
-  const undo = button("Undo", () => undoWrite(revision, {}, refresh), {
+  const undo = button("Undo", () => undoWrite(revision, { search }, refresh), {
     "aria-label": `Undo revision ${revision}`,
   });
   return make(
@@ -249,9 +250,8 @@ export function showChanges(view, parameters, viewSignal) {
   const times = make("datalist", { id: "times" }, ...suggestionsOf(SINCE_EXAMPLES));
   tools.append(fields.search, field("Writer", fields.writer), field("Since", fields.since), writers, times);
 
-  let rowsMax = WRITE_ROWS;
   const showMore = () => {
-    rowsMax += WRITE_ROWS;
+    wantMoreRows(WRITE_ROWS);
     refresh();
   };
   const refresh = keepCurrent(viewSignal, async (signal) => {
@@ -264,8 +264,8 @@ export function showChanges(view, parameters, viewSignal) {
 
     /** @type {Change[]} */
     const seen = [];
-    const { writes, revision, hasMore } = await findWrites(filter, rowsMax, seen, signal);
-    const rows = writes.map((write) => writeRow(write, refresh));
+    const { writes, revision, hasMore } = await findWrites(filter, rowsWanted(WRITE_ROWS), seen, signal);
+    const rows = writes.map((write) => writeRow(write, filter.search, refresh));
     const content = rows.length > 0 ? table(CHANGE_COLUMNS, rows) : noChanges(filter, hasMore);
     renew(
       list,

@@ -2,6 +2,7 @@
 
 /** @import {Change} from "../base/api.js" */
 import { connection } from "../base/api.js";
+import { nameContains } from "../base/format.js";
 import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
 import { isRolloutStop, ROLLOUT_FOLDER } from "./undo.js";
 
@@ -67,5 +68,5 @@ export function matchesFilter(change, filter) {
   if (filter.writer && change.writer !== filter.writer) {
     return false;
   }
-  return isRecent(change, filter) && change.key.toLowerCase().includes(filter.search.toLowerCase());
+  return isRecent(change, filter) && nameContains(change.key, filter.search);
 }

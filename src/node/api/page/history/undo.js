@@ -1,6 +1,8 @@
 // Takes back one write, by the rules of `keva undo`: a key is written only if it is still as that write left it.
 
+/** @import {Action} from "../base/actions.js" */
 /** @import {Change, Previous} from "../base/api.js" */
+import { act, Refusal, reasonOf, UnknownOutcome } from "../base/actions.js";
 import {
   conditionOn,
   historyPages,
@@ -11,14 +13,15 @@ import {
   TRANSACTION_PATH,
 } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
-import { commonFolder, counted } from "../base/format.js";
-import { confirmAction, tell } from "../base/notices.js";
+import { commonFolder, counted, nameContains } from "../base/format.js";
+import { confirmAction } from "../base/notices.js";
 import { serviceOf } from "../base/overview.js";
 import { readableParts } from "../base/session.js";
-import { act, noteProgress, reasonOf, UnknownOutcome, write } from "../base/write.js";
+import { write } from "../base/write.js";
 import { looksSecret } from "../keys/previews.js";
 import { mayBeUsedByTool } from "../keys/tools.js";
 import { bytesOf } from "../keys/value.js";
+import { countRestored } from "./restored.js";
 
 /** @typedef {{total: number, done: number}} UndoProgress The numbers of keys to write, and of written ones. */
 
@@ -26,9 +29,9 @@ export const ROLLOUT_FOLDER = "rollout/";
 const BATCH_KEYS_MAX = 1000;
 /** A character takes at most three bytes, so a batch stays below the 1 MiB of transaction that every node takes. */
 const BATCH_CHARACTERS_MAX = 250_000;
-const MARK_TYPE_START = "application/x-keva-mark;";
+export const MARK_TYPE_START = "application/x-keva-mark;";
 /** The value of a lock begins with the name of its process. */
-const HELD_VALUE = /^[^/: ]*:\d+:[\da-f]{32}(?: |$)/i;
+export const HELD_VALUE = /^[^/: ]*:\d+:[\da-f]{32}(?: |$)/i;
 const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
 
@@ -75,7 +78,7 @@ function oldValueOf({ previous }) {
 }
 
 /** @param {number | undefined} seconds */
-function ttlText(seconds) {
+export function ttlText(seconds) {
   return seconds === undefined ? undefined : `${Math.max(seconds, 1)}s`;
 }
 
@@ -94,13 +97,16 @@ async function keysWithTtl(changes) {
 }
 
 /** Reads what a write has changed, and what of it can be undone. @param {number} revision @param {Scope} scope */
-async function planUndo(revision, { key, prefix }) {
+async function planUndo(revision, { key, prefix, search = "" }) {
   /** @type {Change[]} */
   const changes = [];
   let dropped = 0;
+  let unselected = 0;
   const path = key === undefined ? KEYS_PATH : keyPath(key);
   for await (const page of historyPages(path, { prefix, rev: revision, values: "" }, null)) {
-    changes.push(...page.changes);
+    const selected = page.changes.filter((change) => nameContains(change.key, search));
+    changes.push(...selected);
+    unselected += page.changes.length - selected.length;
     dropped = Math.max(dropped, page.dropped ?? 0);
   }
 
@@ -109,7 +115,7 @@ async function planUndo(revision, { key, prefix }) {
   // A dropped change of that write cannot be of a key whose change was found.
   dropped = key === undefined ? dropped : 0;
   const lacking = dropped + changes.filter((change) => isToUndo(change) && !hasOldValue(change)).length;
-  return { steps, leftAlone: changes.length - steps.length, lacking };
+  return { changes, steps, lacking, unselected };
 }
 
 /** @param {Change[]} steps */
@@ -128,15 +134,15 @@ function transactionOf(steps) {
   return `{"if":${JSON.stringify(conditions)},"then":${JSON.stringify(operations)}}`;
 }
 
-/** A value that is too large for a transaction. @param {Change} step */
-function putPrevious(step) {
+/** A value that is too large for a transaction. @param {Action} action @param {Change} step */
+function putPrevious(action, step) {
   const old = oldValueOf(step) ?? {};
   const headers = conditionOn(step.event === "put" ? step.revision : 0);
   if (old.content_type) {
     headers["Content-Type"] = old.content_type;
   }
   const options = { method: "PUT", headers, body: bytesOf(old) ?? undefined };
-  return write(keyPath(step.key), { ttl: ttlText(old.ttl) }, options);
+  return write(action, keyPath(step.key), { ttl: ttlText(old.ttl) }, options);
 }
 
 /** @param {UndoProgress} progress */
@@ -144,8 +150,8 @@ function progressText({ total, done }) {
   return `Undone for ${done.toLocaleString("en")} of ${counted(total, "key")}.`;
 }
 
-/** Halves the steps until they fit, and until a key that has changed is alone. @param {Change[]} steps @param {UndoProgress} progress */
-async function writeSteps(steps, progress) {
+/** Halves the steps until they fit, and until a key that has changed is alone. @param {Action} action @param {Change[]} steps @param {UndoProgress} progress */
+async function writeSteps(action, steps, progress) {
   if (steps.length === 0) {
     return;
   }
@@ -154,8 +160,10 @@ async function writeSteps(steps, progress) {
   const fits = body !== null && body.length <= BATCH_CHARACTERS_MAX;
   if (fits || steps.length === 1) {
     try {
-      noteProgress(progress.total > 1 ? progressText(progress) : "");
-      await (fits ? write(TRANSACTION_PATH, {}, { method: "POST", body }) : putPrevious(steps[0]));
+      action.progress = progress.total > 1 ? progressText(progress) : "";
+      await (fits
+        ? write(action, TRANSACTION_PATH, {}, { method: "POST", body })
+        : putPrevious(action, steps[0]));
       progress.done += steps.length;
       return;
     } catch (error) {
@@ -167,8 +175,8 @@ async function writeSteps(steps, progress) {
 
   if (steps.length > 1) {
     const half = Math.ceil(steps.length / 2);
-    await writeSteps(steps.slice(0, half), progress);
-    await writeSteps(steps.slice(half), progress);
+    await writeSteps(action, steps.slice(0, half), progress);
+    await writeSteps(action, steps.slice(half), progress);
   }
 }
 
@@ -196,67 +204,92 @@ function stepList(steps) {
 
 /** Says why an undo does not write some keys. @param {number} count */
 function leftAloneText(count) {
-  const reasons = "changed or undone since, a lock, with a time to live, or of a service or rollout";
+  const reasons = "changed since, a lock, with a time to live, or of a service or rollout";
   return `Left alone: ${counted(count, "key")} (${reasons}).`;
 }
 
-/** @typedef {{key?: string, prefix?: string}} Scope Without both: all keys that the viewer may write. */
+/**
+ * @typedef {object} Scope The keys of a write that an undo covers. Without any field: all that the viewer may write.
+ * @property {string} [key]
+ * @property {string} [prefix]
+ * @property {string} [search] A part of their names.
+ */
 
-/** Why an undo cannot run, or `null`. @param {{steps: Change[], lacking: number}} plan @param {number} revision */
-async function obstacleToUndo({ steps, lacking }, revision) {
-  if (steps.length === 0) {
-    return "its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token got its right.";
-  }
+/** Throws if the history lacks some values. @param {number} lacking @param {number} revision */
+function refuseIncomplete(lacking, revision) {
   if (lacking > 0) {
-    return `the history lacks the old values of ${counted(lacking, "key")}. To take back only the others, run keva undo --rev ${revision} --force.`;
+    throw new Refusal(
+      `the history lacks the old values of ${counted(lacking, "key")}. To take back only the others, run keva undo --rev ${revision} --force`,
+    );
   }
+}
+
+/** Throws if an undo cannot run. @param {{steps: Change[], lacking: number}} plan @param {number} revision */
+async function checkUndo({ steps, lacking }, revision) {
+  if (steps.length === 0) {
+    throw new Refusal(
+      "its keys were changed again, have a time to live, belong to a service or rollout, or their old values are not kept or were gone before this token got its right",
+    );
+  }
+  refuseIncomplete(lacking, revision);
   if (await mayBeUsedByTool(steps.map(({ key }) => key))) {
-    return `Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that.`;
+    throw new Refusal(
+      `Terraform or Patroni may be using these keys. Run keva undo --rev ${revision}, which checks that`,
+    );
   }
-  return null;
+}
+
+/** @param {number} revision @param {{steps: Change[], unselected: number}} plan @param {UndoProgress} progress */
+function confirmUndo(revision, { steps, unselected }, { total, done }) {
+  const leftAlone = total - done - steps.length;
+  const notes = [
+    done > 0 && `Already back: ${counted(done, "key")}.`,
+    leftAlone > 0 && leftAloneText(leftAlone),
+    unselected > 0 &&
+      `Your search hides ${counted(unselected, "other key")} of this write. Undo leaves those as they are.`,
+  ];
+  const paragraphs = notes.map((note) => note && make("p", {}, note));
+  return confirmAction(`Undo revision ${revision}?`, "Undo", stepList(steps), ...paragraphs);
 }
 
 /** @param {number} revision @param {Scope} scope @param {() => void} refresh */
 export function undoWrite(revision, scope, refresh) {
-  return act("undone", async () => {
+  const part = scope.key ?? scope.prefix ?? scope.search;
+  const subject = part ? `Revision ${revision} (${part})` : `Revision ${revision}`;
+  return act("undone", subject, async (action) => {
     const plan = await planUndo(revision, scope);
-    const obstacle = await obstacleToUndo(plan, revision);
-    if (obstacle) {
-      tell(`Not undone: ${obstacle}`, "bad");
-      return;
+    const changedSince = plan.changes.filter((change) => !change.latest && hasOldValue(change));
+    const restored = await countRestored(changedSince.map((change) => [change.key, oldValueOf(change)]));
+    const progress = { total: plan.changes.length, done: restored };
+    if (restored > 0 && restored === progress.total && plan.lacking === 0) {
+      return `Already back: ${counted(restored, "key")}.`;
     }
-    const notes = plan.leftAlone > 0 ? [make("p", {}, leftAloneText(plan.leftAlone))] : [];
-    if (!(await confirmAction(`Undo revision ${revision}?`, "Undo", stepList(plan.steps), ...notes))) {
-      return;
+    await checkUndo(plan, revision);
+    if (!(await confirmUndo(revision, plan, progress))) {
+      return undefined;
     }
 
     // A value may have been forgotten while the dialog was open.
     const confirmed = new Set(plan.steps.map(({ key }) => key));
     const current = await planUndo(revision, scope);
-    if (current.lacking > 0) {
-      tell(`Not undone: ${await obstacleToUndo(current, revision)}`, "bad");
-      return;
-    }
+    refuseIncomplete(current.lacking, revision);
     const stillPossible = current.steps.filter(({ key }) => confirmed.has(key));
-    const progress = { total: plan.steps.length + plan.leftAlone, done: 0 };
     try {
-      await writeSteps(stillPossible, progress).finally(refresh);
+      await writeSteps(action, stillPossible, progress).finally(refresh);
     } catch (error) {
-      const rest = counted(plan.steps.length - progress.done, "more key");
+      const rest = counted(restored + plan.steps.length - progress.done, "more key");
       const state = error instanceof UnknownOutcome ? "Not confirmed" : "Not undone";
       const text = `${progressText(progress)} ${state}: ${rest}, because ${reasonOf(error)}. Continue here, or run keva undo --rev ${revision}.`;
-      tell(
-        text,
-        "bad",
-        button("Continue", () => undoWrite(revision, scope, refresh)),
-      );
-      return;
+      const resume = button("Continue", () => undoWrite(revision, scope, refresh));
+      action.tell(text, "unknown", resume);
+      return undefined;
     }
 
     if (progress.done === progress.total) {
       return `Undone for ${counted(progress.done, "key")}.`;
     }
-    tell(`${progressText(progress)} ${leftAloneText(progress.total - progress.done)}`, "bad");
+    action.tell(`${progressText(progress)} ${leftAloneText(progress.total - progress.done)}`, "bad");
+    return undefined;
   });
 }
 
@@ -275,11 +308,10 @@ async function isStillKept(key, value) {
  * @param {{key: string, revision: number}} item @param {Previous} previous @param {() => void} refresh
  */
 export function restoreVersion({ key, revision }, previous, refresh) {
-  return act("restored", async () => {
+  return act("restored", key, async (action) => {
     if (await mayBeUsedByTool([key])) {
-      const advice = `Run keva undo KEY --to-rev ${previous.revision}, which checks that.`;
-      tell(`Not restored: Terraform or Patroni may be using this key. ${advice}`, "bad");
-      return;
+      const advice = `Run keva undo KEY --to-rev ${previous.revision}, which checks that`;
+      throw new Refusal(`Terraform or Patroni may be using this key. ${advice}`);
     }
 
     /** @type {Change[]} */
@@ -290,16 +322,14 @@ export function restoreVersion({ key, revision }, previous, refresh) {
       return;
     }
     if (!(await isStillKept(key, previous))) {
-      tell("Not restored: the history no longer has that value.", "bad");
       refresh();
-      return;
+      throw new Refusal("the history no longer has that value");
     }
 
     const progress = { total: 1, done: 0 };
-    await writeSteps(steps, progress).finally(refresh);
+    await writeSteps(action, steps, progress).finally(refresh);
     if (progress.done === 0) {
-      tell("Not restored: the key was changed meanwhile.", "bad");
-      return;
+      throw new Refusal("the key was changed meanwhile");
     }
     return "Restored.";
   });

@@ -1,7 +1,7 @@
 // The versions of one key: who has changed it, when, and how.
 
 /** @import {Change} from "../base/api.js" */
-/** @import {Item} from "../keys/editor.js" */
+/** @import {Item} from "../keys/drafts.js" */
 import { historyPages, keyPath } from "../base/api.js";
 import { button, make } from "../base/dom.js";
 import { age } from "../base/format.js";

@@ -1,13 +1,15 @@
 // Deletes all keys of a folder in one write, so that one undo brings them back.
 
+/** @import {Action} from "../base/actions.js" */
+import { act } from "../base/actions.js";
 import { ask, isConflict, KEYS_PATH, keyPages, TRANSACTION_PATH } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
 import { counted } from "../base/format.js";
 import { health } from "../base/health.js";
-import { clearNotice, confirmAction, tell } from "../base/notices.js";
+import { confirmAction } from "../base/notices.js";
 import { SERVICES_FOLDER } from "../base/overview.js";
 import { mayWrite } from "../base/session.js";
-import { act, write } from "../base/write.js";
+import { write } from "../base/write.js";
 import { isStatusKey, undoWrite } from "../history/undo.js";
 import { mayBeUsedByTool } from "./tools.js";
 
@@ -96,9 +98,7 @@ async function describeFolder(prefix, count) {
 
 /** @param {string} prefix @param {number} count @param {string} news */
 async function confirmDeletion(prefix, count, news = "") {
-  tell("Reading the folder …", "busy");
   const details = await describeFolder(prefix, count);
-  clearNotice();
   const keys = counted(count, "key");
   return confirmAction(
     `Delete ${prefix} with ${keys}?`,
@@ -108,11 +108,11 @@ async function confirmDeletion(prefix, count, news = "") {
   );
 }
 
-/** `null` if the folder has changed since it was counted. @param {string} prefix @param {{count: number, revision: number}} shown */
-async function deleteIfUnchanged(prefix, { count, revision }) {
+/** `null` if the folder has changed since it was counted. @param {Action} action @param {string} prefix @param {{count: number, revision: number}} shown */
+async function deleteIfUnchanged(action, prefix, { count, revision }) {
   const transaction = `{"if":[${JSON.stringify({ prefix, rev: revision, count })}],"then":[${JSON.stringify({ delete_prefix: prefix })}]}`;
   try {
-    const deletion = await write(TRANSACTION_PATH, {}, { method: "POST", body: transaction });
+    const deletion = await write(action, TRANSACTION_PATH, {}, { method: "POST", body: transaction });
     return { count, revision: deletion.revision };
   } catch (error) {
     if (!isConflict(error)) {
@@ -125,16 +125,16 @@ async function deleteIfUnchanged(prefix, { count, revision }) {
 /**
  * Asks, and deletes the keys that the question has shown. A second question is without that condition, because a queue
  * changes all the time. Returns `null` if the viewer cancels.
- * @param {string} prefix @param {{count: number, revision: number}} shown @returns {Promise<FolderDeletion | null>}
+ * @param {Action} action @param {string} prefix @param {{count: number, revision: number}} shown @returns {Promise<FolderDeletion | null>}
  */
-async function askAndDelete(prefix, shown) {
+async function askAndDelete(action, prefix, shown) {
   let { count } = shown;
   let news = WITHOUT_CONDITION;
   if (count <= CONDITION_KEYS_MAX) {
     if (!(await confirmDeletion(prefix, count))) {
       return null;
     }
-    const deletion = await deleteIfUnchanged(prefix, shown);
+    const deletion = await deleteIfUnchanged(action, prefix, shown);
     if (deletion) {
       return deletion;
     }
@@ -145,18 +145,18 @@ async function askAndDelete(prefix, shown) {
   if (!(await confirmDeletion(prefix, count, news))) {
     return null;
   }
-  const { revision, text } = await write(KEYS_PATH, { prefix }, { method: "DELETE" });
+  const { revision, text } = await write(action, KEYS_PATH, { prefix }, { method: "DELETE" });
   return { count: JSON.parse(text).deleted, revision };
 }
 
 /** @param {string} prefix @param {(deletion: FolderDeletion) => void} onDeleted */
 export function deleteFolder(prefix, onDeleted) {
-  return act("deleted", async () => {
+  return act("deleted", prefix, async (action) => {
     const shown = await countKeys(prefix);
     if (shown.count === 0) {
       return "The folder is empty already.";
     }
-    const deletion = await askAndDelete(prefix, shown);
+    const deletion = await askAndDelete(action, prefix, shown);
     if (!deletion) {
       return undefined;
     }

@@ -1,21 +1,36 @@
 // The view of one key, and the form for a new one.
 
-/** @import {Item} from "./editor.js" */
-import { conditionOn, isConflict, keyPages, keyPath, read } from "../base/api.js";
+/** @import {Item} from "./drafts.js" */
+import { act } from "../base/actions.js";
+import { conditionOn, keyPath, listKey, read } from "../base/api.js";
 import { button, code, emptyState, focusHeading, make, renew } from "../base/dom.js";
 import { saveFile } from "../base/download.js";
 import { age, durationText, sizeText } from "../base/format.js";
 import { addressOf, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
-import { confirmAction, tell } from "../base/notices.js";
-import { mayRead, mayWrite } from "../base/session.js";
-import { act, write } from "../base/write.js";
+import { confirmAction } from "../base/notices.js";
+import { mayRead, mayWrite, viewer } from "../base/session.js";
+import { explainConflict, write } from "../base/write.js";
+import { folderLinks } from "../folders/forms.js";
 import { readVersions, versionList } from "../history/versions.js";
-import { Editor, isEditable, LOCK_WARNING, missingItem, strandedDraft, TEXT_BYTES_MAX } from "./editor.js";
+import {
+  Draft,
+  draftEvents,
+  draftOfKey,
+  draftOfNewKey,
+  fieldText,
+  missingItem,
+  TEXT_BYTES_MAX,
+} from "./drafts.js";
+import { Editor, LOCK_WARNING, strandedDraft } from "./editor.js";
 import { putFile, uploadButton } from "./upload.js";
 import { hexDump, lineEndOf, textOf } from "./value.js";
 
 const DUMP_BYTES_MAX = 4096;
+const CHANGED_MEANWHILE = "the key was changed meanwhile. Check its new value";
+
+/** See `resumeTyping`. @type {number | null} */
+let caretOfNewKey = null;
 
 /**
  * The content type that the key's writer gave. A read of the key would guess one. If the key has changed since that read,
@@ -23,9 +38,8 @@ const DUMP_BYTES_MAX = 4096;
  * @param {string} key @param {AbortSignal} signal
  */
 async function readStoredType(key, signal) {
-  const { value: page } = await keyPages({ prefix: key, preview: "", limit: 1 }, signal).next();
-  const [listed] = page.keys;
-  return listed?.key === key ? (listed.content_type ?? null) : null;
+  const listed = await listKey(key, { preview: "" }, signal);
+  return listed?.content_type ?? null;
 }
 
 /** A value is fetched again only if it has changed. @param {Item} known @param {AbortSignal} signal */
@@ -90,48 +104,34 @@ function lineEndNote({ key, bytes }) {
   return isMixed && make("p", { class: "quiet" }, note);
 }
 
-/** Runs a write that needs the key unchanged. @param {string} key @param {string} outcome @param {Promise<unknown>} writing */
-async function unlessChanged(key, outcome, writing) {
-  try {
-    await writing;
-    return `Key ${outcome}: ${key}`;
-  } catch (error) {
-    if (!isConflict(error)) {
-      throw error;
-    }
-    tell(`Not ${outcome}: the key was changed meanwhile. Check its new value.`, "bad");
-  }
-}
-
 /** @param {Item} item @param {() => void} refresh */
 function deleteKey({ key, revision, ttl }, refresh) {
-  return act("deleted", async () => {
-    const agrees = await confirmAction(
-      `Delete ${key}?`,
-      "Delete",
-      ttl !== null && `${LOCK_WARNING} This cannot be undone.`,
-    );
-    if (agrees) {
-      const deletion = write(keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
-      return unlessChanged(key, "deleted", deletion.finally(refresh));
+  return act("deleted", key, async (action) => {
+    const warning = ttl !== null && `${LOCK_WARNING} This cannot be undone.`;
+    const agrees = await confirmAction(`Delete ${key}?`, "Delete", warning);
+    if (!agrees) {
+      return undefined;
     }
+    const deletion = write(action, keyPath(key), {}, { method: "DELETE", headers: conditionOn(revision) });
+    await explainConflict(deletion, CHANGED_MEANWHILE).finally(refresh);
+    return "Deleted.";
   });
 }
 
 /** @param {Item} item @param {File} file @param {() => void} refresh */
-function replaceValue(item, file, refresh) {
-  const { key, revision, ttl } = item;
-  return act("replaced", async () => {
-    const question = `Replace the value of ${key}?`;
+function replaceValue({ key, revision, ttl }, file, refresh) {
+  return act("replaced", key, async (action) => {
     const agrees = await confirmAction(
-      question,
+      `Replace the value of ${key}?`,
       "Replace",
       `It becomes ${file.name}, ${sizeText(file.size)}, with that file's content type.`,
       ttl !== null && ` ${LOCK_WARNING}`,
     );
-    if (agrees) {
-      return unlessChanged(key, "replaced", putFile(key, file, revision, "keep").finally(refresh));
+    if (!agrees) {
+      return undefined;
     }
+    await explainConflict(putFile(action, key, file, revision, "keep"), CHANGED_MEANWHILE).finally(refresh);
+    return "Replaced.";
   });
 }
 
@@ -153,47 +153,58 @@ function obstacleTo(key) {
   return null;
 }
 
+/** The buttons beside the name of a key. @param {Draft} draft @param {() => void} refresh */
+function itemTools(draft, refresh) {
+  const { key } = draft;
+  // These views would take a key that ends with a slash for a folder.
+  const links = key.endsWith("/") ? [] : folderLinks(key);
+  const download = button("Download", () => saveFile(key.split("/").at(-1) || "value", draft.current.bytes));
+  const tools = make("div", { class: "toolbar", hidden: true }, download, ...links);
+  if (mayWrite(key)) {
+    tools.append(
+      uploadButton("Upload", false, ([file]) => replaceValue(draft.current, file, refresh)),
+      button("Delete", () => deleteKey(draft.current, refresh), { class: "danger" }),
+    );
+  }
+  return tools;
+}
+
+/** Shows the editor if the viewer can use it, and otherwise only the value. @param {HTMLElement} place @param {Editor} editor */
+function showValue(place, { draft, form }) {
+  const item = draft.current;
+  const isEditable = mayWrite(item.key) && (draft.isEdited || fieldText(item) !== null);
+  if (!isEditable) {
+    form.remove();
+    renew(place, item.revision > 0 && valueView(item), lineEndNote(item));
+  } else if (!form.isConnected) {
+    place.replaceChildren(form);
+  }
+}
+
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
 export function showKey(view, parameters, viewSignal) {
   const key = parameters.get("key") ?? "";
+  const stranded = mayWrite(key) ? "" : strandedDraft(draftOfKey(key));
   const obstacle = obstacleTo(key);
   if (obstacle) {
-    view.append(make("div", { class: "heading" }, pathHeading(key)), strandedDraft(key) || "", obstacle);
+    view.append(make("div", { class: "heading" }, pathHeading(key)), stranded, obstacle);
     return;
   }
 
-  let item = missingItem(key);
-  /** @type {Editor | null} */
-  let editor = null;
-  // The editor knows of its own save before the next read does.
-  const newestItem = () => editor?.current ?? item;
+  const draft = draftOfKey(key) ?? new Draft(missingItem(key));
+  const editor = new Editor(draft, () => refresh(), viewSignal);
+  const tools = itemTools(draft, () => refresh());
   const facts = make("ul", { class: "facts" });
-  const stranded = make("div");
   const value = make("div");
   const versions = make("section", { "aria-label": "Versions" });
+  view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, stranded, value, versions);
+  // A draft needs no answer from the node.
+  if (draft.isEdited) {
+    showValue(value, editor);
+    resumeTyping(editor);
+  }
 
-  const download = button("Download", () => saveFile(key.split("/").at(-1) || "value", newestItem().bytes));
-  const upload =
-    mayWrite(key) && uploadButton("Upload", false, ([file]) => replaceValue(newestItem(), file, refresh));
-  const remove =
-    mayWrite(key) && button("Delete", () => deleteKey(newestItem(), refresh), { class: "danger" });
-  const tools = make("div", { class: "toolbar", hidden: true }, download, upload, remove);
-
-  const showValue = () => {
-    if (isEditable(item) && !editor) {
-      editor = new Editor(item, refresh);
-      stranded.replaceChildren();
-      value.replaceChildren(editor.form);
-    }
-    editor?.follow(item);
-    if (!isEditable(item) && !editor?.isEdited) {
-      editor = null;
-      if (!stranded.hasChildNodes()) {
-        stranded.append(strandedDraft(key) || "");
-      }
-      renew(value, item.revision > 0 && valueView(item), lineEndNote(item));
-    }
-  };
+  let item = missingItem(key);
   const refresh = keepCurrent(viewSignal, async (signal) => {
     const latest = await readItem(item, signal);
     // The versions come second, so that they are never older than the revision that is watched.
@@ -205,29 +216,43 @@ export function showKey(view, parameters, viewSignal) {
     }
     tools.hidden = !item.revision;
     renew(facts, ...factsOf(item));
-    showValue();
-    renew(
-      versions,
-      ...(changes.length > 0 ? [make("h2", {}, "Versions"), versionList(changes, item, refresh)] : []),
-    );
+    draft.observe(item, latest.revision);
+    showValue(value, editor);
+    const list = changes.length > 0 && versionList(changes, item, refresh);
+    renew(versions, list && make("h2", {}, "Versions"), list);
     return { prefix: key, revision: latest.revision };
   });
+  const showAfterDiscard = () => editor.form.isConnected && showValue(value, editor);
+  draftEvents.addEventListener("change", showAfterDiscard, { signal: viewSignal });
+}
 
-  view.append(make("div", { class: "heading" }, pathHeading(key), tools), facts, stranded, value, versions);
+/** Puts the caret where it was in the form New key, if the viewer was typing when that save ended. @param {Editor} editor */
+function resumeTyping({ text }) {
+  if (caretOfNewKey !== null) {
+    text.focus();
+    text.setSelectionRange(caretOfNewKey, caretOfNewKey);
+  }
+  caretOfNewKey = null;
 }
 
 /** @param {HTMLElement} view @param {URLSearchParams} parameters @param {AbortSignal} viewSignal */
 export function showNewKey(view, parameters, viewSignal) {
-  const editor = new Editor(missingItem(""), (key) => {
-    // A save can take minutes, and the viewer may have gone to another view.
-    if (!viewSignal.aborted) {
-      location.replace(addressOf("key", { key }));
-    }
-  });
-  if (!editor.isEdited) {
-    editor.name.value = parameters.get("prefix") ?? "";
+  const draft = draftOfNewKey(parameters.get("prefix") ?? "");
+  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "New key")));
+  if (viewer.write.length === 0) {
+    view.append(strandedDraft(draft), emptyState("You may not write keys", "Access shows your rights."));
+    return;
   }
 
-  view.append(make("div", { class: "heading" }, make("h1", { tabindex: -1 }, "New key")), editor.form);
+  const editor = new Editor(draft, () => {}, viewSignal);
+  const openSavedKey = () => {
+    if (!draft.isNew) {
+      const isTyping = draft.isEdited && document.activeElement === editor.text;
+      caretOfNewKey = isTyping ? editor.text.selectionStart : null;
+      location.replace(addressOf("key", { key: draft.key }));
+    }
+  };
+  draftEvents.addEventListener("change", openSavedKey, { signal: viewSignal });
+  view.append(editor.form);
   editor.name.focus();
 }

@@ -2,15 +2,18 @@
 
 /** @import {Folder, Listed} from "../base/api.js" */
 /** @import {FolderDeletion} from "./delete_folder.js" */
-import { KEYS_PATH, keyPages, read } from "../base/api.js";
+import { KEYS_PATH, read } from "../base/api.js";
 import { button, code, emptyState, focusHeading, make, nameInput, renew, table } from "../base/dom.js";
 import { age, counted, durationText, folderOf, sizeText } from "../base/format.js";
 import { addressOf, keyLink, pathHeading } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
+import { rowsWanted, wantMoreRows } from "../base/position.js";
 import { mayWrite, readableParts, viewer } from "../base/session.js";
+import { folderLinks } from "../folders/forms.js";
 import { deletedFolder, deleteFolder, mayDeleteFolder } from "./delete_folder.js";
-import { draftBadge } from "./editor.js";
+import { draftBadge, draftList } from "./editor.js";
 import { previewCell } from "./previews.js";
+import { searchPages } from "./search.js";
 import { uploadButton, uploadNew } from "./upload.js";
 
 /** @typedef {{folders: Folder[], keys: Listed[], hasMore: boolean, revision: number}} Found */
@@ -31,7 +34,6 @@ const KEY_COLUMNS = [
 async function findKeys(prefix, search, rowsMax, signal) {
   /** @type {Found} */
   const found = { folders: [], keys: [], hasMore: false, revision: 0 };
-  const selection = search ? { contains: search } : { folders: "" };
   for (const part of readableParts(prefix)) {
     if (part !== prefix && !search) {
       const response = await read(KEYS_PATH, { prefix: part, count: "" }, { signal });
@@ -39,7 +41,8 @@ async function findKeys(prefix, search, rowsMax, signal) {
       continue;
     }
 
-    for await (const page of keyPages({ prefix: part, preview: "", limit: KEY_ROWS, ...selection }, signal)) {
+    const query = { prefix: part, preview: "", limit: KEY_ROWS, folders: search ? undefined : "" };
+    for await (const page of searchPages(query, search, signal)) {
       found.revision ||= page.revision;
       found.folders.push(...(page.folders ?? []));
       found.keys.push(...page.keys);
@@ -124,6 +127,7 @@ function keyTools(prefix, search, remove, refresh) {
     { class: "toolbar" },
     canSearch && search,
     upload,
+    ...(prefix.endsWith("/") ? folderLinks(prefix) : []),
     remove,
     writable !== undefined && create,
   );
@@ -142,7 +146,6 @@ export function showKeys(view, parameters, viewSignal) {
   });
   search.value = parameters.get("search") ?? "";
   const list = make("div");
-  let rowsMax = KEY_ROWS;
   /** @type {FolderDeletion | null} */
   let deletion = null;
 
@@ -156,10 +159,11 @@ export function showKeys(view, parameters, viewSignal) {
     hidden: true,
   });
   const showMore = () => {
-    rowsMax += KEY_ROWS;
+    wantMoreRows(KEY_ROWS);
     refresh();
   };
   const refresh = keepCurrent(viewSignal, async (signal) => {
+    const rowsMax = rowsWanted(KEY_ROWS);
     const { folders, keys, hasMore, revision } = await findKeys(prefix, search.value, rowsMax, signal);
     const rows = [
       ...folders.map((folder) => folderRow(folder, base)),
@@ -178,10 +182,9 @@ export function showKeys(view, parameters, viewSignal) {
   });
   search.addEventListener("input", () => {
     history.replaceState(null, "", addressOf("keys", { prefix, search: search.value || undefined }));
-    rowsMax = KEY_ROWS;
     refresh();
   });
 
   const tools = keyTools(prefix, search, remove, refresh);
-  view.append(make("div", { class: "heading" }, pathHeading(prefix), tools), list);
+  view.append(make("div", { class: "heading" }, pathHeading(prefix), tools), draftList(viewSignal), list);
 }

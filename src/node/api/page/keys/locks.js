@@ -2,14 +2,16 @@
 // the clients in their queues.
 
 /** @import {Listed} from "../base/api.js" */
-import { KEYS_PATH, keyPages, pages } from "../base/api.js";
+import { KEYS_PATH, keyPages, listKey, pages } from "../base/api.js";
 import { button, code, emptyState, make, nameInput, renew, table } from "../base/dom.js";
-import { age, durationText } from "../base/format.js";
+import { age, durationText, nameContains } from "../base/format.js";
 import { addressOf, keyLink } from "../base/links.js";
 import { keepCurrent } from "../base/live.js";
 import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
+import { rowsWanted, wantMoreRows } from "../base/position.js";
 import { readableParts } from "../base/session.js";
 import { looksSecret, previewCell } from "./previews.js";
+import { searchPages } from "./search.js";
 import { terraformLocks } from "./tools.js";
 
 /** @typedef {{place: number, value?: string, writer?: string, node?: string}} Waiter */
@@ -17,6 +19,7 @@ import { terraformLocks } from "./tools.js";
 
 const LOCK_ROWS = 200;
 const WAITERS_SHOWN_MAX = 50;
+const HOLDERS_SHOWN_MAX = 200;
 /** The value of a lock: HOST:PID:RANDOM. The key of a job's run has "once " before it. */
 const HOLDER_NAME = /^(?:once )?([\w.-]+):(\d+):[\da-f]{32}$/i;
 /** @type {[string, string][]} */
@@ -33,7 +36,7 @@ async function findHeld(search, rowsMax, signal) {
   /** @type {Listed[]} */
   const held = [];
   for await (const lock of terraformLocks(signal)) {
-    if (lock.key.toLowerCase().includes(search.toLowerCase())) {
+    if (nameContains(lock.key, search)) {
       held.push(lock);
     }
     if (held.length >= rowsMax) {
@@ -43,8 +46,8 @@ async function findHeld(search, rowsMax, signal) {
   // The reports of services have their own view, and would bury the locks.
   const showsReports = search.startsWith(SERVICES_FOLDER);
   for (const prefix of readableParts("")) {
-    const query = { prefix, has_ttl: "", preview: "", contains: search || undefined, limit: LOCK_ROWS };
-    for await (const page of keyPages(query, signal)) {
+    const query = { prefix, has_ttl: "", preview: "", limit: LOCK_ROWS };
+    for await (const page of searchPages(query, search, signal)) {
       held.push(...page.keys.filter(({ key }) => showsReports || !serviceOf(key)));
       if (page.next !== null && held.length >= rowsMax) {
         return { held, hasMore: true };
@@ -62,13 +65,24 @@ async function findQueues(search, rowsMax, signal) {
     /** @type {AsyncGenerator<{lines: Queue[], next: string | null}>} */
     const queuePages = pages(KEYS_PATH, { prefix, waiters: "" }, signal);
     for await (const page of queuePages) {
-      queues.push(...page.lines.filter(({ line }) => line.toLowerCase().includes(search.toLowerCase())));
+      queues.push(...page.lines.filter(({ line }) => nameContains(line, search)));
       if (queues.length >= rowsMax) {
         return queues;
       }
     }
   }
   return queues;
+}
+
+/** The keys for which a queue waits. They need not expire, or be among the listed keys. @param {Queue} queue @param {Listed[]} held @param {AbortSignal} signal */
+async function findHolders({ line }, held, signal) {
+  if (line.endsWith("/")) {
+    const slots = keyPages({ prefix: line, preview: "", limit: HOLDERS_SHOWN_MAX }, signal);
+    const { value: page } = await slots.next();
+    return page.keys;
+  }
+  const holder = held.find(({ key }) => key === line) ?? (await listKey(line, { preview: "" }, signal));
+  return holder ? [holder] : [];
 }
 
 /** `null` for any other value. A holder's name is no secret, whatever its key is. @param {string | null | undefined} value */
@@ -109,11 +123,10 @@ function clientText(queue, value, writer, node) {
   return [name, " ", make("span", { class: "quiet" }, details.filter(Boolean).join(", "))];
 }
 
-/** @param {Queue} queue @param {Listed[]} held */
-function queueCard({ line: queue, waiters }, held) {
+/** @param {Queue} queue @param {Listed[]} holders */
+function queueCard({ line: queue, waiters }, holders) {
   const isSlots = queue.endsWith("/");
   const link = isSlots ? make("a", { href: addressOf("keys", { prefix: queue }) }, queue) : keyLink(queue);
-  const holders = held.filter(({ key }) => (isSlots ? key.startsWith(queue) : key === queue));
   const heldBy = holders.map(({ preview, writer }) =>
     make("p", {}, "Held by ", ...clientText(queue, preview, writer)),
   );
@@ -156,20 +169,23 @@ export function showLocks(view, parameters, viewSignal) {
   });
   search.value = parameters.get("search") ?? "";
   const list = make("div");
-  let rowsMax = LOCK_ROWS;
 
   const showMore = () => {
-    rowsMax += LOCK_ROWS;
+    wantMoreRows(LOCK_ROWS);
     refresh();
   };
   // Neither a renewal nor a new waiter is a change of a key, so this view polls.
   const refresh = keepCurrent(viewSignal, async (signal) => {
+    const rowsMax = rowsWanted(LOCK_ROWS);
     const found = await Promise.all([
       findHeld(search.value, rowsMax, signal),
       findQueues(search.value, rowsMax, signal),
     ]);
     const [{ held, hasMore }, queues] = found;
-    const waiting = make("div", { class: "queues" }, ...queues.map((queue) => queueCard(queue, held)));
+    const waiting = make("div", { class: "queues" });
+    for (const queue of queues) {
+      waiting.append(queueCard(queue, await findHolders(queue, held, signal)));
+    }
     const rows = held.map((listed) => heldRow(listed, refresh));
     renew(
       list,

@@ -1,10 +1,11 @@
 // Writes files of the viewer's computer as keys.
 
+/** @import {Action} from "../base/actions.js" */
+import { act, reasonOf, UnknownOutcome } from "../base/actions.js";
 import { ApiError, conditionOn, isConflict, keyPath } from "../base/api.js";
 import { button, make } from "../base/dom.js";
 import { counted, sizeText } from "../base/format.js";
-import { tell } from "../base/notices.js";
-import { act, noteProgress, reasonOf, UnknownOutcome, write } from "../base/write.js";
+import { write } from "../base/write.js";
 
 /** No node accepts a larger value. It may close the connection, which would look like a lost answer. */
 const VALUE_BYTES_MAX = 16 << 20;
@@ -28,8 +29,11 @@ export function uploadButton(label, multiple, take) {
   );
 }
 
-/** Stores a file with its type. @param {string} key @param {File} file @param {number} revision 0 for a new key. @param {string} [ttl] */
-export async function putFile(key, file, revision, ttl) {
+/**
+ * Stores a file with its type.
+ * @param {Action} action @param {string} key @param {File} file @param {number} revision 0 for a new key. @param {string} [ttl]
+ */
+export async function putFile(action, key, file, revision, ttl) {
   if (file.size > VALUE_BYTES_MAX) {
     const detail = `a value can have at most ${sizeText(VALUE_BYTES_MAX)}`;
     throw new ApiError(new Response(null, { status: 413 }), { detail });
@@ -40,7 +44,7 @@ export async function putFile(key, file, revision, ttl) {
   }
   // A retry must send the same bytes, even if the file changes.
   const body = new Uint8Array(await file.arrayBuffer());
-  return write(keyPath(key), { ttl }, { method: "PUT", headers, body });
+  return write(action, keyPath(key), { ttl }, { method: "PUT", headers, body });
 }
 
 /** @param {unknown} error */
@@ -53,16 +57,17 @@ function uploadFailure(error) {
 
 /** Stores each file as a new key, and tells the result of each. @param {File[]} files @param {string} folder @param {() => void} refresh */
 export function uploadNew(files, folder, refresh) {
-  return act("uploaded", async () => {
+  const others = files.length > 1 ? ` and ${counted(files.length - 1, "other file")}` : "";
+  return act("uploaded", folder + files[0].name + others, async (action) => {
     const results = [];
     let uploaded = 0;
     let isStopped = false;
     for (const file of files) {
-      noteProgress(`The file is ${file.name}.`);
+      action.progress = `The file is ${file.name}.`;
       let result = "not tried";
       try {
         if (!isStopped) {
-          await putFile(folder + file.name, file, 0).finally(refresh);
+          await putFile(action, folder + file.name, file, 0).finally(refresh);
           uploaded += 1;
           result = "uploaded";
         }
@@ -77,7 +82,7 @@ export function uploadNew(files, folder, refresh) {
     if (uploaded === files.length) {
       return `Uploaded ${counted(uploaded, "file")}.`;
     }
-    tell(
+    action.tell(
       `Uploaded ${uploaded} of ${counted(files.length, "file")}.`,
       "bad",
       make("ul", { tabindex: 0 }, ...results),

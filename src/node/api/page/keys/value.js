@@ -24,6 +24,11 @@ export function bytesOf({ value, value_base64 }) {
   return value === undefined ? null : new TextEncoder().encode(value);
 }
 
+/** The node encodes equal values in the same way. `undefined` is a missing key. @param {EncodedValue | undefined} one @param {EncodedValue | undefined} other */
+export function hasSameValue(one, other) {
+  return one?.value === other?.value && one?.value_base64 === other?.value_base64;
+}
+
 /** A text field turns each line end into "\n". `null`: they are mixed, so an edit would change them. @param {string} text */
 export function lineEndOf(text) {
   if (!text.includes("\r")) {
