@@ -52,6 +52,22 @@ fn a_long_question_finds_a_section_that_lacks_some_of_its_words() {
 }
 
 #[test]
+fn the_words_of_users_find_their_section_among_the_first_three() {
+    for (query, heading) in [
+        ("disaster recovery", "Restore after the loss of all hosts"),
+        ("disaster recovery", "Recover from a lost majority"),
+        ("restore a backup", "Restore after the loss of all hosts"),
+        ("How do I restore my backup?", "Restore some keys"),
+        ("logout", "Log in from another host"),
+        ("log out", "Log in from another host"),
+        ("slow request from 10.20.30.41:51234 web17 db23", "Requests are slow"),
+    ] {
+        let found = results(query);
+        assert!(found.iter().take(3).any(|line| line.ends_with(heading)), "{query}: {found:#?}");
+    }
+}
+
+#[test]
 fn nonsense_finds_nothing() {
     for query in [
         "the xylophone is in the garden",

@@ -106,6 +106,10 @@ pub(super) fn rank(words: &[String]) -> Vec<Section> {
     let mut query_weight = 0.0;
     for stem in stems {
         let postings = index.postings.get(stem).map(Vec::as_slice).unwrap_or_default();
+        // A message has its own addresses, ports and host names. They would outweigh its words.
+        if postings.is_empty() && stem.contains(|character: char| character.is_ascii_digit()) {
+            continue;
+        }
         let weight = index.weight(postings);
         query_weight += weight;
         for posting in postings {

@@ -11,6 +11,7 @@ use crate::common::util::compressed::{CompressedText, compressed_text};
 /// The text of the index. Each line has a page, the heading of one of its sections, and the terms that lead there. A
 /// term with several meanings leads to several sections.
 static INDEX: CompressedText = compressed_text!("index.txt");
+const ARTICLES: [&str; 4] = ["a", "an", "my", "the"];
 
 /// The sections that the index has for a term, or else for another form of it.
 pub(super) fn look_up(query: &str) -> Vec<Section> {
@@ -19,7 +20,7 @@ pub(super) fn look_up(query: &str) -> Vec<Section> {
         return Vec::new();
     }
 
-    let wanted = words(query).concat();
+    let wanted = joined_words(query);
     let found = sections_with(|term| term == wanted);
     if !found.is_empty() {
         return found;
@@ -27,12 +28,19 @@ pub(super) fn look_up(query: &str) -> Vec<Section> {
     sections_with(|term| stem(term) == stem(&wanted) || wanted.strip_suffix('s') == Some(term))
 }
 
-/// The sections that have a term which `is_wanted` accepts. `is_wanted` gets each term without spaces and hyphens, so
-/// that "readonly" finds "read-only".
+/// The words of a term without gaps and articles, so that "readonly" finds "read-only", and "restore my backup" finds
+/// "restore backup".
+fn joined_words(term: &str) -> String {
+    let mut words = words(term);
+    words.retain(|word| !ARTICLES.contains(&word.as_str()));
+    words.concat()
+}
+
+/// The sections that have a term which `is_wanted` accepts. `is_wanted` gets the [`joined_words`] of each term.
 fn sections_with(is_wanted: impl Fn(&str) -> bool) -> Vec<Section> {
     let mut found = Vec::new();
     for [page, title, terms] in entries() {
-        if terms.split(", ").any(|term| is_wanted(&words(term).concat())) {
+        if terms.split(", ").any(|term| is_wanted(&joined_words(term))) {
             found.extend(section(page, title));
         }
     }

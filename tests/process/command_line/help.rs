@@ -118,7 +118,8 @@ fn the_program_has_each_message_of_the_troubleshooting_page() {
     let rows = keva::common::help::text("troubleshooting").expect("a page").lines();
     let messages: Vec<&str> = rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     assert!(messages.len() > 30);
-    for part in messages.iter().flat_map(|message| message.split("...")) {
+    let own_messages = messages.iter().filter(|message| !message.starts_with("curl:"));
+    for part in own_messages.flat_map(|message| message.split("...")) {
         assert!(source.contains(part.trim_matches([' ', ';', ':'])), "{part}");
     }
 }
