@@ -1,8 +1,11 @@
 //! Sets the program's version, renders the help pages, so that the program needs no Markdown parser,
 //! and compresses the long texts.
 
+#[path = "build/join.rs"]
+mod join;
+
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
@@ -59,8 +62,8 @@ fn write_help_pages() -> io::Result<()> {
     Ok(())
 }
 
-/// Replaces each line of a help page that is only a link into `src/packages` with that file's code. So the source of
-/// each client library exists only once in the repository.
+/// Replaces each line of a help page that is only a link into `src/packages` with the code of that package. So the
+/// source of each client library exists only once in the repository.
 fn with_packages(markdown: &str) -> io::Result<String> {
     let mut page = String::new();
     for line in markdown.lines() {
@@ -68,9 +71,7 @@ fn with_packages(markdown: &str) -> io::Result<String> {
             && line.starts_with('[')
             && let Some(file) = target.strip_suffix(')')
         {
-            let language = if file.ends_with(".py") { "python" } else { "js" };
-            let source = fs::read_to_string(format!("src/packages/{file}"))?;
-            page += &format!("```{language}\n{source}```");
+            page += &join::code_block(&Path::new("src/packages").join(file))?;
         } else {
             page += line;
         }

@@ -137,6 +137,7 @@ ansible-playbook     src/help/integrations.md  yaml     changed_when
 age-backup           src/help/integrations.md  sh       age -R backup.pub
 restic-backup        src/help/integrations.md  sh       restic backup --stdin
 encrypted-restore    src/help/integrations.md  sh       restic dump latest
+copy-clients         src/help/clients.md       sh       keva help clients > clients.txt
 python-hello         src/help/clients.md       python   # hello.py
 python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py

@@ -80,7 +80,7 @@ check_javascript() {
     require 'the JavaScript files' javascript-tools
 
     extract_examples "$tools/clients"
-    cp src/packages/node/keva.mjs tests/{bench,process/manual}/clients/*.mjs tests/bench/commands/*.mjs tests/integrations/packages/{,faults/,libraries/}*.mjs "$tools/clients"
+    cp -R src/packages/node/{keva.mjs,lib} tests/{bench,process/manual}/clients/*.mjs tests/bench/commands/*.mjs tests/integrations/packages/{,faults/,libraries/}*.mjs "$tools/clients"
     rm -rf -- "$tools/console" "$tools/browser"
     mkdir -- "$tools/console" "$tools/browser"
     cp -R src/node/api/page/. "$tools/console"

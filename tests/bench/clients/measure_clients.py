@@ -141,8 +141,8 @@ def measure(cluster: SecuredCluster) -> None:
 def main() -> None:
     with tempfile.TemporaryDirectory(prefix="keva-bench-") as scratch:
         enter_home(Path(scratch))
-        for file in (HERE / "timed_calls.mjs", PACKAGES / "node/keva.mjs"):
-            shutil.copy(file, scratch)
+        shutil.copy(HERE / "timed_calls.mjs", scratch)
+        shutil.copytree(PACKAGES / "node", scratch, dirs_exist_ok=True)
         cluster = SecuredCluster(Path(scratch, "cluster"))
         try:
             measure(cluster)

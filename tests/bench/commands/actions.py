@@ -138,8 +138,8 @@ class Call(NamedTuple):
 def running_caller(client: str, directory: Path) -> Iterator[Process]:
     words = [sys.executable, "-B", "-m", "commands.caller", client]
     if client == "node":
-        for file in (HERE / "caller.mjs", ROOT / "src/packages/node/keva.mjs"):
-            shutil.copy(file, directory)
+        shutil.copy(HERE / "caller.mjs", directory)
+        shutil.copytree(ROOT / "src/packages/node", directory, dirs_exist_ok=True)
         words = ["node", "caller.mjs"]
     variables = {"PYTHONPATH": f"{ROOT}/src/packages/python:{HERE.parent}"}
     with running(words, directory, variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:

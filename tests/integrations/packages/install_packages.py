@@ -19,7 +19,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from harness.commands import enter_home
-from secured_cluster import NODES, SecuredCluster, run, wait_until
+from secured_cluster import NODES, PROGRAM, SecuredCluster, run, wait_until
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
@@ -29,6 +29,7 @@ CLONE = SCRATCH / "clone"
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["package"]["version"]
 PYTHON_SOURCE = ROOT / "src/packages/python/keva/__init__.py"
 NODE_SOURCE = ROOT / "src/packages/node/keva.mjs"
+JOINED = SCRATCH / "joined"
 # The examples that check_examples() runs.
 EXAMPLES = {"hello", "flags", "leader", "follow", "fenced", "example"}
 # Those that web_servers.py runs.
@@ -46,15 +47,20 @@ def check_sources() -> None:
     assert "NonShared" not in declarations, "older versions of @types/node lack that type; declare Buffer"
     assert "@typedef" not in declarations, "a comment of the source is left over in keva.d.mts"
 
-    # The help's sed commands copy from the first line of a client up to the next line with a backtick.
     page = (ROOT / "src/help/clients.md").read_text()
-    for source, heading in ((PYTHON_SOURCE, "# keva.py"), (NODE_SOURCE, "// keva.mjs")):
-        text = source.read_text()
-        assert text.startswith(f"{heading}: ") and "\n`" not in text, source
-        assert f"\n{heading}" not in page and f"\n{heading}" not in text, source
     assert len(re.findall("^```(python|js)$", page, re.MULTILINE)) == 2 * len(EXAMPLES) + len(WEB_EXAMPLES), (
         "run each example here"
     )
+
+
+def check_joined_files() -> None:
+    """Their types show a module that the build has left out, and a name that two modules define."""
+    run([str(HERE / "joined.sh"), str(JOINED)], SCRATCH, KEVA_BIN=PROGRAM)
+    run([sys.executable, "-m", "mypy", "--strict", "keva.py"], JOINED)
+    run([str(HERE / "declarations.sh"), str(JAVASCRIPT_TOOLS), str(JOINED)], SCRATCH, KEVA_BIN=PROGRAM)
+    is_current = (JOINED / "keva.d.mts").read_text() == NODE_SOURCE.with_suffix(".d.mts").read_text()
+    command = f"KEVA_BIN={PROGRAM} tests/integrations/packages/declarations.sh {JAVASCRIPT_TOOLS}"
+    assert is_current, f"keva.d.mts is stale; run {command}"
 
 
 def make_clone() -> None:
@@ -104,12 +110,6 @@ def check_with_mypy(project: Path, files: list[str]) -> None:
 
 def install_for_node() -> Path:
     """Returns a project that has the built package."""
-    run([str(HERE / "declarations.sh"), str(JAVASCRIPT_TOOLS), str(SCRATCH)], SCRATCH)
-    is_current = (SCRATCH / "keva.d.mts").read_text() == NODE_SOURCE.with_suffix(".d.mts").read_text()
-    assert is_current, (
-        f"keva.d.mts is stale; run tests/integrations/packages/declarations.sh {JAVASCRIPT_TOOLS}"
-    )
-
     package = CLONE / "src/packages/node"
     npm = ["npm", "--offline", "--no-audit", "--no-fund"]
     run([*npm, "pack", "--pack-destination", str(SCRATCH)], package)
@@ -124,8 +124,9 @@ def install_for_node() -> Path:
         run(["node", "--input-type=module", "--eval", 'import { Keva } from "keva-client"'], project)
 
     add_examples(project, "mjs")
-    for name in ("keva.mjs", "keva.d.mts"):  # Two examples import the client as a file.
-        shutil.copy(installed.with_name(name), project)
+    # Two examples import the client as a file.
+    run([str(HERE / "joined.sh"), str(project)], SCRATCH, KEVA_BIN=PROGRAM)
+    shutil.copy(installed.with_suffix(".d.mts"), project)
     check_with_typescript(project, EXAMPLES)
     return project
 
@@ -216,6 +217,7 @@ def check_election(first: Project, second: Project, cluster: SecuredCluster) -> 
 def main() -> None:
     enter_home(SCRATCH)
     check_sources()
+    check_joined_files()
     make_clone()
     run([str(HERE / "examples.sh"), "examples"], SCRATCH)
     with ThreadPoolExecutor() as pool:

@@ -1,6 +1,7 @@
 """Plays cases.toml against the three clients. Arguments: a scratch directory, and optionally part of a name.
 
-KEVA_BIN is the program for the nodes. KEVA_CASE_DRIVER is the program built from rust/, for the Rust cases.
+Each package plays twice: as its modules, and as the joined file of the manual. KEVA_BIN is the program for
+the nodes and for that manual. KEVA_CASE_DRIVER is the program built from rust/, for the Rust cases.
 """
 
 import base64
@@ -21,16 +22,16 @@ import tomllib
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from harness.commands import enter_home
 from mock_servers import MockServer, Relay
+from package_files import copy_joined, copy_modules
 from secured_cluster import NODES, PATIENCE_SECONDS, PROGRAM, SecuredCluster, run, wait_until
 
 HERE = Path(__file__).resolve().parent
-PACKAGES = HERE.parents[2] / "src/packages"
 # Most of a case is waiting.
 CASES_AT_ONCE = 6
 RUST_DRIVER = os.environ.get("KEVA_CASE_DRIVER", "")
@@ -39,6 +40,14 @@ DRIVERS = {
     "node": ["node", "case_driver.mjs"],
     "rust": [os.path.abspath(RUST_DRIVER)],
 }
+
+
+class Client(NamedTuple):
+    language: str
+    joined: Path | None = None  # The directory with the joined files, if it uses those.
+
+    def __str__(self) -> str:
+        return f"joined {self.language}" if self.joined else self.language
 
 
 def matches(expected: Any, found: Any) -> bool:
@@ -111,9 +120,12 @@ class Play:
         self.stack.callback(process.kill)
         return process
 
-    def play(self, language: str, case: dict[str, Any]) -> None:
-        shutil.copytree(PACKAGES / "python/keva", self.directory / "keva")
-        shutil.copy(PACKAGES / "node/keva.mjs", self.directory)
+    def play(self, client: Client, case: dict[str, Any]) -> None:
+        language = client.language
+        if client.joined is None:
+            copy_modules(self.directory)
+        else:
+            copy_joined(client.joined, self.directory)
         for name in ("python_habits.py", "case_driver.py", "case_driver.mjs"):
             shutil.copy(HERE / name, self.directory)
         variables = {**os.environ, "NODE_NO_WARNINGS": "1", **case.get("variables", {})}
@@ -299,7 +311,7 @@ class Play:
         self.cluster.update_access_file()
 
 
-def play_case(directory: Path, shared: SecuredCluster, language: str, case: dict[str, Any]) -> bool:
+def play_case(directory: Path, shared: SecuredCluster, client: Client, case: dict[str, Any]) -> bool:
     directory.mkdir()
     began = time.monotonic()
     try:
@@ -310,12 +322,12 @@ def play_case(directory: Path, shared: SecuredCluster, language: str, case: dict
                 stack.callback(cluster.kill_all)
                 cluster.create()
                 cluster.wait_for(0, f"/v1/cluster/leader?to=n{NODES[-1]}", lambda _: True, "POST")
-            Play(directory, cluster, stack).play(language, case)
+            Play(directory, cluster, stack).play(client, case)
     except Exception as error:
         reason = str(error) if isinstance(error, AssertionError) else traceback.format_exc()
-        print(f"FAILED {language}: {case['name']}\n{reason}\n", end="", flush=True)
+        print(f"FAILED {client}: {case['name']}\n{reason}\n", end="", flush=True)
         return False
-    print(f"ok {time.monotonic() - began:4.1f} s {language}: {case['name']}\n", end="", flush=True)
+    print(f"ok {time.monotonic() - began:4.1f} s {client}: {case['name']}\n", end="", flush=True)
     return True
 
 
@@ -323,11 +335,16 @@ def main() -> None:
     scratch = Path(sys.argv[1]).resolve()
     enter_home(scratch)
     part = sys.argv[2] if len(sys.argv) > 2 else ""
-    cases = read_cases()
-    plays = [(language, case) for case in cases for language in case.get("languages", DRIVERS)]
-    plays = [(language, case) for language, case in plays if part in f"{language}: {case['name']}"]
+    joined = scratch / "joined"
+    run([str(HERE / "joined.sh"), str(joined)], scratch, KEVA_BIN=PROGRAM)
+    clients = [*map(Client, DRIVERS), Client("python", joined), Client("node", joined)]
+    plays = []
+    for case in read_cases():
+        for client in clients:
+            if client.language in case.get("languages", DRIVERS) and part in f"{client}: {case['name']}":
+                plays.append((client, case))
     assert plays, f"no case has {part} in its name"
-    if not RUST_DRIVER and any(language == "rust" for language, _ in plays):
+    if not RUST_DRIVER and any(client.language == "rust" for client, _ in plays):
         sys.exit("the Rust cases need their driver; set KEVA_CASE_DRIVER, or run scripts/check.sh packages")
 
     shared = SecuredCluster(scratch / "shared")
@@ -335,8 +352,8 @@ def main() -> None:
     try:
         shared.create()
         futures = []
-        for number, (language, case) in enumerate(plays):
-            futures.append(pool.submit(play_case, scratch / f"case{number}", shared, language, case))
+        for number, (client, case) in enumerate(plays):
+            futures.append(pool.submit(play_case, scratch / f"case{number}", shared, client, case))
         passed = sum(future.result() for future in futures)
     finally:
         pool.shutdown(cancel_futures=True)

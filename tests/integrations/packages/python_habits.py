@@ -22,7 +22,7 @@ from typing import Any
 from unittest import mock
 
 import keva as package
-from keva import Keva, KevaError, aio, key_path
+from keva import Keva, KevaError, _limits, _mapping, _reply, _snapshot, aio, key_path
 
 POLL_SECONDS = 0.02
 HOUR = 3600
@@ -79,7 +79,7 @@ def child_connects(keva: Keva, key: str) -> int:
 
 def first_lookups_after_forks(keva: Keva, key: str) -> list[int]:
     """Each child exits with the value that it finds. The first is cut off, and the second changes it."""
-    package.FORK_SECONDS = HOUR
+    _mapping.FORK_SECONDS = HOUR
     keva.put(key, "1")
     found = []
     with keva.mapping(key) as flags:
@@ -189,12 +189,12 @@ async def cancelled_waiters(keva: Keva, key: str) -> list[object]:
             entered.append(lock.value)
 
     keva.put(key, "taken")
-    tasks = [asyncio.create_task(wait()) for _ in range(package.CALLS_AT_ONCE_MAX + 1)]
+    tasks = [asyncio.create_task(wait()) for _ in range(_limits.CALLS_AT_ONCE_MAX + 1)]
     while await asyncio.to_thread(line_length, keva, key) < len(tasks):
         await asyncio.sleep(POLL_SECONDS)
     await client.get(key)
     keva.delete(key)
-    while all(thread.name != package.LOCK_THREAD for thread in threading.enumerate()):
+    while all(thread.name != _limits.LOCK_THREAD for thread in threading.enumerate()):
         keva.get(key)
     for task in tasks:
         task.cancel()
@@ -383,7 +383,7 @@ def daemon_keeps_its_files(keva: Keva, key: str) -> list[bool]:
 
 
 def members_after_forks(keva: Keva, key: str) -> list[bool]:
-    package.FORK_SECONDS = HOUR
+    _mapping.FORK_SECONDS = HOUR
 
     def sees_outage() -> bool:
         keva.nodes = ["http://127.0.0.1:1"]
@@ -457,13 +457,13 @@ async def threads_of_async_watch(keva: Keva, key: str) -> int:
 
 def read_with_late_thread(keva: Keva, key: str) -> int:
     """The request's thread stands still after the last byte, as on a busy machine."""
-    judge = package._Reply.judge
+    judge = _reply._Reply.judge
 
-    def judge_late(reply: package._Reply, answer: package.Answer, authorization: str | None) -> None:
+    def judge_late(reply: _reply._Reply, answer: package.Answer, authorization: str | None) -> None:
         time.sleep(1)
         judge(reply, answer, authorization)
 
-    with mock.patch.object(package._Reply, "judge", judge_late):
+    with mock.patch.object(_reply._Reply, "judge", judge_late):
         return len(keva.request("GET", key_path(key)).value)
 
 
@@ -482,7 +482,7 @@ def copies_of_mapping(keva: Keva, key: str) -> int:
     keva.transaction([], [{"put": f"{key}/{name}", "value": ""} for name in expected])
     with keva.mapping(f"{key}/") as mapping:
         first = mapping.snapshot()
-        with mock.patch.object(package, "_Snapshot", wraps=package._Snapshot) as copies:
+        with mock.patch.object(_snapshot, "_Snapshot", wraps=_snapshot._Snapshot) as copies:
             for number in range(5):
                 revision = mapping.revision
                 keva.put(f"{key}/new{number}", "1")

@@ -12,10 +12,10 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[2]))
 
 from harness.commands import attempt, enter_home
+from package_files import copy_modules
 from secured_cluster import SecuredCluster
 
 HERE = Path(__file__).resolve().parent
-PACKAGES = HERE.parents[2] / "src/packages"
 LIBRARIES = Path(sys.argv[1]).resolve()
 INTERPRETERS = {".py": str(LIBRARIES / "python/bin/python"), ".mjs": "node"}
 PROGRAMS = (
@@ -46,8 +46,7 @@ def passes(program: str, scheme: str, cluster: SecuredCluster) -> bool:
 def main(scratch: Path) -> None:
     enter_home(scratch)
     shutil.copytree(HERE / "libraries", scratch, dirs_exist_ok=True)
-    shutil.copytree(PACKAGES / "python/keva", scratch / "keva")
-    shutil.copy(PACKAGES / "node/keva.mjs", scratch)
+    copy_modules(scratch)
     (scratch / "node_modules").symlink_to(LIBRARIES / "javascript/node_modules")
     cluster = SecuredCluster(scratch / "cluster")
     try:

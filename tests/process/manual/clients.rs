@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use crate::admin::access::{bearer, start, succeed};
 use crate::manual::readme::{block_with, blocks};
-use crate::program::{outcome, read, write};
+use crate::program::{outcome, write};
 use support::cluster::{Cluster, ClusterOptions, LONG_WAIT_TIME, report, wait_until};
 use support::launch;
 
@@ -66,9 +66,6 @@ fn prepare_directory(cluster: &Cluster) {
     let mut shell = launch::command("sh");
     shell.args(["-ec", &script]).current_dir(directory);
     assert_eq!(outcome(&mut shell), (0, String::new(), String::new()));
-
-    assert!(read(directory.join("keva.py")) == include_str!("../../../src/packages/python/keva/__init__.py"));
-    assert!(read(directory.join("keva.mjs")) == include_str!("../../../src/packages/node/keva.mjs"));
 }
 
 /// The command that runs `source` as the file `name`, beside the client.

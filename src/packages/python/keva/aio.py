@@ -43,6 +43,12 @@ from typing import Any, Generic, ParamSpec, Self, TypeVar
 import keva
 from keva import Answer, Event, Item, KevaError, LockTimeout, Outcome, Parameter, Value
 
+from ._clock import _now
+from ._errors import _queue_error
+from ._limits import CALLS_AT_ONCE_MAX
+from ._lock import _LockBlock as _BlockingLockBlock
+from ._threads import _Task, _task
+
 __all__ = ["Keva", "KevaError", "LiveMapping", "Lock", "LockTimeout", "Watch"]
 
 _Result = TypeVar("_Result")
@@ -148,10 +154,10 @@ class Keva:
         if not call.queues:
             return await _Job(work).result()
         if os.getpid() not in self._workers:
-            self._workers[os.getpid()] = ThreadPoolExecutor(keva.CALLS_AT_ONCE_MAX, "keva call")
+            self._workers[os.getpid()] = ThreadPoolExecutor(CALLS_AT_ONCE_MAX, "keva call")
         job = _Job(work, self._workers[os.getpid()])
         if call.timeout > 0:
-            job.expire_in_queue(functools.partial(self.blocking._own_pool().deadline, call, keva._now()))
+            job.expire_in_queue(functools.partial(self.blocking._own_pool().deadline, call, _now()))
         return await job.result()
 
 
@@ -170,9 +176,9 @@ class Lock:
 class _LockBlock:
     """The result of `Keva.lock`: an asynchronous context manager, and a decorator."""
 
-    def __init__(self, block: keva._LockBlock) -> None:
+    def __init__(self, block: _BlockingLockBlock) -> None:
         self.block = block
-        self.held: tuple[keva._LockBlock, keva.Lock] | None = None
+        self.held: tuple[_BlockingLockBlock, keva.Lock] | None = None
         self.lost: asyncio.Event | None = None
 
     # It is no generator, because asyncio closes those at its end even while their block runs.
@@ -350,10 +356,10 @@ class _Job(Generic[_Result]):
         self, work: Callable[[], _Result], workers: ThreadPoolExecutor | _Worker | None = None
     ) -> None:
         loop = asyncio.get_running_loop()
-        self.task = keva._Task(loop.is_closed, queued_at=keva._now() if workers else None)
+        self.task = _Task(loop.is_closed, queued_at=_now() if workers else None)
         self.timer: asyncio.TimerHandle | None = None
         context = contextvars.copy_context()
-        context.run(keva._task.set, self.task)
+        context.run(_task.set, self.task)
         work = functools.partial(context.run, work)
         try:
             self.future = workers.submit(work) if workers else _in_own_thread(work)
@@ -368,7 +374,7 @@ class _Job(Generic[_Result]):
 
     def expire_in_queue(self, deadline: Callable[[], float]) -> None:
         """Cancels the work unless it has begun by the deadline, which may move to a later time."""
-        seconds_left = deadline() - keva._now()
+        seconds_left = deadline() - _now()
         if seconds_left > 0:
             self.timer = asyncio.get_running_loop().call_later(seconds_left, self.expire_in_queue, deadline)
         else:
@@ -385,7 +391,7 @@ class _Job(Generic[_Result]):
             if self.timer is not None:
                 self.timer.cancel()
         if self.future.cancelled():
-            raise keva._queue_error()
+            raise _queue_error()
         return self.future.result()
 
     async def result_or_undo(self, undo: Callable[[_Result], object]) -> _Result:

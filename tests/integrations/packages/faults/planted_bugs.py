@@ -86,7 +86,7 @@ BUGS = [
         "watch-stops-silently",
         check="watches",
         schedule="restart-each-node",
-        python=("self._keva._leave(stream.node)", "time.sleep(3600)"),
+        python=("self._keva._leave(stream.node)", "threading.Event().wait(3600)"),
         node_js=("this.session.leave(stream.node);", "await sleep(3_600_000);"),
     ),
     *in_both(
@@ -114,15 +114,15 @@ BUGS = [
         "mapping-stops-silently",
         check="mappings",
         schedule="restart-each-node",
-        python=("self._keva._leave(stream.node)", "time.sleep(3600)"),
+        python=("self._keva._leave(stream.node)", "threading.Event().wait(3600)"),
         node_js=("this.session.leave(stream.node);", "await sleep(3_600_000);"),
     ),
     *in_both(
         "retry-has-a-new-idempotency-key",
         check="counters",
         schedule="delay-answers",
-        python=("= call.idempotency_key", "= str(uuid.uuid4())"),
-        node_js=("= call.idempotencyKey;", "= randomUUID();"),
+        python=("= call.idempotency_key", "= _Call(call.method, call.path, {}).idempotency_key"),
+        node_js=("= call.idempotencyKey;", "= crypto.randomUUID();"),
     ),
     *in_both(
         "error-denies-the-write",

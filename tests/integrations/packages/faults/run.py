@@ -24,7 +24,7 @@ from check_lock import check_fencing, check_holders
 from findings import Finding
 from planted_bugs import BUGS, Bug
 from records import Records, group
-from workers import install_worker, planted_source
+from workers import install_worker, module_of
 from workload import CLIENTS, KEVA_LOCK, KINDS
 
 HERE = Path(__file__).resolve().parent
@@ -152,7 +152,7 @@ def main() -> None:
     arguments = parse_arguments()
     if arguments.check or arguments.planted:
         for bug in BUGS:
-            planted_source(bug)
+            module_of(bug)
     if arguments.check:
         print(f"all {len(BUGS)} planted bugs of the packages fit the source")
         return

@@ -11,9 +11,9 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
-from keva import Event, Keva, KevaError, Lock, Watch
+from keva import Event, Keva, KevaError, Lock, Watch, aio
 from records import Recorder
 from workload import (
     ACCESS_FILE,
@@ -25,9 +25,6 @@ from workload import (
     WORK_SECONDS,
     keep_file,
 )
-
-if TYPE_CHECKING:
-    from keva import aio  # This worker has only keva.py.
 
 PAUSE_SECONDS = 0.2
 
@@ -48,7 +45,7 @@ def until_served(begin: Callable[[], T]) -> T:
             time.sleep(PAUSE_SECONDS)
 
 
-def work(lock: "Lock | aio.Lock", recorder: Recorder) -> Iterator[float]:
+def work(lock: Lock | aio.Lock, recorder: Recorder) -> Iterator[float]:
     """Yields the pauses between its steps, so that an event loop can run it too."""
     hold = {"hold": f"{recorder.host}.{time.monotonic_ns()}", "fencing_number": lock.fencing_number}
     done_at = time.monotonic() + random.uniform(0.1, 0.5)

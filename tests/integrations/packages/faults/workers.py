@@ -9,32 +9,29 @@ from workload import ASYNCIO, NODE_JS, PYTHON, kind_of
 
 HERE = Path(__file__).resolve().parent
 PACKAGES = HERE.parents[3] / "src/packages"
-SOURCES = {
-    PYTHON: PACKAGES / "python/keva/__init__.py",
-    ASYNCIO: PACKAGES / "python/keva/aio.py",
-    NODE_JS: PACKAGES / "node/keva.mjs",
-}
-COPIES = {PYTHON: "keva.py", ASYNCIO: "keva/aio.py", NODE_JS: "keva.mjs"}
+SOURCES = {PYTHON: PACKAGES / "python", ASYNCIO: PACKAGES / "python", NODE_JS: PACKAGES / "node"}
+MODULES = {PYTHON: "keva/_*.py", ASYNCIO: "keva/aio.py", NODE_JS: "lib/*.mjs"}
 
 
-def planted_source(bug: Bug) -> str:
-    path = SOURCES[bug.language]
-    source = path.read_text()
-    if source.count(bug.old) != 1:
-        sys.exit(f"FAILED: update the bug {bug.worker}: {path} must have this text once: {bug.old}")
-    return source.replace(bug.old, bug.new)
+def module_of(bug: Bug) -> Path:
+    """The module that has the bug's text, relative to its package."""
+    package = SOURCES[bug.language]
+    found = []
+    for module in package.glob(MODULES[bug.language]):
+        found += [module] * module.read_text().count(bug.old)
+    if len(found) != 1:
+        sys.exit(f"FAILED: update the bug {bug.worker}: {package} must have this text once: {bug.old}")
+    return found[0].relative_to(package)
 
 
 def install_worker(trial: Path, worker: str, bug: Bug | None = None) -> None:
     directory = trial / "workers" / worker
     directory.mkdir(parents=True)
     kind = kind_of(worker)
-    if kind == ASYNCIO:
-        (directory / "keva").mkdir()
-        shutil.copy(SOURCES[PYTHON], directory / "keva")
+    if kind in SOURCES:
+        shutil.copytree(SOURCES[kind], directory, dirs_exist_ok=True)
     if bug:
-        (directory / COPIES[kind]).write_text(planted_source(bug))
-    elif kind in SOURCES:
-        shutil.copy(SOURCES[kind], directory / COPIES[kind])
+        module = directory / module_of(bug)
+        module.write_text(module.read_text().replace(bug.old, bug.new))
     if kind == NODE_JS:
         shutil.copy(HERE / "worker.mjs", directory)

@@ -19,7 +19,8 @@ import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from keva import CALLS_AT_ONCE_MAX, Keva
+from keva import Keva
+from keva._limits import CALLS_AT_ONCE_MAX
 
 CALLERS = 2 * CALLS_AT_ONCE_MAX
 keva = Keva.from_environment()

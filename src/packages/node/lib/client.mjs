@@ -1,0 +1,253 @@
+// The client, which turns each request into a call.
+
+import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { AccessFile, authorization, nodeUrl } from "./access-file.mjs";
+import { Call, transactionCall } from "./call.mjs";
+import { milliseconds, now } from "./clock.mjs";
+import {
+  decodeItem,
+  decodeListing,
+  decodeValue,
+  encodeQuery,
+  keyPath,
+  splitList,
+  unpooled,
+  valueError,
+} from "./encoding.mjs";
+import { KevaError, LockTimeout } from "./errors.mjs";
+import { DEFAULT_PORT, HEDGE_MS, KEYS_PATH, TTL_SECONDS_MIN, WAIT_MS_MAX } from "./limits.mjs";
+import { Holder } from "./lock.mjs";
+import { Follower } from "./mapping.mjs";
+import { Session, SHARED_PROPERTY, Shared } from "./session.mjs";
+import { Watch } from "./watch.mjs";
+
+/** @import { CallOptions, Item, LiveMapping, Lock, LockOptions, Outcome, RequestParameters, Step, Value, WatchEvent } from "../keva.mjs" */
+
+const LISTING_ATTEMPTS_MAX = 3; // Behind a proxy, a listing that has ended early can look like a whole answer.
+
+/** A client for one cluster, which retries and fails over between its nodes. */
+export class Keva {
+  /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
+  constructor(nodes, { token, caFile, timeout = 30 } = {}) {
+    if (nodes.length === 0 || !nodes.every((node) => /^https?:\/\//.test(node))) {
+      throw new TypeError('give a list of nodes, such as ["https://host1:8380"]');
+    }
+    this.nodes = nodes;
+    this.current = 0;
+    /** @type {Record<string, string>} */
+    this.headers = token ? authorization(token) : {};
+    Object.defineProperty(this, "headers", { enumerable: false }); // console.log must not show the token.
+    /** @type {Buffer | undefined} */
+    this.ca = caFile ? unpooled(readFileSync(caFile)) : undefined;
+    this.timeoutMs = timeout * 1000;
+    Object.defineProperty(this, SHARED_PROPERTY, { value: new Shared(), configurable: true });
+  }
+
+  /**
+   * Creates a client from an access file, and follows later changes of that file. The option `nodes` replaces
+   * the nodes that the file names.
+   * @param {string} path @param {{nodes?: string[], timeout?: number}} options
+   */
+  static fromAccessFile(path, { nodes = [], timeout } = {}) {
+    const keva = new Keva([`http://127.0.0.1:${DEFAULT_PORT}`], { timeout });
+    const session = new Session(keva);
+    session.shared.accessFile = new AccessFile(session, path, nodes);
+    session.shared.accessFile.load();
+    return keva;
+  }
+
+  /**
+   * Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
+   * @param {{timeout?: number}} options
+   */
+  static fromEnvironment({ timeout } = {}) {
+    const nodes = splitList(process.env.KEVA_ENDPOINT ?? "");
+    if (process.env.KEVA_ACCESS_FILE) {
+      return Keva.fromAccessFile(process.env.KEVA_ACCESS_FILE, { nodes, timeout });
+    }
+    const urls = (nodes.length > 0 ? nodes : ["127.0.0.1"]).map((node) => nodeUrl(node, "http"));
+    return new Keva(urls, { timeout });
+  }
+
+  /**
+   * Reads the key's value, with its revision. Returns null if the key does not exist.
+   * @param {string} key @param {RequestParameters} parameters
+   */
+  async get(key, parameters = {}) {
+    const answer = await this.request("GET", keyPath(key), "", parameters);
+    return answer.status === 204 ? null : answer;
+  }
+
+  /**
+   * Writes the key, and returns the new revision.
+   * @param {string} key @param {Value} value @param {RequestParameters} parameters
+   */
+  async put(key, value, parameters = {}) {
+    if (value === undefined || value === null) {
+      throw valueError(); // For a request, these mean that it has no body.
+    }
+    const answer = await this.request("PUT", keyPath(key), value, parameters);
+    return answer.revision;
+  }
+
+  /**
+   * Deletes the key.
+   * @param {string} key @param {RequestParameters} parameters
+   */
+  async delete(key, parameters = {}) {
+    await this.request("DELETE", keyPath(key), "", parameters);
+  }
+
+  /**
+   * Adds to the number in the key, and returns the sum. A missing key counts as 0.
+   * @param {string} key @param {number | bigint} amount @param {RequestParameters} parameters
+   */
+  async add(key, amount, parameters = {}) {
+    const answer = await this.request("POST", keyPath(key), "", { ...parameters, add: String(amount) });
+    return BigInt(answer.value.toString());
+  }
+
+  /**
+   * Sends any request of the API except a watch. It tries the next node if one fails.
+   * @param {string} method @param {string} path @param {Value | null} body @param {RequestParameters} parameters
+   */
+  async request(method, path, body = "", parameters = {}) {
+    const session = new Session(this);
+    const [route, ...queryText] = path.split("?");
+    const { timeout, ...query } = encodeQuery(queryText.join("?"), parameters);
+    const call = new Call(method, route, query, body ?? "");
+    session.setTimeLimit(call, timeout);
+    call.hedges = method === "GET" || "renew" in query;
+    call.queues = !("wait" in query || "renew" in query);
+    const wait = milliseconds(query.wait) ?? 0;
+    // The node explains what is wrong with any other wait.
+    if (wait > 0 && wait <= WAIT_MS_MAX) {
+      call.waitUntil = now() + wait;
+    }
+    const { reply } = await session.send(call);
+    return reply.answer;
+  }
+
+  /**
+   * The keys that begin with `prefix`, sorted, as they were at one revision.
+   * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
+   */
+  async *list(prefix = "", { timeout } = {}) {
+    /** @type {RequestParameters} */
+    const query = { prefix, values: "" };
+    if (timeout !== undefined) {
+      query.timeout = timeout;
+    }
+    const first = await this.request("GET", KEYS_PATH, "", query);
+    const page = JSON.parse(first.value.toString());
+    if (!page.next) {
+      yield* page.keys.map(decodeItem);
+      return;
+    }
+
+    // A further page would have its own revision, so a long listing is a stream.
+    for (let attempt = 0; attempt < LISTING_ATTEMPTS_MAX; attempt += 1) {
+      const answer = await this.request("GET", KEYS_PATH, "", { ...query, limit: "all" });
+      const items = decodeListing(answer.value);
+      if (items !== undefined) {
+        yield* items;
+        return;
+      }
+    }
+    const reason = `it ended early ${LISTING_ATTEMPTS_MAX} times; see keva status, and check any proxy`;
+    throw new KevaError(new Map([["the listing", reason]]), 0, false);
+  }
+
+  /**
+   * Runs `then` if all conditions are true, and else `otherwise`. A value may be text or bytes.
+   * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @param {CallOptions} options
+   * @returns {Promise<Outcome>}
+   */
+  async transaction(conditions, then, otherwise = [], { timeout } = {}) {
+    const session = new Session(this);
+    const call = transactionCall(conditions, then, otherwise);
+    session.setTimeLimit(call, timeout);
+    const { reply } = await session.send({ ...call, queues: true });
+    const answer = reply.answer;
+    if (answer.status === 412) {
+      return { succeeded: false, revision: answer.revision, results: [] };
+    }
+    // A sum has 64 bits, which JSON.parse would round.
+    const outcome = JSON.parse(answer.value.toString().replace(/"value":\s*(-?\d+)/g, '"value":"$1"'));
+    for (const result of outcome.results) {
+      if ("add" in result) {
+        result.value = BigInt(result.value);
+      } else if (typeof (result.value ?? result.value_base64) === "string") {
+        result.value = decodeValue(result);
+        delete result.value_base64;
+      }
+    }
+    return { succeeded: outcome.succeeded, revision: outcome.revision, results: outcome.results };
+  }
+
+  /**
+   * Watches a key or a prefix for the changes after the revision `since`. Without `since`, the events are
+   * "reset", a "put" for each key, "sync", and then the changes.
+   * @param {({key: string, prefix?: undefined} | {prefix: string, key?: undefined})
+   *   & {since?: number, signal?: AbortSignal}} options
+   * @returns {AsyncGenerator<WatchEvent, void, void>}
+   */
+  watch({ key, prefix, since = 0, signal }) {
+    if (key !== undefined && prefix === undefined) {
+      return new Watch(new Session(this), keyPath(key), {}, since, signal).events();
+    }
+    if (prefix !== undefined && key === undefined) {
+      return new Watch(new Session(this), KEYS_PATH, { prefix }, since, signal).events();
+    }
+    throw new TypeError("give either {key} or {prefix}");
+  }
+
+  /**
+   * Reads the keys that begin with `prefix`, and keeps them up to date until it is closed.
+   * @param {string} prefix @param {{signal?: AbortSignal}} options @returns {Promise<LiveMapping>}
+   */
+  async mapping(prefix, { signal } = {}) {
+    signal?.throwIfAborted();
+    const follower = new Follower(new Session(this), prefix, signal);
+    await follower.start();
+    return follower.view();
+  }
+
+  /**
+   * Waits in the lock's queue for up to `wait` seconds, and holds the lock until `work` has ended.
+   * @template T
+   * @param {string} name @param {LockOptions} options @param {(lock: Lock) => T | Promise<T>} work
+   * @returns {Promise<T>}
+   */
+  async lock(name, { ttl = 30, wait, signal }, work) {
+    if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
+      throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
+    }
+    if (typeof work !== "function") {
+      throw new TypeError("give a name, options, and the function that needs the lock");
+    }
+    const deadline = now() + (wait ?? Infinity) * 1000;
+    const session = new Session(this);
+    if (!session.shared.wasServed) {
+      // A wrong address fails here. Once a node has answered, the wait outlasts an outage.
+      const read = new Call("GET", keyPath(name), {});
+      await session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
+    }
+    while (true) {
+      // Each try has its own value, so a late grant of an earlier try is never taken for this one.
+      const holder = new Holder(session, name, ttl * 1000, signal);
+      try {
+        if (await holder.take(deadline)) {
+          return await work(holder.keep());
+        }
+      } finally {
+        await holder.release();
+      }
+      if (now() >= deadline) {
+        throw new LockTimeout(new Map([[name, "another client holds the lock"]]), 412, false, "lock-timeout");
+      }
+      await sleep(Math.min(HEDGE_MS, Math.max(deadline - now(), 0)));
+    }
+  }
+}

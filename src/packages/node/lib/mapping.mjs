@@ -1,0 +1,165 @@
+// A local copy of the keys below a prefix, which a watch updates.
+
+import { setTimeout as sleep } from "node:timers/promises";
+import { now } from "./clock.mjs";
+import { Trouble } from "./errors.mjs";
+import { KEYS_PATH, LONG_PAUSE_MS, WAIT_MS_MAX } from "./limits.mjs";
+import { Watch } from "./watch.mjs";
+
+/** @import { LiveMapping, WatchEvent } from "../keva.mjs" */
+/** @import { Session } from "./session.mjs" */
+
+/** The watch behind a LiveMapping. It keeps the process alive only while the program waits for a change. */
+export class Follower {
+  /** @type {Map<string, Buffer>} */ items = new Map();
+  isLent = false; // A loop may be reading `items`, and must see one revision.
+  /** @type {Watch | undefined} */ watch;
+  /** @type {Set<() => void>} */ waiters = new Set();
+  revision = -1;
+  controller = new AbortController();
+
+  /** @param {Session} session @param {string} prefix @param {AbortSignal} [signal] */
+  constructor(session, prefix, signal) {
+    this.session = session;
+    this.prefix = prefix;
+    this.trouble = new Trouble(`the mapping of ${prefix}`);
+    this.mayLackSlash = /[^/]$/.test(prefix);
+    this.signal = signal;
+    signal?.addEventListener("abort", this.close);
+  }
+
+  close = () => {
+    this.signal?.removeEventListener("abort", this.close);
+    this.controller.abort();
+    this.wake();
+  };
+
+  async start() {
+    this.follow();
+    if (!(await this.waitForChange(-1))) {
+      this.signal?.throwIfAborted();
+      throw this.trouble.error;
+    }
+  }
+
+  async follow() {
+    while (!this.controller.signal.aborted) {
+      this.watch = new Watch(this.session, KEYS_PATH, { prefix: this.prefix }, 0, this.controller.signal);
+      this.watch.call.isBackground = true;
+      this.watch.call.trouble = this.trouble;
+      this.watch.marksDeadline = this.revision < 0 ? now() + this.session.keva.timeoutMs : Infinity;
+      try {
+        await this.apply(this.watch);
+      } catch (error) {
+        if (!this.controller.signal.aborted) {
+          this.trouble.note(/** @type {Error} */ (error));
+        }
+      }
+      if (this.revision < 0) {
+        this.close();
+      }
+      await sleep(LONG_PAUSE_MS, null, { ref: false });
+    }
+  }
+
+  /** @param {Watch} watch */
+  async apply(watch) {
+    /** @type {Map<string | null, WatchEvent>} A reset, and then the last event of each key. */
+    const pending = new Map();
+    for await (const event of watch.events()) {
+      if (event.kind === "reset") {
+        pending.clear();
+        pending.set(null, event);
+      } else {
+        pending.set(event.key, event);
+      }
+      if (!event.more && watch.marks.size === 0) {
+        watch.marksDeadline = Infinity;
+        this.commit([...pending.values()]);
+        pending.clear();
+        this.revision = event.revision;
+        this.wake();
+      }
+    }
+  }
+
+  /**
+   * Applies the events of one revision. It never awaits, so they become visible together.
+   * @param {WatchEvent[]} events
+   */
+  commit(events) {
+    if (this.isLent) {
+      this.items = new Map(this.items);
+      this.isLent = false;
+    }
+    const items = this.items;
+    for (const event of events) {
+      const key = event.key.slice(this.prefix.length);
+      if (this.mayLackSlash && key.startsWith("/")) {
+        this.mayLackSlash = false; // One warning is enough.
+        const advice = `use the prefix "${this.prefix}/"`;
+        process.emitWarning(`the mapping of "${this.prefix}" has the key "${key}"; ${advice}`, "KevaWarning");
+      }
+      if (event.kind === "reset") {
+        items.clear();
+      } else if (event.kind === "put") {
+        items.set(key, event.value);
+      } else if (event.kind === "delete") {
+        items.delete(key);
+      }
+    }
+  }
+
+  isCurrent() {
+    return !this.controller.signal.aborted && this.watch?.marks.size === 0 && now() < this.watch.currentUntil;
+  }
+
+  lend() {
+    this.isLent = true;
+    return this.items;
+  }
+
+  wake() {
+    for (const waiter of this.waiters) {
+      waiter();
+    }
+    this.waiters.clear();
+  }
+
+  /** @param {number} revision */
+  async waitForChange(revision) {
+    const keepAlive = setInterval(() => {}, WAIT_MS_MAX);
+    while (this.revision === revision && !this.controller.signal.aborted) {
+      await new Promise((resolve) => this.waiters.add(() => resolve(null)));
+    }
+    clearInterval(keepAlive);
+    return this.revision !== revision;
+  }
+
+  /** @returns {LiveMapping} */
+  view() {
+    const follower = this;
+    return {
+      get size() {
+        return follower.items.size;
+      },
+      get revision() {
+        return follower.revision;
+      },
+      get error() {
+        return follower.trouble.error;
+      },
+      get: (key) => this.items.get(key),
+      has: (key) => this.items.has(key),
+      keys: () => this.lend().keys(),
+      values: () => this.lend().values(),
+      entries: () => this.lend().entries(),
+      forEach: (visit, self) => this.lend().forEach(visit, self),
+      [Symbol.iterator]: () => this.lend().entries(),
+      snapshot: () => new Map(this.items),
+      isCurrent: () => this.isCurrent(),
+      waitForChange: (revision) => this.waitForChange(revision),
+      close: this.close,
+    };
+  }
+}
