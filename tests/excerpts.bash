@@ -143,6 +143,8 @@ python-flags         src/help/clients.md       python   # flags.py
 python-leader        src/help/clients.md       python   # leader.py
 python-follow        src/help/clients.md       python   # follow.py
 python-fenced        src/help/clients.md       python   # fenced.py
+python-settings      src/help/clients.md       python   # settings.py
+python-register      src/help/clients.md       python   # register.py
 python-example       src/help/clients.md       python   # example.py
 python-flask         src/help/clients.md       python   # flask_app.py
 python-fastapi       src/help/clients.md       python   # fastapi_app.py
@@ -152,6 +154,8 @@ javascript-flags     src/help/clients.md       js       // flags.mjs
 javascript-leader    src/help/clients.md       js       // leader.mjs
 javascript-follow    src/help/clients.md       js       // follow.mjs
 javascript-fenced    src/help/clients.md       js       // fenced.mjs
+javascript-settings  src/help/clients.md       js       // settings.mjs
+javascript-register  src/help/clients.md       js       // register.mjs
 javascript-example   src/help/clients.md       js       // example.mjs"
 
 # excerpt NAME: prints the block or line. Bash ignores its failure inside an argument, so assign it to a variable first.

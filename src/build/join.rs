@@ -1,7 +1,7 @@
 //! Joins the modules of a client package into the one file that the manual shows. It is a part of the build script.
 //!
-//! The file has the first comment of the package's entry file, the imports from the standard library, the modules, and
-//! the rest of the entry file. The modules import each other's items by name, so those imports are simply left out.
+//! The file has the first comment of the package's entry file, the imports from the standard library, and then the
+//! modules with the rest of the entry file. The modules import each other's items by name, so those imports are left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -24,8 +24,12 @@ const PYTHON_MODULES: &[&str] = &[
     "_exchange.py",
     "_access_file.py",
     "_lock.py",
+    "_hold.py",
     "_watch.py",
     "_snapshot.py",
+    "_typed_reads.py",
+    "_cache.py",
+    "_fallback.py",
     "_mapping.py",
     "_client.py",
 ];
@@ -46,7 +50,11 @@ const NODE_MODULES: &[&str] = &[
     "lib/session.mjs",
     "lib/access-file.mjs",
     "lib/lock.mjs",
+    "lib/hold.mjs",
     "lib/watch.mjs",
+    "lib/typed-reads.mjs",
+    "lib/cache.mjs",
+    "lib/fallback.mjs",
     "lib/mapping.mjs",
     "lib/client.mjs",
 ];
@@ -59,15 +67,23 @@ pub(crate) fn code_block(entry: &Path) -> io::Result<String> {
     let (header, entry_code) = entry_source.split_once("\n\n").expect("the entry file begins with a comment");
 
     let mut imports = Imports::default();
-    let mut code = String::new();
+    let mut sections = Vec::new();
     for module in language.modules() {
         let source = fs::read_to_string(entry.with_file_name(module))?;
-        code += &language.section(module, &imports.take_from(&source, language));
+        let (comment, code) = language.split_comment(&source);
+        let code = imports.take_from(code, language);
+        sections.push(language.section(module, &format!("{comment}{code}")));
     }
-    code += &language.section("the public names", &imports.take_from(entry_code, language));
+    let public = language.section("the public names", &imports.take_from(entry_code, language));
+    match language {
+        // Python needs the definitions first.
+        Language::Python => sections.push(public),
+        // At the end of the file, TypeScript would copy the comments with the types into its declarations.
+        Language::JavaScript => sections.insert(0, public),
+    }
 
     let fence = if is_python { "python" } else { "js" };
-    Ok(format!("```{fence}\n{header}\n\n{}{code}```", imports.to_code(language)))
+    Ok(format!("```{fence}\n{header}\n\n{}{}```", imports.to_code(language), sections.concat()))
 }
 
 #[derive(Clone, Copy)]
@@ -84,15 +100,20 @@ impl Language {
         }
     }
 
-    /// The code of one module under a title, without the empty lines that its imports have left.
-    fn section(self, title: &str, code: &str) -> String {
-        let (gap, comment) = match self {
-            Language::Python => ("\n\n", "#"),
-            Language::JavaScript => ("\n", "//"),
+    /// Splits a module after its first comment.
+    fn split_comment(self, source: &str) -> (&str, &str) {
+        let end = match self {
+            Language::Python => "\"\"\"\n\n",
+            Language::JavaScript => "\n\n",
         };
-        let (first_paragraph, rest) =
-            code.trim().split_once("\n\n").expect("a module has a comment and code");
-        format!("{gap}{comment} ---- {title} ----\n{first_paragraph}\n\n{}\n", rest.trim_start())
+        source.split_at(source.find(end).expect("a module begins with a comment") + end.len())
+    }
+
+    fn section(self, title: &str, code: &str) -> String {
+        match self {
+            Language::Python => format!("\n\n# ---- {title} ----\n{code}"),
+            Language::JavaScript => format!("\n// ---- {title} ----\n{code}"),
+        }
     }
 
     /// Splits an import of named items into the module and the list of names.
@@ -120,27 +141,20 @@ struct Imports {
 }
 
 impl Imports {
-    /// Records the imports of a module, and returns the rest of its source.
-    fn take_from(&mut self, source: &str, language: Language) -> String {
-        let mut code = String::new();
-        let mut lines = source.lines();
-        while let Some(line) = lines.next() {
-            if is_for_type_checker(line) {
+    /// Records the imports with which the code begins, and returns the rest of it.
+    fn take_from(&mut self, code: &str, language: Language) -> String {
+        let mut lines = code.lines().peekable();
+        while let Some(line) = lines.next_if(|line| is_import(line) || is_skipped(line)) {
+            if is_skipped(line) {
                 continue;
             }
-            if !line.starts_with("import ") && !line.starts_with("from ") && !line.starts_with("    from .") {
-                code += &without_export(line);
-                code += "\n";
-                continue;
-            }
-
             let mut statement = line.trim_start().to_owned();
             while statement.matches(['(', '{']).count() > statement.matches([')', '}']).count() {
                 statement += lines.next().expect("the list of names ends");
             }
             self.add(&statement, language);
         }
-        code
+        lines.map(|line| without_export(line) + "\n").collect()
     }
 
     fn add(&mut self, statement: &str, language: Language) {
@@ -173,9 +187,13 @@ impl Imports {
     }
 }
 
-/// Whether the line imports only types, or begins a block of such imports.
-fn is_for_type_checker(line: &str) -> bool {
-    line == "if TYPE_CHECKING:" || line.starts_with("/** @import ")
+fn is_import(line: &str) -> bool {
+    line.starts_with("import ") || line.trim_start().starts_with("from ")
+}
+
+/// Whether a line among the imports is empty, or only for a type checker.
+fn is_skipped(line: &str) -> bool {
+    line.is_empty() || line == "if TYPE_CHECKING:" || line.starts_with("/** @import ")
 }
 
 /// Keeps only the exports of the entry file, which no longer come from another file.

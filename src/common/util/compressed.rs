@@ -6,7 +6,7 @@ use miniz_oxide::inflate::decompress_to_vec_with_limit;
 
 /// The maximum number of bytes of a text after decompression. It bounds how long the first use of a text can block the
 /// poll loop.
-const TEXT_BYTES_MAX: usize = 768 << 10;
+const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// A text that takes memory only after its first use.
 #[derive(Debug)]

@@ -37,8 +37,20 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
  */
 
 /**
- * A lock's time to live, and the longest wait for it, both in seconds.
- * @typedef {{ttl?: number, wait?: number | null, signal?: AbortSignal}} LockOptions
+ * @typedef {object} LockOptions
+ * @property {number} [ttl] The time to live, in seconds.
+ * @property {number | null} [wait] The longest wait for the lock, in seconds.
+ * @property {number | null} [slots] How many clients can hold the lock at once.
+ * @property {string} [value] It follows the holder's name in the lock's key.
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * @typedef {object} MappingOptions
+ * @property {boolean} [stale] During an outage, the mapping may start with the keys of one node.
+ * @property {string} [cache] The mapping saves its keys in this file, and may start with them.
+ * @property {number} [fallbackAfter] How many seconds to wait for a majority before that.
+ * @property {AbortSignal} [signal]
  */
 
 /**
@@ -60,6 +72,7 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
 /**
  * @typedef {object} Lock A held lock. It counts as lost after two thirds of its TTL without a renewal.
  * @property {string} name
+ * @property {string} key The name, or with slots this holder's key below it.
  * @property {string} value
  * @property {Step} condition True in a transaction while the key is this holder's.
  * @property {number} fencingNumber The fencing token: the revision at which the lock was granted.
@@ -68,11 +81,27 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
  */
 
 /**
+ * @typedef {object} HeldKey A key that `hold` keeps alive.
+ * @property {string} key
+ * @property {() => boolean} isHeld Whether the key still has this client's write, as far as it knows.
+ */
+
+/**
+ * @typedef {object} TypedReads Each lookup returns its default only if the key does not exist.
+ * @property {<D>(key: string, defaultValue: D) => boolean | D} getBool True for true, yes, on and 1. False
+ * for false, no, off, 0 and an empty value.
+ * @property {<D>(key: string, defaultValue: D) => number | D} getInt
+ * @property {<D>(key: string, defaultValue: D) => number | D} getFloat
+ * @property {(key: string, defaultValue: unknown) => any} getJson Each call returns new objects.
+ */
+
+/**
  * @typedef {object} LiveMappingState What a LiveMapping offers besides the methods of a Map.
  * @property {number} revision
  * @property {Error | undefined} error Why the keys get no updates, such as an outage or a removed token.
  * @property {() => ReadonlyMap<string, Buffer>} snapshot All keys at one revision. It never changes.
  * @property {() => boolean} isCurrent Whether a node has confirmed the keys in the last few seconds.
+ * @property {() => boolean} isStale Whether the keys are still those from one node or from the cache.
  * @property {(revision: number) => Promise<boolean>} waitForChange Waits until the mapping has another
  * revision. Returns false if the mapping is closed first.
  * @property {() => void} close
@@ -81,5 +110,5 @@ export { KevaError, LockTimeout } from "./lib/errors.mjs";
 /**
  * A local, read-only copy of the keys below a prefix, which a watch keeps up to date. Its keys do not include
  * the prefix. In an outage or during a large push, it keeps their last values.
- * @typedef {ReadonlyMap<string, Buffer> & Readonly<LiveMappingState>} LiveMapping
+ * @typedef {ReadonlyMap<string, Buffer> & Readonly<LiveMappingState & TypedReads>} LiveMapping
  */

@@ -21,6 +21,8 @@ let events;
 let flags;
 /** @type {Map<string, {lock: import("./keva.mjs").Lock, end: () => void, ended: Promise<unknown>}>} */
 const locks = new Map();
+/** @type {Map<string, {held: import("./keva.mjs").HeldKey, end: () => Promise<unknown>}>} */
+const holds = new Map();
 /** @type {string[]} */
 const warnings = [];
 /** @type {string[]} */
@@ -333,9 +335,26 @@ const steps = {
   async unwatch() {
     await events.return();
   },
-  async mapping({ prefix }) {
-    flags = await keva.mapping(prefix);
+  async mapping({ prefix, fallback_after, ...options }) {
+    flags = await keva.mapping(prefix, { ...options, fallbackAfter: fallback_after });
     return steps.flags({});
+  },
+  close_mapping: () => flags.close(),
+  is_stale: () => flags.isStale(),
+  /**
+   * Each value, or else the code and the text of its error. The default is the text "default".
+   * @param {{kind: "bool" | "int" | "float" | "json", keys: string[]}} step
+   */
+  typed({ kind, keys }) {
+    const read = { bool: flags.getBool, int: flags.getInt, float: flags.getFloat, json: flags.getJson }[kind];
+    return keys.map((key) => {
+      try {
+        return read(key, "default");
+      } catch (error) {
+        assert.ok(error instanceof KevaError);
+        return `${error.code} ${error.message}`;
+      }
+    });
   },
   async flags({ revision = 0, current, refused }) {
     await reach(flags, revision);
@@ -352,6 +371,37 @@ const steps = {
       await sleep(POLL_MS);
     }
     return lasting();
+  },
+  async warned({ pattern }) {
+    while (!warnings.some((warning) => warning.match(pattern))) {
+      await sleep(POLL_MS);
+    }
+  },
+  /** The calls that accept an unknown option. */
+  async misspelled({ key }) {
+    /** @type {any} */
+    const unknown = { timeOut: 1 };
+    const calls = {
+      constructor: () => new Keva(keva.nodes, unknown),
+      "access file": () => Keva.fromAccessFile("missing", unknown),
+      environment: () => Keva.fromEnvironment(unknown),
+      list: () => keva.list(key, unknown).next(),
+      transaction: () => keva.transaction([], [{ put: key, value: "" }], [], unknown),
+      watch: () => keva.watch({ key, ...unknown }),
+      mapping: () => keva.mapping(key, unknown),
+      lock: () => keva.lock(key, unknown, () => {}),
+      hold: () => keva.hold(key, "", unknown, () => {}),
+    };
+    const accepting = [];
+    for (const [name, call] of Object.entries(calls)) {
+      try {
+        await call();
+        accepting.push(name);
+      } catch (error) {
+        assert.match(String(error), /^TypeError: .*timeOut/);
+      }
+    }
+    return accepting;
   },
   record_warnings() {
     warnings.length = 0;
@@ -383,6 +433,28 @@ const steps = {
     await ended;
     return !lock.signal.aborted;
   },
+  hold({ key, value, holder = "a", ...options }) {
+    return new Promise((resolve, reject) => {
+      const work = Promise.withResolvers();
+      const end = () => {
+        work.resolve(null);
+        return ended;
+      };
+      /** @type {Promise<unknown>} */
+      const ended = keva.hold(key, toBytes(value), options, (held) => {
+        holds.set(holder, { held, end });
+        resolve(null);
+        return work.promise;
+      });
+      ended.catch(reject);
+    });
+  },
+  async holding({ until, holder = "a" }) {
+    while (holds.get(holder)?.held.isHeld() !== until) {
+      await sleep(POLL_MS);
+    }
+  },
+  unhold: ({ holder = "a" }) => holds.get(holder)?.end(),
   cancel: () => cancellation.abort(),
 };
 

@@ -10,16 +10,18 @@ import json
 import logging.handlers
 import os
 import queue
+import re
 import signal
 import socket
 import threading
 import time
 import warnings
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import python_habits
-from keva import Answer, Keva, KevaError, LiveMapping, Lock, Watch, aio
+from keva import Answer, HeldKey, Keva, KevaError, LiveMapping, Lock, Watch, aio
 
 POLL_SECONDS = 0.02
 
@@ -72,6 +74,7 @@ class Steps:
 
     def __init__(self) -> None:
         self.locks: dict[str, tuple[Lock, contextlib.ExitStack, threading.Event]] = {}
+        self.holds: dict[str, tuple[HeldKey, contextlib.ExitStack]] = {}
         self.warnings: list[str] = []
         self.log = logging.handlers.BufferingHandler(100)
         logging.getLogger("keva").addHandler(self.log)
@@ -149,6 +152,33 @@ class Steps:
             time.sleep(POLL_SECONDS)
         return [record.getMessage() for record in self.log.buffer]
 
+    def do_warned(self, pattern: str) -> None:
+        while not any(re.search(pattern, record.getMessage()) for record in self.log.buffer):
+            time.sleep(POLL_SECONDS)
+
+    def do_misspelled(self, key: str) -> list[str]:
+        """The calls that accept an unknown option."""
+        unknown: dict[str, Any] = {"timeOut": 1}
+        calls: dict[str, Callable[[], object]] = {
+            "constructor": lambda: Keva(self.keva.nodes, **unknown),
+            "access file": lambda: Keva.from_access_file("missing", **unknown),
+            "environment": lambda: Keva.from_environment(**unknown),
+            "list": lambda: self.keva.list(key, **unknown),
+            "transaction": lambda: self.keva.transaction([], [{"put": key, "value": ""}], **unknown),
+            "watch": lambda: self.keva.watch(key, **unknown),
+            "mapping": lambda: self.keva.mapping(key, **unknown),
+            "lock": lambda: self.keva.lock(key, **unknown),
+            "hold": lambda: self.keva.hold(key, "", **unknown),
+        }
+        accepting = []
+        for name, call in calls.items():
+            try:
+                call()
+                accepting.append(name)
+            except TypeError as error:
+                assert "timeOut" in str(error), error
+        return accepting
+
     def do_mapping_error(self) -> str:
         return str(self.flags.error or "")
 
@@ -214,9 +244,25 @@ class Steps:
     def do_unwatch(self) -> None:
         self.events.close()
 
-    def do_mapping(self, prefix: str) -> object:
-        self.flags = self.keva.mapping(prefix)
+    def do_mapping(self, prefix: str, **options: Any) -> object:
+        self.flags = self.keva.mapping(prefix, **options)
         return self.do_flags()
+
+    def do_close_mapping(self) -> None:
+        self.flags.close()
+
+    def do_is_stale(self) -> bool:
+        return self.flags.is_stale()
+
+    def do_typed(self, kind: str, keys: list[str]) -> list[object]:
+        """Each value, or else the code and the text of its error. The default is the text "default"."""
+        results = []
+        for key in keys:
+            try:
+                results.append(getattr(self.flags, f"get_{kind}")(key, "default"))
+            except KevaError as error:
+                results.append(f"{error.code} {error}")
+        return results
 
     def do_flags(self, revision: int = 0, current: bool | None = None, refused: bool = False) -> object:
         while (seen := self.flags.revision) < revision:
@@ -252,6 +298,17 @@ class Steps:
         lock, stack, _ = self.locks.pop(holder)
         stack.close()
         return not lock.lost.is_set()
+
+    def do_hold(self, key: str, value: str, holder: str = "a", **options: Any) -> None:
+        stack = contextlib.ExitStack()
+        self.holds[holder] = (stack.enter_context(self.keva.hold(key, to_bytes(value), **options)), stack)
+
+    def do_holding(self, until: bool, holder: str = "a") -> None:
+        while self.holds[holder][0].is_held() != until:
+            time.sleep(POLL_SECONDS)
+
+    def do_unhold(self, holder: str = "a") -> None:
+        self.holds.pop(holder)[1].close()
 
     def do_cancel(self, watch: bool = False) -> None:
         if watch:

@@ -31,7 +31,7 @@ PYTHON_SOURCE = ROOT / "src/packages/python/keva/__init__.py"
 NODE_SOURCE = ROOT / "src/packages/node/keva.mjs"
 JOINED = SCRATCH / "joined"
 # The examples that check_examples() runs.
-EXAMPLES = {"hello", "flags", "leader", "follow", "fenced", "example"}
+EXAMPLES = {"hello", "flags", "leader", "follow", "fenced", "settings", "register", "example"}
 # Those that web_servers.py runs.
 WEB_EXAMPLES = ("flask_app.py", "fastapi_app.py", "express_app.mjs")
 
@@ -191,6 +191,11 @@ def check_examples(project: Project, cluster: SecuredCluster) -> None:
     assert project.run("example") == "1\n"
     assert project.run("first_example") == "2\n"
     assert project.run("fenced") == "saved\n"
+    cluster.keva("put", "app/settings/workers", "8")
+    assert project.run("settings") == "workers: 8 (current)\n"
+    with project.start("register") as service:
+        expect(service, "serving\n")
+        assert cluster.keva("get", "app/web/host1").strip() == "192.0.2.7:80"
     with project.start("flags") as flags, project.start("follow") as changes:
         expect(flags, "checkout: old\n")
         expect(changes, "reset  \nsync  \n")
@@ -212,6 +217,16 @@ def check_election(first: Project, second: Project, cluster: SecuredCluster) -> 
             cluster.wait_for(0, "/v1/storage/key/app/leader?waiters", lambda line: len(line["waiters"]) == 1)
             numbers = [int(output.read_text().splitlines()[0].split()[-1]) for output in (leader, standby)]
             assert numbers[0] < numbers[1], numbers
+
+
+def check_outage(python: Project, node: Project) -> None:
+    """Each program starts from the cache that the other language has written."""
+    caches = [project.directory / "settings.cache" for project in (python, node)]
+    contents = [cache.read_bytes() for cache in caches]
+    for cache, content in zip(caches, reversed(contents), strict=True):
+        cache.write_bytes(content)
+    for project in (python, node):
+        assert project.run("settings") == "workers: 8 (stale)\n"
 
 
 def main() -> None:
@@ -238,6 +253,7 @@ def main() -> None:
         check_election(node, python, cluster)
     finally:
         cluster.kill_all()
+    check_outage(python, node)
     print("all examples run against a secured cluster")
 
 

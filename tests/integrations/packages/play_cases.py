@@ -6,6 +6,7 @@ the nodes and for that manual. KEVA_CASE_DRIVER is the program built from rust/,
 
 import base64
 import contextlib
+import itertools
 import json
 import math
 import os
@@ -14,6 +15,7 @@ import shutil
 import signal
 import socket
 import ssl
+import stat
 import subprocess
 import sys
 import threading
@@ -109,6 +111,7 @@ class Play:
         self.commands: dict[str, subprocess.Popen[bytes]] = {}
         self.replies: dict[str, Any] = {}
         self.values: dict[str, Any] = {"P": directory.name, "TOKEN": cluster.token, "NULL": None}
+        self.values["LONG_NAME"] = "x" * 250
         self.values["ACCESS"] = str(cluster.access_file)
         self.values["CONTENT"] = cluster.access_file.read_text()
         for node in NODES:
@@ -260,12 +263,31 @@ class Play:
     def world_rename(self, name: str, to: str) -> None:
         (self.directory / name).replace(self.directory / to)
 
+    def world_content(self, name: str, pattern: str = "") -> str:
+        """Waits until the file exists, and matches the pattern. Returns its text."""
+        file = self.directory / name
+        wait_until(f"{pattern} in {name}", lambda: file.exists() and re.search(pattern, file.read_text()))
+        return file.read_text()
+
+    def world_mode(self, name: str, to: int | None = None) -> int:
+        file = self.directory / name
+        if to is not None:
+            file.chmod(to)
+        return stat.S_IMODE(file.stat().st_mode)
+
+    def world_link(self, name: str, to: str) -> None:
+        (self.directory / name).symlink_to(to)
+
+    def world_folder(self, name: str) -> None:
+        (self.directory / name).mkdir()
+
     def world_keva(self, command: str) -> str:
         return self.cluster.keva(*command.split(), directory=self.directory).strip()
 
-    def world_keva_lock(self, name: str) -> None:
+    def world_keva_lock(self, name: str, options: str = "") -> None:
         """Holds the lock until `keva_unlock`."""
-        self.commands[name] = self.spawn([PROGRAM, "lock", name, "--", "cat"], env=self.cluster.variables())
+        command = [PROGRAM, "lock", name, *options.split(), "--", "cat"]
+        self.commands[name] = self.spawn(command, env=self.cluster.variables())
 
     def world_keva_unlock(self, name: str) -> int:
         self.commands[name].communicate(timeout=PATIENCE_SECONDS)
@@ -337,9 +359,10 @@ def main() -> None:
     part = sys.argv[2] if len(sys.argv) > 2 else ""
     joined = scratch / "joined"
     run([str(HERE / "joined.sh"), str(joined)], scratch, KEVA_BIN=PROGRAM)
-    clients = [*map(Client, DRIVERS), Client("python", joined), Client("node", joined)]
+    # In two rounds, so that the same busy case does not run five times at once.
+    rounds = [[Client(language) for language in DRIVERS], [Client("python", joined), Client("node", joined)]]
     plays = []
-    for case in read_cases():
+    for clients, case in itertools.product(rounds, read_cases()):
         for client in clients:
             if client.language in case.get("languages", DRIVERS) and part in f"{client}: {case['name']}":
                 plays.append((client, case))

@@ -2,6 +2,7 @@
 
 import array
 import asyncio
+import contextlib
 import errno
 import gc
 import io
@@ -495,3 +496,52 @@ def copies_of_mapping(keva: Keva, key: str) -> int:
                 assert (mapping[f"new{number}"], f"{number}" in mapping, len(mapping)) == (b"1", False, 900)
         assert mapping.snapshot() == expected and "0" in first
     return copies.call_count
+
+
+async def turns_during_async_list(keva: Keva, key: str) -> int:
+    """The most keys of a listing that a task gets before another task runs."""
+    for batch in range(6):
+        keva.transaction([], [{"put": f"{key}/{batch}/{number}", "value": ""} for number in range(500)])
+    in_a_row = [0]
+
+    async def take_turns() -> None:
+        while True:
+            in_a_row.append(0)
+            await asyncio.sleep(0)
+
+    other = None
+    async for _ in aio.Keva(keva).list(key):
+        other = other or asyncio.create_task(take_turns())
+        in_a_row[-1] += 1
+    assert sum(in_a_row) == 3000
+    return max(in_a_row)
+
+
+async def async_daily_jobs(keva: Keva, key: str) -> list[object]:
+    client = aio.Keva(keva)
+    async with client.hold(f"{key}/port", "80") as held, client.lock(f"{key}/s", slots=2, value="v") as lock:
+        async with await client.mapping(f"{key}/", stale=True, cache="cache", fallback_after=HOUR) as flags:
+            results = [held.is_held(), flags.get_int("port", 0), flags.is_stale(), keva.get(lock.key)]
+        with contextlib.suppress(KevaError):
+            results.append(flags.get_bool("port", None))
+    return [*results, held.is_held(), list(keva.list(key))]
+
+
+def child_of_holder(keva: Keva, key: str) -> list[bool]:
+    """The child leaves the parent's key alone, and keeps the cache up to date."""
+    _mapping.FORK_SECONDS = HOUR
+
+    def leave_and_save() -> bool:
+        was_held = held.is_held()
+        held.__exit__()
+        revision = keva.put(f"{key}/new", "")
+        while (seen := flags.revision) < revision:
+            flags.wait_for_change(seen)
+        while '"new"' not in Path("cache").read_text():
+            time.sleep(POLL_SECONDS)
+        return not was_held
+
+    with keva.hold(f"{key}/held", "") as held, keva.mapping(f"{key}/", cache="cache") as flags:
+        assert flags._cache is not None
+        with flags._cache.mutex:  # It keeps the parent from saving.
+            return [in_child(leave_and_save), keva.get(f"{key}/held") is not None]

@@ -14,6 +14,7 @@ export class Call {
   /** @type {number[]} Refusals that are answers, not errors. */ accepts = [];
   /** @type {number | undefined} */ waitUntil;
   /** @type {Reply | undefined} Only the cluster that gave this reply may answer. */ staysWith;
+  /** @type {string | undefined} No other node is asked, and the client learns nothing from it. */ onlyNode;
   /** @type {AbortSignal | undefined} */ signal;
   /** @type {Trouble | undefined} */ trouble;
   isCancelled = () => false;

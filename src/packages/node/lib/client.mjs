@@ -12,24 +12,29 @@ import {
   encodeQuery,
   keyPath,
   splitList,
+  toBytes,
   unpooled,
   valueError,
 } from "./encoding.mjs";
-import { KevaError, LockTimeout } from "./errors.mjs";
+import { KevaError, LockTimeout, refuseUnknown } from "./errors.mjs";
+import { FALLBACK_SECONDS } from "./fallback.mjs";
+import { KeyKeeper } from "./hold.mjs";
 import { DEFAULT_PORT, HEDGE_MS, KEYS_PATH, TTL_SECONDS_MIN, WAIT_MS_MAX } from "./limits.mjs";
 import { Holder } from "./lock.mjs";
 import { Follower } from "./mapping.mjs";
 import { Session, SHARED_PROPERTY, Shared } from "./session.mjs";
 import { Watch } from "./watch.mjs";
 
-/** @import { CallOptions, Item, LiveMapping, Lock, LockOptions, Outcome, RequestParameters, Step, Value, WatchEvent } from "../keva.mjs" */
+/** @import { CallOptions, HeldKey, Item, LiveMapping, Lock, LockOptions } from "../keva.mjs" */
+/** @import { MappingOptions, Outcome, RequestParameters, Step, Value, WatchEvent } from "../keva.mjs" */
 
 const LISTING_ATTEMPTS_MAX = 3; // Behind a proxy, a listing that has ended early can look like a whole answer.
 
 /** A client for one cluster, which retries and fails over between its nodes. */
 export class Keva {
   /** @param {string[]} nodes @param {{token?: string | null, caFile?: string, timeout?: number}} options */
-  constructor(nodes, { token, caFile, timeout = 30 } = {}) {
+  constructor(nodes, { token, caFile, timeout = 30, ...unknown } = {}) {
+    refuseUnknown("Keva", unknown);
     if (nodes.length === 0 || !nodes.every((node) => /^https?:\/\//.test(node))) {
       throw new TypeError('give a list of nodes, such as ["https://host1:8380"]');
     }
@@ -49,7 +54,8 @@ export class Keva {
    * the nodes that the file names.
    * @param {string} path @param {{nodes?: string[], timeout?: number}} options
    */
-  static fromAccessFile(path, { nodes = [], timeout } = {}) {
+  static fromAccessFile(path, { nodes = [], timeout, ...unknown } = {}) {
+    refuseUnknown("fromAccessFile", unknown);
     const keva = new Keva([`http://127.0.0.1:${DEFAULT_PORT}`], { timeout });
     const session = new Session(keva);
     session.shared.accessFile = new AccessFile(session, path, nodes);
@@ -61,7 +67,8 @@ export class Keva {
    * Creates a client from KEVA_ACCESS_FILE and KEVA_ENDPOINT, as the keva command does.
    * @param {{timeout?: number}} options
    */
-  static fromEnvironment({ timeout } = {}) {
+  static fromEnvironment({ timeout, ...unknown } = {}) {
+    refuseUnknown("fromEnvironment", unknown);
     const nodes = splitList(process.env.KEVA_ENDPOINT ?? "");
     if (process.env.KEVA_ACCESS_FILE) {
       return Keva.fromAccessFile(process.env.KEVA_ACCESS_FILE, { nodes, timeout });
@@ -133,7 +140,8 @@ export class Keva {
    * The keys that begin with `prefix`, sorted, as they were at one revision.
    * @param {string} prefix @param {CallOptions} options @returns {AsyncGenerator<Item, void, void>}
    */
-  async *list(prefix = "", { timeout } = {}) {
+  async *list(prefix = "", { timeout, ...unknown } = {}) {
+    refuseUnknown("list", unknown);
     /** @type {RequestParameters} */
     const query = { prefix, values: "" };
     if (timeout !== undefined) {
@@ -164,7 +172,8 @@ export class Keva {
    * @param {Step[]} conditions @param {Step[]} then @param {Step[]} otherwise @param {CallOptions} options
    * @returns {Promise<Outcome>}
    */
-  async transaction(conditions, then, otherwise = [], { timeout } = {}) {
+  async transaction(conditions, then, otherwise = [], { timeout, ...unknown } = {}) {
+    refuseUnknown("transaction", unknown);
     const session = new Session(this);
     const call = transactionCall(conditions, then, otherwise);
     session.setTimeLimit(call, timeout);
@@ -193,7 +202,8 @@ export class Keva {
    *   & {since?: number, signal?: AbortSignal}} options
    * @returns {AsyncGenerator<WatchEvent, void, void>}
    */
-  watch({ key, prefix, since = 0, signal }) {
+  watch({ key, prefix, since = 0, signal, ...unknown }) {
+    refuseUnknown("watch", unknown);
     if (key !== undefined && prefix === undefined) {
       return new Watch(new Session(this), keyPath(key), {}, since, signal).events();
     }
@@ -205,12 +215,20 @@ export class Keva {
 
   /**
    * Reads the keys that begin with `prefix`, and keeps them up to date until it is closed.
-   * @param {string} prefix @param {{signal?: AbortSignal}} options @returns {Promise<LiveMapping>}
+   * @param {string} prefix @param {MappingOptions} options @returns {Promise<LiveMapping>}
    */
-  async mapping(prefix, { signal } = {}) {
+  async mapping(prefix, { stale = false, cache, fallbackAfter = FALLBACK_SECONDS, signal, ...unknown } = {}) {
+    refuseUnknown("mapping", unknown);
+    if (!Number.isFinite(fallbackAfter) || fallbackAfter <= 0) {
+      throw new RangeError("the time before a fallback is in seconds, and must be above 0");
+    }
     signal?.throwIfAborted();
     const follower = new Follower(new Session(this), prefix, signal);
-    await follower.start();
+    if (stale || cache !== undefined) {
+      await follower.startOrFallBack({ stale, cache, afterMs: fallbackAfter * 1000 });
+    } else {
+      await follower.start();
+    }
     return follower.view();
   }
 
@@ -220,23 +238,31 @@ export class Keva {
    * @param {string} name @param {LockOptions} options @param {(lock: Lock) => T | Promise<T>} work
    * @returns {Promise<T>}
    */
-  async lock(name, { ttl = 30, wait, signal }, work) {
+  async lock(name, { ttl = 30, wait, slots, value = "", signal, ...unknown }, work) {
+    refuseUnknown("lock", unknown);
     if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
       throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
+    }
+    if (slots !== undefined && slots !== null && (!Number.isInteger(slots) || !name)) {
+      throw new TypeError("slots is a whole number, and needs a lock with a name");
+    }
+    if (typeof value !== "string") {
+      throw new TypeError("the value of a lock is text");
     }
     if (typeof work !== "function") {
       throw new TypeError("give a name, options, and the function that needs the lock");
     }
     const deadline = now() + (wait ?? Infinity) * 1000;
     const session = new Session(this);
+    const newHolder = () => new Holder(session, name, { ttlMs: ttl * 1000, slots, value, signal });
     if (!session.shared.wasServed) {
       // A wrong address fails here. Once a node has answered, the wait outlasts an outage.
-      const read = new Call("GET", keyPath(name), {});
+      const read = new Call("GET", keyPath(newHolder().key), {});
       await session.send({ ...read, timeoutMs: this.timeoutMs, hedges: true, signal });
     }
     while (true) {
       // Each try has its own value, so a late grant of an earlier try is never taken for this one.
-      const holder = new Holder(session, name, ttl * 1000, signal);
+      const holder = newHolder();
       try {
         if (await holder.take(deadline)) {
           return await work(holder.keep());
@@ -248,6 +274,32 @@ export class Keva {
         throw new LockTimeout(new Map([[name, "another client holds the lock"]]), 412, false, "lock-timeout");
       }
       await sleep(Math.min(HEDGE_MS, Math.max(deadline - now(), 0)));
+    }
+  }
+
+  /**
+   * Writes the key, keeps it alive until `work` has ended, and deletes it.
+   * @template T
+   * @param {string} key @param {Value} value @param {{ttl?: number}} options
+   * @param {(held: HeldKey) => T | Promise<T>} work @returns {Promise<T>}
+   */
+  async hold(key, value, { ttl = 30, ...unknown }, work) {
+    refuseUnknown("hold", unknown);
+    if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN) {
+      throw new RangeError(`ttl is in seconds, and must be at least ${TTL_SECONDS_MIN}`);
+    }
+    if (value === undefined || value === null) {
+      throw valueError();
+    }
+    if (typeof work !== "function") {
+      throw new TypeError("give a key, a value, options, and the function during which the key exists");
+    }
+    const keeper = new KeyKeeper(new Session(this), key, toBytes(value), ttl * 1000);
+    const held = await keeper.start();
+    try {
+      return await work(held);
+    } finally {
+      await keeper.release();
     }
   }
 }

@@ -48,7 +48,20 @@ export class Trouble {
       this.warnAt = now() + LASTING_MS;
     } else if (now() >= this.warnAt) {
       this.warnAt = Infinity;
-      process.emitWarning(`${this.subject} fails, and keeps trying: ${error.message}`, "KevaWarning");
+      warn(`${this.subject} fails, and keeps trying: ${error.message}`);
     }
+  }
+}
+
+/** @param {string} message */
+export function warn(message) {
+  process.emitWarning(message, "KevaWarning");
+}
+
+/** @param {string} method @param {object} unknown The options that the method has not taken. */
+export function refuseUnknown(method, unknown) {
+  const [name] = Object.keys(unknown);
+  if (name !== undefined) {
+    throw new TypeError(`${method}() has no option "${name}"; see keva help clients`);
   }
 }

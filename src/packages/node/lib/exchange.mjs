@@ -88,6 +88,10 @@ export class Exchange {
     return this.session.keva;
   }
 
+  get nodes() {
+    return this.call.onlyNode === undefined ? this.keva.nodes : [this.call.onlyNode];
+  }
+
   async run() {
     // After the event loop was blocked, answers that have arrived come before the timeouts.
     const ticker = setInterval(() => setImmediate(() => this.wake()), TICK_MS);
@@ -177,7 +181,7 @@ export class Exchange {
       this.enter(new Ending(reasons));
       return;
     }
-    const node = this.keva.nodes[this.index % this.keva.nodes.length];
+    const node = this.nodes[this.index % this.nodes.length];
     this.index += 1;
     if (!this.makeRoomAt(node)) {
       return;
@@ -362,6 +366,10 @@ export class Exchange {
     if (this.isInDoubt()) {
       reply.isInDoubt = true;
     }
+    this.call.trouble?.clear();
+    if (this.call.onlyNode !== undefined) {
+      return;
+    }
     this.session.shared.wasServed = true;
     const index = this.keva.nodes.indexOf(reply.node);
     if (index >= 0 && index !== this.keva.current) {
@@ -371,13 +379,12 @@ export class Exchange {
       this.session.shared.cluster = reply.clusters[0];
       this.session.shared.firstCluster ||= reply.clusters[0];
     }
-    this.call.trouble?.clear();
   }
 
   /** @param {Reply} reply */
   noteFailure(reply) {
     this.failures.add(reply);
-    if (this.failures.includeAll(this.keva.nodes)) {
+    if (this.failures.includeAll(this.nodes)) {
       this.call.trouble?.note(this.error());
     }
   }
@@ -386,13 +393,13 @@ export class Exchange {
     if (this.failures.inARow > QUICK_RETRIES_MAX) {
       return LONG_PAUSE_MS;
     }
-    return this.failures.areAll(this.keva.nodes, "denies") ? HEDGE_MS : PAUSE_MS;
+    return this.failures.areAll(this.nodes, "denies") ? HEDGE_MS : PAUSE_MS;
   }
 
   /** @param {Attempt} attempt */
   considerGivingUp(attempt) {
     const fault = attempt.reply.fault();
-    if (fault === "final" || this.failures.areAll(this.keva.nodes, "refuses")) {
+    if (fault === "final" || this.failures.areAll(this.nodes, "refuses")) {
       throw this.error(attempt.reply);
     }
     if (fault === "other-cluster") {
@@ -413,7 +420,10 @@ export class Exchange {
 
   /** @param {Reply} reply */
   onOtherCluster(reply) {
-    const isEverywhere = this.failures.areAll(this.keva.nodes, "other-cluster", "refuses");
+    if (this.call.onlyNode !== undefined) {
+      throw this.error(reply);
+    }
+    const isEverywhere = this.failures.areAll(this.nodes, "other-cluster", "refuses");
     if (this.call.staysWith !== undefined) {
       if (isEverywhere || reply.node === this.call.staysWith.node) {
         throw this.error(reply);
@@ -440,14 +450,14 @@ export class Exchange {
    */
   isDenied() {
     const { keva, shared } = this.session;
-    if (this.failures.verdict().status !== 401 || !this.failures.includeAll(keva.nodes)) {
+    if (this.failures.verdict().status !== 401 || !this.failures.includeAll(this.nodes)) {
       return false;
     }
     const hasWaited = this.call.timeoutMs === Infinity && now() >= this.failures.deniedAt + keva.timeoutMs;
     if (!shared.wasServed || hasWaited) {
       return true;
     }
-    return shared.accessFile === undefined && this.failures.areAll(keva.nodes, "denies", "refuses");
+    return shared.accessFile === undefined && this.failures.areAll(this.nodes, "denies", "refuses");
   }
 
   isInDoubt() {

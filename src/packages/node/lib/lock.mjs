@@ -27,14 +27,22 @@ export class Holder {
   controller = new AbortController();
   forwardAbort = () => this.controller.abort(this.signal?.reason);
 
-  /** @param {Session} session @param {string} name @param {number} ttlMs @param {AbortSignal} [signal] */
-  constructor(session, name, ttlMs, signal) {
+  /**
+   * @param {Session} session @param {string} name
+   * @param {{ttlMs: number, slots?: number | null, value: string, signal?: AbortSignal}} options
+   */
+  constructor(session, name, { ttlMs, slots, value, signal }) {
     const host = hostname().replace(/[^\w.-]/g, "-");
+    // The form that "keva lock" shows.
+    const holder = `${host}:${process.pid}:${randomUUID().replaceAll("-", "")}`;
+    const hasSlots = typeof slots === "number";
     this.session = session;
     this.name = name;
-    // The form that "keva lock" shows.
-    this.value = `${host}:${process.pid}:${randomUUID().replaceAll("-", "")}`;
-    this.condition = { key: name, value: this.value };
+    this.key = hasSlots ? `${name.replace(/\/$/, "")}/${holder}` : name;
+    // The holder's name keeps the value unique, and shows the commands that the key is held.
+    this.value = value === "" ? holder : `${holder} ${value}`;
+    this.condition = { key: this.key, value: this.value };
+    this.ifFree = hasSlots ? { slots } : { if_absent: "" };
     this.ttlMs = ttlMs;
     this.ttl = duration(ttlMs);
     this.intervalMs = Math.min(ttlMs / 6, RENEWAL_MS_MAX);
@@ -77,7 +85,7 @@ export class Holder {
 
   /** @param {number} deadline */
   async write(deadline) {
-    const call = new Call("PUT", keyPath(this.name), { if_absent: "", ttl: this.ttl }, this.value);
+    const call = new Call("PUT", keyPath(this.key), { ...this.ifFree, ttl: this.ttl }, this.value);
     const giveUpAt = Math.max(deadline, now()) + SILENCE_MS;
     call.accepts = [412];
     call.isHarmlessTwice = true;
@@ -127,9 +135,10 @@ export class Holder {
       }
     }, TICK_MS);
     this.signal?.addEventListener("abort", this.forwardAbort);
-    const { name, value, condition, fencingNumber } = this;
+    const { name, key, value, condition, fencingNumber } = this;
     return {
       name,
+      key,
       value,
       condition,
       fencingNumber,
@@ -141,13 +150,13 @@ export class Holder {
   /** @param {AbortSignal} [signal] */
   async renew(signal) {
     const sentAt = now();
-    const renewal = new Call("POST", keyPath(this.name), { renew: "", ttl: this.ttl, if_rev: this.revision });
+    const renewal = new Call("POST", keyPath(this.key), { renew: "", ttl: this.ttl, if_rev: this.revision });
     let reply;
     try {
       reply = await this.ask({ ...renewal, signal, accepts: [412] });
       if (reply.answer.status !== 200) {
         // The key may have the revision of our own unanswered write.
-        const put = { put: this.name, value: this.value, ttl: this.ttl };
+        const put = { put: this.key, value: this.value, ttl: this.ttl };
         reply = await this.ask({ ...transactionCall([this.condition], [put]), signal });
       }
     } catch (error) {
@@ -190,7 +199,7 @@ export class Holder {
       // The same write without a wait leaves the queue, and a late copy of it then has no effect.
       await this.cleanUp(this.unanswered, giveUpAt);
     }
-    const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.name }]), giveUpAt);
+    const status = await this.cleanUp(transactionCall([this.condition], [{ delete: this.key }]), giveUpAt);
     if (status === 412) {
       this.lose("its key was deleted or overwritten, or has expired");
     }

@@ -1,13 +1,19 @@
 // A local copy of the keys below a prefix, which a watch updates.
 
 import { setTimeout as sleep } from "node:timers/promises";
+import { CacheFile, Keys } from "./cache.mjs";
 import { now } from "./clock.mjs";
-import { Trouble } from "./errors.mjs";
-import { KEYS_PATH, LONG_PAUSE_MS, WAIT_MS_MAX } from "./limits.mjs";
+import { Trouble, warn } from "./errors.mjs";
+import { Fallback } from "./fallback.mjs";
+import { KEYS_PATH, LONG_PAUSE_MS, TICK_MS, WAIT_MS_MAX } from "./limits.mjs";
+import { typedReads } from "./typed-reads.mjs";
 import { Watch } from "./watch.mjs";
 
 /** @import { LiveMapping, WatchEvent } from "../keva.mjs" */
 /** @import { Session } from "./session.mjs" */
+
+const SAVE_PAUSE_MS = 1000; // Changes within this time are saved to the cache together.
+const SAVE_RETRY_MS = 5000;
 
 /** The watch behind a LiveMapping. It keeps the process alive only while the program waits for a change. */
 export class Follower {
@@ -15,7 +21,10 @@ export class Follower {
   isLent = false; // A loop may be reading `items`, and must see one revision.
   /** @type {Watch | undefined} */ watch;
   /** @type {Set<() => void>} */ waiters = new Set();
+  /** @type {Error | undefined} What has ended the last watch. */ failure;
   revision = -1;
+  isStale = false;
+  mayFallBack = false;
   controller = new AbortController();
 
   /** @param {Session} session @param {string} prefix @param {AbortSignal} [signal] */
@@ -42,6 +51,76 @@ export class Follower {
     }
   }
 
+  /** @param {{stale: boolean, cache: string | undefined, afterMs: number}} options */
+  async startOrFallBack({ stale, cache, afterMs }) {
+    try {
+      const file = cache === undefined ? undefined : new CacheFile(cache, this.prefix);
+      const cached = await file?.load();
+      this.mayFallBack = true;
+      this.follow();
+      await this.waitForKeys(new Fallback(this.session, this.prefix, { takesStale: stale, cached, afterMs }));
+      if (file !== undefined) {
+        await file.save(this.keys());
+        this.keepSaving(file);
+      }
+    } catch (error) {
+      this.close();
+      throw error;
+    }
+  }
+
+  /** @param {Fallback} fallback */
+  async waitForKeys(fallback) {
+    // After the event loop was blocked, answers that have arrived come before the fallback.
+    const ticker = setInterval(() => setImmediate(() => this.wake()), TICK_MS);
+    try {
+      while (this.revision < 0) {
+        await this.woken();
+        this.signal?.throwIfAborted();
+        // A long listing on a slow link is no outage.
+        if (this.revision < 0 && !this.watch?.isReceivingKeys()) {
+          this.consider(fallback);
+        }
+      }
+    } finally {
+      clearInterval(ticker);
+      fallback.close();
+    }
+  }
+
+  /** @param {Fallback} fallback */
+  consider(fallback) {
+    const keys = fallback.choose(this.failure);
+    if (keys !== undefined) {
+      fallback.warn(keys, this.trouble.error);
+      this.items = new Map(keys.values);
+      this.revision = keys.revision;
+      this.isStale = true;
+    }
+  }
+
+  /** Saves the changes, and the last one when the mapping is closed. @param {CacheFile} file */
+  async keepSaving(file) {
+    const closed = this.controller.signal;
+    while (true) {
+      const isLast = closed.aborted;
+      const keys = this.keys();
+      const isSaved = await file.save(keys);
+      if (isLast) {
+        return;
+      }
+      const pauseMs = isSaved ? SAVE_PAUSE_MS : SAVE_RETRY_MS;
+      await sleep(pauseMs, null, { ref: false, signal: closed }).catch(() => {});
+      while (isSaved && this.items === keys.values && !closed.aborted) {
+        await this.woken();
+      }
+    }
+  }
+
+  keys() {
+    return new Keys(this.revision, this.lend());
+  }
+
   async follow() {
     while (!this.controller.signal.aborted) {
       this.watch = new Watch(this.session, KEYS_PATH, { prefix: this.prefix }, 0, this.controller.signal);
@@ -52,10 +131,11 @@ export class Follower {
         await this.apply(this.watch);
       } catch (error) {
         if (!this.controller.signal.aborted) {
-          this.trouble.note(/** @type {Error} */ (error));
+          this.failure = /** @type {Error} */ (error);
+          this.trouble.note(this.failure);
         }
       }
-      if (this.revision < 0) {
+      if (this.revision < 0 && !this.mayFallBack) {
         this.close();
       }
       await sleep(LONG_PAUSE_MS, null, { ref: false });
@@ -78,6 +158,7 @@ export class Follower {
         this.commit([...pending.values()]);
         pending.clear();
         this.revision = event.revision;
+        this.isStale = false;
         this.wake();
       }
     }
@@ -98,7 +179,7 @@ export class Follower {
       if (this.mayLackSlash && key.startsWith("/")) {
         this.mayLackSlash = false; // One warning is enough.
         const advice = `use the prefix "${this.prefix}/"`;
-        process.emitWarning(`the mapping of "${this.prefix}" has the key "${key}"; ${advice}`, "KevaWarning");
+        warn(`the mapping of "${this.prefix}" has the key "${key}"; ${advice}`);
       }
       if (event.kind === "reset") {
         items.clear();
@@ -119,6 +200,10 @@ export class Follower {
     return this.items;
   }
 
+  woken() {
+    return new Promise((resolve) => this.waiters.add(() => resolve(null)));
+  }
+
   wake() {
     for (const waiter of this.waiters) {
       waiter();
@@ -130,7 +215,7 @@ export class Follower {
   async waitForChange(revision) {
     const keepAlive = setInterval(() => {}, WAIT_MS_MAX);
     while (this.revision === revision && !this.controller.signal.aborted) {
-      await new Promise((resolve) => this.waiters.add(() => resolve(null)));
+      await this.woken();
     }
     clearInterval(keepAlive);
     return this.revision !== revision;
@@ -156,8 +241,10 @@ export class Follower {
       entries: () => this.lend().entries(),
       forEach: (visit, self) => this.lend().forEach(visit, self),
       [Symbol.iterator]: () => this.lend().entries(),
+      ...typedReads(this.prefix, (key) => this.items.get(key)),
       snapshot: () => new Map(this.items),
       isCurrent: () => this.isCurrent(),
+      isStale: () => this.isStale,
       waitForChange: (revision) => this.waitForChange(revision),
       close: this.close,
     };

@@ -123,6 +123,6 @@ export function isSuccess(status) {
 }
 
 /** Whether a later retry would get the same status. @param {number} status */
-function isRefusal(status) {
+export function isRefusal(status) {
   return status >= 400 && status < 500 && ![408, 429].includes(status);
 }

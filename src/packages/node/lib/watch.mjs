@@ -64,6 +64,11 @@ export class Watch {
     }
   }
 
+  /** Whether a stream is open, and in the middle of the keys after a reset. */
+  isReceivingKeys() {
+    return this.isListing && this.stream?.stage === "receiving";
+  }
+
   async open() {
     while (true) {
       const query = { ...this.call.query, since: this.since };

@@ -5,12 +5,15 @@
 #   "keva request"  runs an attempt that could block the caller
 #   "keva lookup"   resolves a host name
 #   "keva lock"     renews one lock, and calls its on_lost
-#   "keva watch"    opens a new watch; the thread that iterates reads its events
+#   "keva hold"     renews one held key
+#   "keva watch"    opens a new watch, or makes a stale read; the thread that iterates reads a watch's events
 #   "keva mapping"  updates one mapping
+#   "keva cache"    saves the keys of one mapping
 
 from ._client import Keva
 from ._encoding import key_path
 from ._errors import KevaError, LockTimeout
+from ._hold import HeldKey
 from ._lock import Lock
 from ._mapping import LiveMapping
 from ._types import Answer, Event, Item, Outcome, Parameter, Value
@@ -20,6 +23,7 @@ __version__ = "0.10.0"
 __all__ = [
     "Answer",
     "Event",
+    "HeldKey",
     "Item",
     "Keva",
     "KevaError",

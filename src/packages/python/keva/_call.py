@@ -37,6 +37,7 @@ class _Call:
     accepts: tuple[int, ...] = ()  # Refusals that are answers, not errors.
     wait_until: float | None = None
     stays_with: _Reply | None = None  # Only the cluster that gave this reply may answer.
+    only_node: str | None = None  # No other node is asked, and the client learns nothing from this one.
     is_cancelled: Callable[[], bool] = lambda: False
     task: _Task | None = field(default_factory=lambda: _task.get(None))
     trouble: _Trouble | None = None

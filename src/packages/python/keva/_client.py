@@ -21,6 +21,8 @@ from ._connection import _Request
 from ._encoding import _decode_item, _decode_listing, _decode_value, _parameter_text, _to_bytes, key_path
 from ._errors import KevaError, _queue_error
 from ._exchange import _Exchange
+from ._fallback import FALLBACK_SECONDS
+from ._hold import HeldKey
 from ._limits import DEFAULT_PORT, SILENCE_SECONDS, TICK_SECONDS, WAIT_SECONDS_MAX
 from ._lock import _LockBlock
 from ._mapping import LiveMapping
@@ -182,9 +184,20 @@ class Keva:
         watch._open_early()
         return watch
 
-    def mapping(self, prefix: str) -> LiveMapping:
-        """Reads the keys that begin with `prefix`, and keeps them up to date until it is closed."""
-        return LiveMapping(self, prefix)
+    def mapping(
+        self,
+        prefix: str,
+        *,
+        stale: bool = False,
+        cache: str | os.PathLike[str] | None = None,
+        fallback_after: float = FALLBACK_SECONDS,
+    ) -> LiveMapping:
+        """Reads the keys that begin with `prefix`, and keeps them up to date until it is closed.
+
+        If no majority answers for `fallback_after` seconds, it may start with older keys: with `stale` from
+        one node, and with `cache` from that file, in which it saves its keys.
+        """
+        return LiveMapping(self, prefix, stale, cache, fallback_after)
 
     def lock(
         self,
@@ -192,9 +205,19 @@ class Keva:
         ttl: float | timedelta = 30,
         wait: float | timedelta | None = None,
         on_lost: Callable[[], object] | None = None,
+        *,
+        slots: int | None = None,
+        value: str = "",
     ) -> _LockBlock:
-        """Returns a lock for a `with` block, which first waits in the queue for up to `wait` seconds."""
-        return _LockBlock(self, name, ttl, wait, on_lost)
+        """Returns a lock for a `with` block, which first waits in the queue for up to `wait` seconds.
+
+        With `slots`, so many clients can hold it at once. `value` follows the holder's name in the key.
+        """
+        return _LockBlock(self, name, ttl, wait, on_lost, slots, value)
+
+    def hold(self, key: str, value: Value, ttl: float | timedelta = 30) -> HeldKey:
+        """Returns a key for a `with` block, which writes it, keeps it alive, and deletes it at the end."""
+        return HeldKey(self, key, value, ttl)
 
     def _prepare(
         self, method: str, path: str, body: Value | None, parameters: Mapping[str, Parameter]

@@ -101,6 +101,9 @@ class _Exchange:
         finally:
             self.abort()
 
+    def nodes(self) -> list[str]:
+        return self.keva.nodes if self.call.only_node is None else [self.call.only_node]
+
     def is_cancelled(self) -> bool:
         return self.call.is_cancelled() or _is_cancelled(self.call.task)
 
@@ -149,7 +152,7 @@ class _Exchange:
         headers = self.headers()
         if reasons := self.reasons_not_to_repeat(headers):
             return self.enter(_Ending(reasons))
-        nodes = self.keva.nodes
+        nodes = self.nodes()
         node = nodes[self.index % len(nodes)]
         self.index += 1
         if not self.make_room_at(node):
@@ -291,6 +294,10 @@ class _Exchange:
     def on_served(self, reply: _Reply) -> None:
         self.abort()
         reply.is_in_doubt = reply.is_in_doubt or self.is_in_doubt()
+        if self.call.trouble is not None:
+            self.call.trouble.clear()
+        if self.call.only_node is not None:
+            return
         self.keva._was_served = True
         nodes = self.keva.nodes
         if reply.node in nodes:
@@ -298,22 +305,20 @@ class _Exchange:
         if reply.clusters and self.call.stays_with is None:
             self.keva._cluster = reply.clusters[0]
             self.keva._first_cluster = self.keva._first_cluster or reply.clusters[0]
-        if self.call.trouble is not None:
-            self.call.trouble.clear()
 
     def note_failure(self, reply: _Reply) -> None:
         self.failures.add(reply)
-        if self.call.trouble is not None and self.failures.are_all(self.keva.nodes, *_Fault):
+        if self.call.trouble is not None and self.failures.are_all(self.nodes(), *_Fault):
             self.call.trouble.note(self.error())
 
     def pause(self) -> float:
         if self.failures.in_a_row > QUICK_RETRIES_MAX:
             return LONG_PAUSE_SECONDS
-        return HEDGE_SECONDS if self.failures.are_all(self.keva.nodes, _Fault.DENIES) else PAUSE_SECONDS
+        return HEDGE_SECONDS if self.failures.are_all(self.nodes(), _Fault.DENIES) else PAUSE_SECONDS
 
     def consider_giving_up(self, attempt: _Attempt) -> None:
         fault = attempt.reply.fault()
-        if fault == _Fault.FINAL or self.failures.are_all(self.keva.nodes, _Fault.REFUSES):
+        if fault == _Fault.FINAL or self.failures.are_all(self.nodes(), _Fault.REFUSES):
             self.give_up(attempt.reply)
         if fault == _Fault.OTHER_CLUSTER:
             self.on_other_cluster(attempt.reply)
@@ -327,7 +332,9 @@ class _Exchange:
             self.give_up()
 
     def on_other_cluster(self, reply: _Reply) -> None:
-        is_everywhere = self.failures.are_all(self.keva.nodes, _Fault.OTHER_CLUSTER, _Fault.REFUSES)
+        if self.call.only_node is not None:
+            self.give_up(reply)
+        is_everywhere = self.failures.are_all(self.nodes(), _Fault.OTHER_CLUSTER, _Fault.REFUSES)
         if self.call.stays_with is not None:
             if is_everywhere or reply.node == self.call.stays_with.node:
                 self.give_up(reply)
@@ -353,13 +360,15 @@ class _Exchange:
         A 401 speaks for only one node. And a client that was accepted may be about to get a new access file.
         """
         keva = self.keva
-        if self.failures.verdict()[0] != 401 or not self.failures.are_all(keva.nodes, *_Fault):
+        if self.failures.verdict()[0] != 401 or not self.failures.are_all(self.nodes(), *_Fault):
             return False
         if not keva._was_served or (
             self.call.timeout == math.inf and _now() >= self.failures.denied_at + keva.timeout
         ):
             return True
-        return keva._access_file is None and self.failures.are_all(keva.nodes, _Fault.DENIES, _Fault.REFUSES)
+        return keva._access_file is None and self.failures.are_all(
+            self.nodes(), _Fault.DENIES, _Fault.REFUSES
+        )
 
     def is_in_doubt(self) -> bool:
         if self.call.method in ("GET", "HEAD"):

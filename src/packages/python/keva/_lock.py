@@ -52,13 +52,15 @@ class _LockBlock:
     ttl: float | timedelta
     wait: float | timedelta | None
     on_lost: Callable[[], object] | None
+    slots: int | None
+    value: str
     lock: Lock | None = None
     loop: object = None  # The event loop that runs the block.
     is_acquired: bool = field(default=False, init=False)  # By `acquire`, so the lock outlasts this object.
 
     def __enter__(self) -> Lock:
         self.loop = _running_loop()
-        if self.loop is not None and self.wait is None and any(map(self.waits_for, _process.blocks.copy())):
+        if self.loop is not None and self.wait is None and self.is_taken_in_own_loop():
             raise RuntimeError(
                 f"another task has the lock {self.name}, so this would block the event loop; use keva.aio"
             )
@@ -87,6 +89,9 @@ class _LockBlock:
             _Function, functools.wraps(function)(generate if inspect.isgeneratorfunction(function) else call)
         )
 
+    def is_taken_in_own_loop(self) -> bool:
+        return sum(map(self.waits_for, _process.blocks.copy())) >= (self.slots or 1)
+
     def waits_for(self, other: _LockBlock) -> bool:
         is_same_key = other.name == self.name and not set(other.keva.nodes).isdisjoint(self.keva.nodes)
         return is_same_key and other.loop is self.loop and not (other.lock and other.lock.lost.is_set())
@@ -105,10 +110,14 @@ class _LockBlock:
             raise TypeError("ttl and wait are in seconds; give a number, such as 10")
         if not TTL_SECONDS_MIN <= ttl < math.inf:
             raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
+        if self.slots is not None and (type(self.slots) is not int or not self.name):
+            raise TypeError("slots is a whole number, and needs a lock with a name")
+        if not isinstance(self.value, str):
+            raise TypeError("the value of a lock is text")
         with _process.mutex:
             if self.lock is not None:
                 raise RuntimeError("call lock() again for each block")
-            self.lock = Lock(self.keva, self.name, ttl)
+            self.lock = self.new_lock(ttl)
         try:
             if self.loop is not None:
                 _process.blocks.add(self)
@@ -121,13 +130,17 @@ class _LockBlock:
             self.release()
             raise
 
+    def new_lock(self, ttl: float) -> Lock:
+        return Lock(self.keva, self.name, ttl, self.slots, self.value)
+
     def wait_in_queue(self, ttl: float, deadline: float) -> Lock:
         if not self.keva._was_served:
             # A wrong address fails here. Once a node has answered, the wait outlasts an outage.
-            self.keva._send(_Call("GET", key_path(self.name), {}, timeout=self.keva.timeout, hedges=True))
+            path = key_path(self.new_lock(ttl).key)
+            self.keva._send(_Call("GET", path, {}, timeout=self.keva.timeout, hedges=True))
         while True:
             # Each try has its own value, so a late grant of an earlier try is never taken for this one.
-            self.lock = Lock(self.keva, self.name, ttl)
+            self.lock = self.new_lock(ttl)
             if self.lock._take(deadline):
                 return self.lock
             self.lock._release()
@@ -150,14 +163,18 @@ class Lock:
     `fencing_number` is its fencing token. With `condition`, a transaction succeeds only for this holder.
     """
 
-    def __init__(self, keva: Keva, name: str, ttl: float) -> None:
+    def __init__(self, keva: Keva, name: str, ttl: float, slots: int | None = None, value: str = "") -> None:
         host = re.sub(r"[^A-Za-z0-9._-]", "-", socket.gethostname())
+        holder = f"{host}:{os.getpid()}:{uuid.uuid4().hex}"  # The form that "keva lock" shows.
         self.name = name
-        self.value = f"{host}:{os.getpid()}:{uuid.uuid4().hex}"  # The form that "keva lock" shows.
-        self.condition = {"key": name, "value": self.value}  # True in a transaction while the key is ours.
+        self.key = name if slots is None else f"{name.removesuffix('/')}/{holder}"
+        # The holder's name keeps the value unique, and shows the commands that the key is held.
+        self.value = f"{holder} {value}" if value else holder
+        self.condition = {"key": self.key, "value": self.value}  # True while the key is ours.
         self.fencing_number = 0
         self.lost = threading.Event()
         self._keva = keva
+        self._if_free = {"if_absent": ""} if slots is None else {"slots": str(slots)}
         self._ttl = ttl
         self._ttl_text = f"{math.ceil(ttl * 1000)}ms"
         self._interval = min(ttl / 6, RENEWAL_SECONDS_MAX)
@@ -194,8 +211,8 @@ class Lock:
         return self._renew()
 
     def _write(self, deadline: float) -> _Reply | None:
-        query = {"if_absent": "", "ttl": self._ttl_text}
-        call = _Call("PUT", key_path(self.name), query, self.value.encode(), math.inf, accepts=(412,))
+        query = {**self._if_free, "ttl": self._ttl_text}
+        call = _Call("PUT", key_path(self.key), query, self.value.encode(), math.inf, accepts=(412,))
         call.is_harmless_twice = True
         call.trouble = _Trouble(f"the wait for the lock {self.name}")
         give_up_at = max(deadline, _now()) + SILENCE_SECONDS
@@ -240,10 +257,10 @@ class Lock:
         sent_at = _now()
         query = {"renew": "", "ttl": self._ttl_text, "if_rev": self._revision}
         try:
-            reply = self._ask(_Call("POST", key_path(self.name), query, accepts=(412,)))
+            reply = self._ask(_Call("POST", key_path(self.key), query, accepts=(412,)))
             if reply.answer.status != 200 and self.is_held():
                 # The key may have the revision of our own unanswered write.
-                put = {"put": self.name, "value": self.value, "ttl": self._ttl_text}
+                put = {"put": self.key, "value": self.value, "ttl": self._ttl_text}
                 reply = self._ask(_transaction_call([self.condition], [put]))
         except KevaError as error:
             if error.code == "other-cluster":
@@ -276,7 +293,7 @@ class Lock:
         if self._unanswered is not None:
             # The same write without a wait leaves the queue, and a late copy of it then has no effect.
             self._clean_up(self._unanswered, give_up_at)
-        status = self._clean_up(_transaction_call([self.condition], [{"delete": self.name}]), give_up_at)
+        status = self._clean_up(_transaction_call([self.condition], [{"delete": self.key}]), give_up_at)
         if status == 412:
             self.lost.set()
 

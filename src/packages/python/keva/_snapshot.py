@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any, NoReturn
+from collections.abc import Mapping
+from typing import Any, NamedTuple, NoReturn
 
 
 class _Snapshot(dict[str, bytes]):
@@ -51,3 +52,10 @@ class _Version:
         if (len(changes) + len(newer)) ** 2 > len(base):
             version.snapshot()
         return version
+
+
+class _Keys(NamedTuple):
+    """All keys of a mapping, without its prefix, and their revision."""
+
+    revision: int
+    values: Mapping[str, bytes]

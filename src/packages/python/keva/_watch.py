@@ -34,7 +34,9 @@ class Watch(Iterator[Event]):
 
     def __init__(self, keva: Keva, path: str, query: dict[str, str], since: int) -> None:
         self._keva = keva
-        self._call = _Call("GET", path, {**query, "watch": ""}, b"", keva.timeout, hedges=True, streams=True)
+        self._call: _Call = _Call(
+            "GET", path, {**query, "watch": ""}, b"", keva.timeout, hedges=True, streams=True
+        )
         self._call.task = None
         self._call.trouble = _Trouble(f"the watch of {query.get('prefix', path.removeprefix(key_path('')))}")
         self._closed = threading.Event()
@@ -76,6 +78,10 @@ class Watch(Iterator[Event]):
             if isinstance(self._opened, _Attempt):
                 self._opened.close()
             self._mutex.release()
+
+    def _is_receiving_keys(self) -> bool:
+        """Whether a stream is open, and in the middle of the keys after a reset."""
+        return self._is_listing and self._stream is not None and self._stream.connection is not None
 
     def _next_events(self) -> list[Event]:
         """Waits for an event, and returns it with the changes that have arrived after it."""

@@ -7,9 +7,9 @@ renewed even while the loop is busy.
 # SPDX-License-Identifier: Apache-2.0
 #
 # The classes:
-#   Keva, Lock, _LockBlock, Watch, LiveMapping  each wraps the blocking class of the same name
-#   _Job                                        blocking work in a thread, which a task can await and cancel
-#   _Worker                                     one thread that runs jobs in order
+#   _Job        blocking work in a thread, which a task can await and cancel
+#   _Worker     one thread that runs jobs in order
+#   all others  each wraps the blocking class of the same name
 #
 # The threads, besides those of the blocking client:
 #   "keva call"  a client's pool for short calls
@@ -45,11 +45,15 @@ from keva import Answer, Event, Item, KevaError, LockTimeout, Outcome, Parameter
 
 from ._clock import _now
 from ._errors import _queue_error
+from ._fallback import FALLBACK_SECONDS
 from ._limits import CALLS_AT_ONCE_MAX
 from ._lock import _LockBlock as _BlockingLockBlock
 from ._threads import _Task, _task
+from ._typed_reads import _TypedReads
 
-__all__ = ["Keva", "KevaError", "LiveMapping", "Lock", "LockTimeout", "Watch"]
+__all__ = ["HeldKey", "Keva", "KevaError", "LiveMapping", "Lock", "LockTimeout", "Watch"]
+
+ITEMS_PER_TURN = 1000  # After so many keys of a listing, the other tasks get a turn.
 
 _Result = TypeVar("_Result")
 _Arguments = ParamSpec("_Arguments")
@@ -112,8 +116,11 @@ class Keva:
         )
 
     async def list(self, prefix: str = "", *, timeout: Parameter = None) -> AsyncIterator[Item]:
-        for item in await self._call(lambda: self.blocking._listing(prefix, timeout), {"timeout": timeout}):
-            yield item
+        items = await self._call(lambda: self.blocking._listing(prefix, timeout), {"timeout": timeout})
+        for start in range(0, len(items), ITEMS_PER_TURN):
+            for item in items[start : start + ITEMS_PER_TURN]:
+                yield item
+            await asyncio.sleep(0)
 
     async def transaction(
         self,
@@ -130,8 +137,17 @@ class Keva:
         """Returns a watch for `async for`. In `async with`, it has each change since the block began."""
         return Watch(self.blocking._new_watch(key, prefix, since))
 
-    async def mapping(self, prefix: str) -> LiveMapping:
-        job = _Job(lambda: self.blocking.mapping(prefix))
+    async def mapping(
+        self,
+        prefix: str,
+        *,
+        stale: bool = False,
+        cache: str | os.PathLike[str] | None = None,
+        fallback_after: float = FALLBACK_SECONDS,
+    ) -> LiveMapping:
+        job = _Job(
+            lambda: self.blocking.mapping(prefix, stale=stale, cache=cache, fallback_after=fallback_after)
+        )
         return LiveMapping(await job.result_or_undo(keva.LiveMapping.close))
 
     def lock(
@@ -140,12 +156,19 @@ class Keva:
         ttl: float | timedelta = 30,
         wait: float | timedelta | None = None,
         on_lost: Callable[[], object] | None = None,
+        *,
+        slots: int | None = None,
+        value: str = "",
     ) -> _LockBlock:
         """Returns a lock for `async with`, or to decorate a coroutine function.
 
         `on_lost` is called in the event loop.
         """
-        return _LockBlock(self.blocking.lock(name, ttl, wait, on_lost))
+        return _LockBlock(self.blocking.lock(name, ttl, wait, on_lost, slots=slots, value=value))
+
+    def hold(self, key: str, value: Value, ttl: float | timedelta = 30) -> HeldKey:
+        """Returns a key for `async with`, which writes it, keeps it alive, and deletes it at the end."""
+        return HeldKey(self.blocking.hold(key, value, ttl))
 
     async def _call(
         self, work: Callable[[], _Result], parameters: Mapping[str, Parameter], path: str = ""
@@ -166,6 +189,7 @@ class Lock:
 
     def __init__(self, lock: keva.Lock, lost: asyncio.Event) -> None:
         self.name = lock.name
+        self.key = lock.key
         self.value = lock.value
         self.condition = lock.condition
         self.fencing_number = lock.fencing_number
@@ -219,6 +243,22 @@ class _LockBlock:
             self.handler = asyncio.ensure_future(result)  # The loop has only a weak reference.
 
 
+class HeldKey:
+    """A key that exists during an `async with` block, like `keva.HeldKey`."""
+
+    def __init__(self, held: keva.HeldKey) -> None:
+        self._held = held
+        self.key = held.key
+        self.is_held = held.is_held
+
+    async def __aenter__(self) -> Self:
+        await _Job(self._held.__enter__).result_or_undo(keva.HeldKey._release)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await _finish(self._held._release)
+
+
 class Watch(AsyncIterator[Event]):
     """An asynchronous iterator over the changes of a key or a prefix, like `keva.Watch`.
 
@@ -269,7 +309,7 @@ class Watch(AsyncIterator[Event]):
         self.close()
 
 
-class LiveMapping(Mapping[str, bytes]):
+class LiveMapping(_TypedReads):
     """A local copy of the keys below a prefix that stays up to date, like `keva.LiveMapping`.
 
     A lookup needs no request, so it is not awaited.
@@ -277,8 +317,10 @@ class LiveMapping(Mapping[str, bytes]):
 
     def __init__(self, mapping: keva.LiveMapping) -> None:
         self._mapping = mapping
+        self._prefix = mapping._prefix
         self.snapshot = mapping.snapshot
         self.is_current = mapping.is_current
+        self.is_stale = mapping.is_stale
         self.close = mapping.close
 
     @property
@@ -308,7 +350,10 @@ class LiveMapping(Mapping[str, bytes]):
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        self.close()
+        if self._mapping._cache is None:
+            self.close()
+        else:
+            await _finish(self.close)  # The last save must not block the loop.
 
     async def wait_for_change(self, revision: int, timeout: float | None = None) -> bool:
         return await _Job(lambda: self._mapping.wait_for_change(revision, timeout)).result()

@@ -49,6 +49,8 @@ pub(crate) struct Step {
     pub(crate) revision: u64,
     pub(crate) name: String,
     pub(crate) lock: Option<String>,
+    pub(crate) slots: Option<u32>,
+    pub(crate) until: bool,
     holder: Option<String>,
 }
 

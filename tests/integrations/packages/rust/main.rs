@@ -2,6 +2,7 @@
 //!
 //! Each line of standard input is a step in JSON. Steps run side by side, and each prints a line with its result.
 
+mod holds;
 mod host;
 mod json;
 mod locks;
@@ -15,11 +16,12 @@ use std::{io, thread};
 
 use keva::client::keys::{NewValue, Put, Versions, Written};
 use keva::client::listing::Listing;
-use keva::client::lock::LockKey;
+use keva::client::lock::{HeldKey, LockKey};
 use keva::client::{Call, Client, ClientSetup};
 use keva::common::secrets::AccessFile;
 use serde_json::{Value, json};
 
+use crate::holds::Hold;
 use crate::host::SuspendableHost;
 use crate::json::{Failure, ListedKeys, Outcome, Step, from_api, from_bytes, to_api, to_bytes};
 use crate::locks::HeldLock;
@@ -43,6 +45,7 @@ struct Driver {
     watch: Mutex<Option<Watch>>,
     mapping: Mutex<Option<Mapping>>,
     locks: Mutex<BTreeMap<String, HeldLock>>,
+    holds: Mutex<BTreeMap<String, Hold>>,
 }
 
 impl Driver {
@@ -66,6 +69,13 @@ impl Driver {
                 let lock = locked(&self.locks).remove(step.holder()).expect("a lock");
                 return Ok(json!(lock.release()));
             }
+            "hold" => {
+                let ttl = step.ttl.unwrap_or(LOCK_TTL_DEFAULT);
+                let hold = Hold::start(self.sibling(), HeldKey::new(&step.key, &step.value, ttl), ttl / 3)?;
+                locked(&self.holds).insert(step.holder().to_owned(), hold);
+            }
+            "holding" => locked(&self.holds)[step.holder()].wait_until_held_is(step.until),
+            "unhold" => locked(&self.holds).remove(step.holder()).expect("a held key").end(),
             _ => return self.with_call(step, |mut call| self.run_request(&mut call, step)),
         }
         Ok(Value::Null)
@@ -158,6 +168,12 @@ impl Driver {
 
     fn lock(&self, step: &Step) -> Outcome {
         let mut key = LockKey::new(&*self.host, &step.name, step.ttl.unwrap_or(LOCK_TTL_DEFAULT));
+        if let Some(slots) = step.slots {
+            key.use_slots(slots)?;
+        }
+        if !step.value.is_empty() {
+            key.value = format!("{} {}", key.value, step.value);
+        }
         let taken = self.with_call(step, |mut call| key.take(&mut call, step.wait, &mut |_| {}));
         if taken.is_err() && self.is_cancelled(step) {
             return Ok(json!("cancelled"));
