@@ -4,7 +4,7 @@
 # Cases for each operation and kind of test: see scripts/api.sh.
 readonly API_EXAMPLES=15
 
-stage packages tier=commit waiting=90 \
+stage packages tier=commit waiting=50 \
     help='the clients for Python and Node.js: one table of cases, and their installation (tests/integrations/packages)' \
     inputs=". except .github $CORE_TESTS tests/process/*.rs"
 check_packages() {

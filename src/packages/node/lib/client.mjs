@@ -20,7 +20,7 @@ import { KevaError, LockTimeout, refuseUnknown } from "./errors.mjs";
 import { FALLBACK_SECONDS } from "./fallback.mjs";
 import { KeyKeeper } from "./hold.mjs";
 import { DEFAULT_PORT, HEDGE_MS, KEYS_PATH, TTL_SECONDS_MIN, WAIT_MS_MAX } from "./limits.mjs";
-import { Holder } from "./lock.mjs";
+import { checkLockOptions, Holder } from "./lock.mjs";
 import { Follower } from "./mapping.mjs";
 import { Session, SHARED_PROPERTY, Shared } from "./session.mjs";
 import { Watch } from "./watch.mjs";
@@ -240,15 +240,7 @@ export class Keva {
    */
   async lock(name, { ttl = 30, wait, slots, value = "", signal, ...unknown }, work) {
     refuseUnknown("lock", unknown);
-    if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
-      throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
-    }
-    if (slots !== undefined && slots !== null && (!Number.isInteger(slots) || !name)) {
-      throw new TypeError("slots is a whole number, and needs a lock with a name");
-    }
-    if (typeof value !== "string") {
-      throw new TypeError("the value of a lock is text");
-    }
+    checkLockOptions(name, { ttl, wait, slots, value });
     if (typeof work !== "function") {
       throw new TypeError("give a name, options, and the function that needs the lock");
     }

@@ -6,13 +6,26 @@ import { Call, transactionCall } from "./call.mjs";
 import { duration, now } from "./clock.mjs";
 import { keyPath } from "./encoding.mjs";
 import { KevaError, Trouble } from "./errors.mjs";
-import { RELEASE_MS, SILENCE_MS, TICK_MS } from "./limits.mjs";
+import { RELEASE_MS, SILENCE_MS, TICK_MS, TTL_SECONDS_MIN } from "./limits.mjs";
 
-/** @import { Lock } from "../keva.mjs" */
+/** @import { Lock, LockOptions } from "../keva.mjs" */
 /** @import { Reply } from "./reply.mjs" */
 /** @import { Session } from "./session.mjs" */
 
 const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key was deleted.
+
+/** @param {string} name @param {LockOptions & {ttl: number}} options */
+export function checkLockOptions(name, { ttl, wait, slots, value }) {
+  if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
+    throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
+  }
+  if (slots !== undefined && slots !== null && (!Number.isInteger(slots) || !name)) {
+    throw new TypeError("slots is a whole number, and needs a lock with a name");
+  }
+  if (typeof value !== "string") {
+    throw new TypeError("the value of a lock is text");
+  }
+}
 
 /** Makes one try to acquire a lock, and then renews and releases it. */
 export class Holder {

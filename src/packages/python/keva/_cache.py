@@ -12,7 +12,7 @@ import zlib
 from ._encoding import _decode_value, _encode_value
 from ._errors import _log
 from ._snapshot import _Keys
-from ._threads import _Suppress
+from ._threads import _is_interruption, _Suppress
 
 CACHE_MAGIC = b"keva-mapping-cache "
 CACHE_BYTES_MAX = 500 << 20
@@ -37,11 +37,14 @@ class _Cache:
             self.saved = self.decode(self.read())
         except FileNotFoundError:
             pass
-        except OSError as error:
-            self.is_foreign = True
-            _log.warning("cannot use the cache %s: %s; remove it, or name another file", self.path, error)
-        except ValueError as error:
-            _log.warning("cannot use the cache %s: %s; the next values will replace it", self.path, error)
+        except (OSError, ValueError) as error:
+            if _is_interruption(error):
+                raise
+            self.is_foreign = isinstance(error, OSError)
+            advice = (
+                "remove it, or name another file" if self.is_foreign else "the next values will replace it"
+            )
+            _log.warning("cannot use the cache %s: %s; %s", self.path, error, advice)
         return self.saved
 
     def read(self) -> bytes:
@@ -80,6 +83,8 @@ class _Cache:
         try:
             self.replace(self.encode(keys))
         except OSError as error:
+            if _is_interruption(error):
+                raise
             self.discard_if_outdated(keys)
             if not self.has_warned:
                 advice = "fix that, or these values may be missing in an outage"
