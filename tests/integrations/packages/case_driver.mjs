@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import dns from "node:dns";
 import { once } from "node:events";
-import { readdirSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import http from "node:http";
 import { Socket } from "node:net";
 import { createInterface } from "node:readline";
@@ -134,6 +134,18 @@ const habits = {
     assert.equal(await countCopies(async () => reach(mapping, await keva.put(key, "3"))), 0);
     const values = [...snapshot, ...loop, ...mapping].map(([, value]) => String(value));
     assert.deepEqual(values, ["1", "1", "3"]);
+  },
+  async last_saves(key) {
+    for (const ending of ["close", "exit"]) {
+      const mapping = await keva.mapping(`${key}/`, { cache: "cache" });
+      await reach(mapping, await keva.put(`${key}/${ending}`, ""));
+      if (ending === "close") {
+        mapping.close();
+      } else {
+        process.emit("exit", 0);
+      }
+      assert.ok(readFileSync("cache", "utf8").includes(`"${ending}"`), ending);
+    }
   },
   /** A slice of Node's pool of buffers would keep a whole block in memory. */
   async own_memory(key) {

@@ -126,6 +126,15 @@ async def blocking_locks_in_a_loop(keva: Keva, key: str) -> list[str]:
     return [*map(str, results), await hold(key)]
 
 
+async def blocking_slots_in_a_loop(keva: Keva, key: str) -> list[str]:
+    async def hold() -> str:
+        with keva.lock(key, slots=2):
+            await asyncio.sleep(0)
+            return "held"
+
+    return [*map(str, await asyncio.gather(hold(), hold(), hold(), return_exceptions=True))]
+
+
 async def async_calls(keva: Keva, key: str) -> list[object]:
     async with aio.Keva(keva) as client, await client.mapping(key) as flags:
         revision = flags.revision
@@ -545,3 +554,19 @@ def child_of_holder(keva: Keva, key: str) -> list[bool]:
         assert flags._cache is not None
         with flags._cache.mutex:  # It keeps the parent from saving.
             return [in_child(leave_and_save), keva.get(f"{key}/held") is not None]
+
+
+def cache_of_cut_off_child(keva: Keva, key: str) -> bool:
+    """The child has only the keys from before the fork, so it leaves the cache to its parent."""
+
+    def close_cut_off() -> bool:
+        keva.nodes = ["http://127.0.0.1:1"]
+        Path("cache").write_text("newer")
+        assert flags._cache is not None
+        flags._cache.saved = None  # As if the fork had come between a change and its save.
+        flags.snapshot()
+        flags.close()
+        return Path("cache").read_text() == "newer"
+
+    with keva.mapping(f"{key}/", cache="cache") as flags:
+        return in_child(close_cut_off)

@@ -1,6 +1,7 @@
 // The cache file of a mapping: a line with a checksum, and a line of JSON. Python has the same format.
 
 import { randomUUID } from "node:crypto";
+import { closeSync, fsyncSync, openSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import fs from "node:fs/promises";
 import { dirname, resolve as resolvePath } from "node:path";
 import { crc32 } from "node:zlib";
@@ -9,7 +10,10 @@ import { warn } from "./errors.mjs";
 
 const CACHE_MAGIC = "keva-mapping-cache ";
 const CACHE_BYTES_MAX = 500 << 20; // A string cannot be much longer.
-const WRITTEN_BY_OTHERS = 0o022; // By the group, or by all users.
+const WRITABLE_BY_OTHERS = 0o022; // By the group, or by all users.
+const READABLE_BY_OTHERS = 0o044;
+const PRIVATE_MODE = 0o600;
+const NEW_PRIVATE_FILE = { flag: "wx", mode: PRIVATE_MODE, flush: true };
 // An open follows no symbolic link, and does not block on a named pipe.
 const CAREFUL_FLAGS = fs.constants.O_NOFOLLOW | fs.constants.O_NONBLOCK;
 
@@ -38,11 +42,13 @@ export class CacheFile {
   /** @type {Keys | undefined} */ saved;
   isForeign = false; // The user may need that file, so it is never overwritten.
   hasWarned = false;
+  isClosed = false;
 
   /** @param {string} path @param {string} prefix */
   constructor(path, prefix) {
     this.path = resolvePath(path);
     this.prefix = prefix;
+    this.backgroundPath = this.newTemporaryPath();
   }
 
   async load() {
@@ -73,8 +79,11 @@ export class CacheFile {
         throw new Error("it is not the cache of a mapping");
       }
       const user = process.geteuid?.();
-      if (user !== undefined && (status.uid !== user || (status.mode & WRITTEN_BY_OTHERS) !== 0)) {
+      if (user !== undefined && (status.uid !== user || (status.mode & WRITABLE_BY_OTHERS) !== 0)) {
         throw new BadCache("another user can write it");
+      }
+      if ((status.mode & READABLE_BY_OTHERS) !== 0) {
+        await file.chmod(PRIVATE_MODE).catch(() => {}); // The file system may be read-only.
       }
       return content;
     });
@@ -106,64 +115,106 @@ export class CacheFile {
     }));
     const fields = { prefix: this.prefix, revision: keys.revision, keys: items };
     const body = Buffer.from(`${JSON.stringify(fields)}\n`);
-    return Buffer.concat([Buffer.from(cacheHeader(body)), body]);
+    const content = Buffer.concat([Buffer.from(cacheHeader(body)), body]);
+    if (content.length > CACHE_BYTES_MAX) {
+      throw new Error(`it would have more than ${CACHE_BYTES_MAX} bytes`);
+    }
+    return content;
+  }
+
+  /** Several processes may share the cache. */
+  newTemporaryPath() {
+    return `${this.path}.${randomUUID().replaceAll("-", "")}.part`;
+  }
+
+  /** @param {Keys} keys */
+  needsSave(keys) {
+    const isSaved = this.saved?.revision === keys.revision && this.saved.hasValuesOf(keys);
+    return !isSaved && !this.isForeign && !this.isClosed;
   }
 
   /** Returns false if the save must be tried again. @param {Keys} keys */
   async save(keys) {
-    if (this.isForeign || (this.saved?.revision === keys.revision && this.saved.hasValuesOf(keys))) {
+    if (!this.needsSave(keys)) {
       return true;
     }
     try {
-      await this.replace(this.encode(keys));
-    } catch (error) {
-      await this.discardIfOutdated(keys);
-      if (!this.hasWarned) {
-        const advice = "fix that, or these values may be missing in an outage";
-        warn(`cannot write the cache ${this.path}: ${/** @type {Error} */ (error).message}; ${advice}`);
+      await fs.writeFile(this.backgroundPath, this.encode(keys), NEW_PRIVATE_FILE);
+      if (this.isClosed) {
+        await fs.rm(this.backgroundPath);
+        return true;
       }
-      this.hasWarned = true;
+      await fs.rename(this.backgroundPath, this.path);
+    } catch (error) {
+      await fs.rm(this.backgroundPath).catch(() => {});
+      if (!this.isClosed) {
+        this.noteFailure(keys, /** @type {Error} */ (error));
+      }
       return false;
     }
+    // Not every system can sync a folder.
+    await withFile(dirname(this.path), fs.constants.O_RDONLY, (folder) => folder.sync()).catch(() => {});
     this.saved = keys;
     this.hasWarned = false;
     return true;
   }
 
-  /** @param {Buffer} content */
-  async replace(content) {
-    if (content.length > CACHE_BYTES_MAX) {
-      throw new Error(`it would have more than ${CACHE_BYTES_MAX} bytes`);
+  /** The last save. It blocks, because the program may exit at once. @param {Keys} keys */
+  close(keys) {
+    const needsSave = this.needsSave(keys);
+    this.isClosed = true;
+    if (!needsSave) {
+      return;
     }
-    // Several processes may share the cache.
-    const temporary = `${this.path}.${randomUUID().replaceAll("-", "")}.part`;
+    const temporary = this.newTemporaryPath();
     try {
-      await fs.writeFile(temporary, content, { flag: "wx", mode: 0o600, flush: true });
-      await fs.rename(temporary, this.path);
+      // Without its file, a save in progress cannot bring older values back.
+      rmSync(this.backgroundPath, { force: true });
+      writeFileSync(temporary, this.encode(keys), NEW_PRIVATE_FILE);
+      renameSync(temporary, this.path);
     } catch (error) {
-      await fs.rm(temporary).catch(() => {});
-      throw error;
+      ignoreFailure(() => rmSync(temporary));
+      this.noteFailure(keys, /** @type {Error} */ (error));
+      return;
     }
-    // Not every system can sync a folder.
-    await withFile(dirname(this.path), fs.constants.O_RDONLY, (folder) => folder.sync()).catch(() => {});
+    ignoreFailure(() => syncFile(dirname(this.path), fs.constants.O_RDONLY));
   }
 
   /**
-   * Empties the file, so that an outage brings no older values back. Its folder may be read-only.
-   * @param {Keys} keys
+   * Empties an outdated file, so that an outage brings no older values back. Its folder may be read-only.
+   * @param {Keys} keys @param {Error} error
    */
-  async discardIfOutdated(keys) {
-    if (this.saved === undefined || this.saved.hasValuesOf(keys)) {
-      return;
+  noteFailure(keys, error) {
+    if (this.saved !== undefined && !this.saved.hasValuesOf(keys)) {
+      ignoreFailure(() => {
+        syncFile(this.path, fs.constants.O_WRONLY | fs.constants.O_TRUNC | CAREFUL_FLAGS);
+        this.saved = undefined;
+      });
     }
-    try {
-      await withFile(this.path, fs.constants.O_WRONLY | fs.constants.O_TRUNC | CAREFUL_FLAGS, (file) =>
-        file.sync(),
-      );
-      this.saved = undefined;
-    } catch {
-      // The failed save has its own warning.
+    if (!this.hasWarned) {
+      const advice = "fix that, or these values may be missing in an outage";
+      warn(`cannot write the cache ${this.path}: ${error.message}; ${advice}`);
     }
+    this.hasWarned = true;
+  }
+}
+
+/** @param {() => void} step */
+function ignoreFailure(step) {
+  try {
+    step();
+  } catch {
+    // The step is only an improvement.
+  }
+}
+
+/** @param {string} path @param {number} flags */
+function syncFile(path, flags) {
+  const descriptor = openSync(path, flags);
+  try {
+    fsyncSync(descriptor);
+  } finally {
+    closeSync(descriptor);
   }
 }
 

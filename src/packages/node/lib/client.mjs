@@ -36,7 +36,9 @@ export class Keva {
   constructor(nodes, { token, caFile, timeout = 30, ...unknown } = {}) {
     refuseUnknown("Keva", unknown);
     if (nodes.length === 0 || !nodes.every((node) => /^https?:\/\//.test(node))) {
-      throw new TypeError('give a list of nodes, such as ["https://host1:8380"]');
+      throw new TypeError(
+        'give a list of nodes that begin with http:// or https://, such as ["https://host1:8380"]',
+      );
     }
     this.nodes = nodes;
     this.current = 0;
@@ -224,8 +226,10 @@ export class Keva {
     }
     signal?.throwIfAborted();
     const follower = new Follower(new Session(this), prefix, signal);
-    if (stale || cache !== undefined) {
-      await follower.startOrFallBack({ stale, cache, afterMs: fallbackAfter * 1000 });
+    const path = cache ?? undefined;
+    if (stale || path !== undefined) {
+      const afterMs = Math.min(fallbackAfter * 1000, this.timeoutMs);
+      await follower.startOrFallBack({ stale, cache: path, afterMs });
     } else {
       await follower.start();
     }
@@ -278,7 +282,7 @@ export class Keva {
   async hold(key, value, { ttl = 30, ...unknown }, work) {
     refuseUnknown("hold", unknown);
     if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN) {
-      throw new RangeError(`ttl is in seconds, and must be at least ${TTL_SECONDS_MIN}`);
+      throw new RangeError(`ttl is in seconds; give a number of at least ${TTL_SECONDS_MIN}`);
     }
     if (value === undefined || value === null) {
       throw valueError();

@@ -17,10 +17,12 @@ const RENEWAL_MS_MAX = 1000; // A holder notices within this time that its key w
 /** @param {string} name @param {LockOptions & {ttl: number}} options */
 export function checkLockOptions(name, { ttl, wait, slots, value }) {
   if (!Number.isFinite(ttl) || ttl < TTL_SECONDS_MIN || typeof (wait ?? 0) !== "number") {
-    throw new RangeError(`ttl and wait are in seconds, and ttl must be at least ${TTL_SECONDS_MIN}`);
+    throw new RangeError(
+      `ttl and wait are in seconds; give numbers, and ttl must be at least ${TTL_SECONDS_MIN}`,
+    );
   }
   if (slots !== undefined && slots !== null && (!Number.isInteger(slots) || !name)) {
-    throw new TypeError("slots is a whole number, and needs a lock with a name");
+    throw new TypeError("slots is a whole number, such as 2, for a lock that has a name");
   }
   if (typeof value !== "string") {
     throw new TypeError("the value of a lock is text");

@@ -15,6 +15,15 @@ import { Watch } from "./watch.mjs";
 const SAVE_PAUSE_MS = 1000; // Changes within this time are saved to the cache together.
 const SAVE_RETRY_MS = 5000;
 
+/** @type {Set<Follower>} The open mappings that have a cache. */
+const cachedFollowers = new Set();
+
+function closeCachedFollowers() {
+  for (const follower of cachedFollowers) {
+    follower.close();
+  }
+}
+
 /** The watch behind a LiveMapping. It keeps the process alive only while the program waits for a change. */
 export class Follower {
   /** @type {Map<string, Buffer>} */ items = new Map();
@@ -22,6 +31,7 @@ export class Follower {
   /** @type {Watch | undefined} */ watch;
   /** @type {Set<() => void>} */ waiters = new Set();
   /** @type {Error | undefined} What has ended the last watch. */ failure;
+  /** @type {CacheFile | undefined} */ file;
   revision = -1;
   isStale = false;
   mayFallBack = false;
@@ -41,6 +51,10 @@ export class Follower {
     this.signal?.removeEventListener("abort", this.close);
     this.controller.abort();
     this.wake();
+    this.file?.close(this.keys());
+    if (cachedFollowers.delete(this) && cachedFollowers.size === 0) {
+      process.off("exit", closeCachedFollowers);
+    }
   };
 
   async start() {
@@ -60,6 +74,7 @@ export class Follower {
       this.follow();
       await this.waitForKeys(new Fallback(this.session, this.prefix, { takesStale: stale, cached, afterMs }));
       if (file !== undefined) {
+        this.saveAtClose(file);
         await file.save(this.keys());
         this.keepSaving(file);
       }
@@ -99,16 +114,21 @@ export class Follower {
     }
   }
 
-  /** Saves the changes, and the last one when the mapping is closed. @param {CacheFile} file */
+  /** The exit of the program closes the mapping too. @param {CacheFile} file */
+  saveAtClose(file) {
+    this.file = file;
+    if (cachedFollowers.size === 0) {
+      process.on("exit", closeCachedFollowers);
+    }
+    cachedFollowers.add(this);
+  }
+
+  /** @param {CacheFile} file */
   async keepSaving(file) {
     const closed = this.controller.signal;
-    while (true) {
-      const isLast = closed.aborted;
+    while (!closed.aborted) {
       const keys = this.keys();
       const isSaved = await file.save(keys);
-      if (isLast) {
-        return;
-      }
       const pauseMs = isSaved ? SAVE_PAUSE_MS : SAVE_RETRY_MS;
       await sleep(pauseMs, null, { ref: false, signal: closed }).catch(() => {});
       while (isSaved && this.items === keys.values && !closed.aborted) {

@@ -16,7 +16,9 @@ from ._threads import _is_interruption, _Suppress
 
 CACHE_MAGIC = b"keva-mapping-cache "
 CACHE_BYTES_MAX = 500 << 20
-WRITTEN_BY_OTHERS = 0o022  # By the group, or by all users.
+WRITABLE_BY_OTHERS = 0o022  # By the group, or by all users.
+READABLE_BY_OTHERS = 0o044
+PRIVATE_MODE = 0o600
 # An open follows no symbolic link, and does not block on a named pipe. Windows has neither flag.
 CAREFUL_FLAGS = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_NONBLOCK", 0)
 
@@ -57,8 +59,11 @@ class _Cache:
         # A crash can leave a part of the file, or zeros.
         if not CACHE_MAGIC.startswith(content[: len(CACHE_MAGIC)]) and any(content):
             raise OSError("it is not the cache of a mapping")
-        if hasattr(os, "geteuid") and (status.st_uid != os.geteuid() or status.st_mode & WRITTEN_BY_OTHERS):
+        if hasattr(os, "geteuid") and (status.st_uid != os.geteuid() or status.st_mode & WRITABLE_BY_OTHERS):
             raise ValueError("another user can write it")
+        if status.st_mode & READABLE_BY_OTHERS:
+            with _Suppress(OSError):  # The file system may be read-only.
+                os.chmod(self.path, PRIVATE_MODE)
         return content
 
     def decode(self, content: bytes) -> _Keys:
@@ -126,7 +131,7 @@ def _cache_header(body: bytes) -> bytes:
 
 
 def _open_privately(path: str, flags: int) -> int:
-    return os.open(path, flags | CAREFUL_FLAGS, 0o600)
+    return os.open(path, flags | CAREFUL_FLAGS, PRIVATE_MODE)
 
 
 def _sync_file(path: str, flags: int) -> None:

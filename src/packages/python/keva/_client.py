@@ -46,7 +46,9 @@ class Keva:
         self, nodes: list[str], token: str | None = "", ca_file: str | None = None, timeout: float = 30
     ) -> None:
         if not nodes or not all(node.startswith(("http://", "https://")) for node in nodes):
-            raise ValueError("give a list of nodes, such as ['https://host1:8380']")
+            raise ValueError(
+                "give a list of nodes that begin with http:// or https://, such as ['https://host1:8380']"
+            )
         self.nodes = nodes
         self.current = 0
         self.headers = _authorization(token or "")
@@ -211,7 +213,7 @@ class Keva:
     ) -> _LockBlock:
         """Returns a lock for a `with` block, which first waits in the queue for up to `wait` seconds.
 
-        With `slots`, so many clients can hold it at once. `value` follows the holder's name in the key.
+        With `slots`, that many clients can hold it at once. `value` follows the holder's name in the key.
         """
         return _LockBlock(self, name, ttl, wait, on_lost, slots, value)
 

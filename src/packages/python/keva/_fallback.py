@@ -68,7 +68,7 @@ class _Fallback:
         self.prefix = prefix
         self.takes_stale = takes_stale
         self.cached = cached
-        self.after = after
+        self.after = min(after, keva.timeout)
         self.began_at = _now()
         self.reads: list[_StaleRead] = []
 

@@ -111,7 +111,7 @@ class _LockBlock:
         if not TTL_SECONDS_MIN <= ttl < math.inf:
             raise ValueError(f"ttl is in seconds, and must be at least {TTL_SECONDS_MIN}")
         if self.slots is not None and (type(self.slots) is not int or not self.name):
-            raise TypeError("slots is a whole number, and needs a lock with a name")
+            raise TypeError("slots is a whole number, such as 2, for a lock that has a name")
         if not isinstance(self.value, str):
             raise TypeError("the value of a lock is text")
         with _process.mutex:

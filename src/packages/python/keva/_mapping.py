@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from ._client import Keva
 
 
-FORK_SECONDS = 2  # The first lookups after a fork wait so long for the current keys.
+FORK_SECONDS = 2  # The first lookups after a fork wait up to this long for the current keys.
 SAVE_PAUSE_SECONDS = 1  # Changes within this time are saved to the cache together.
 SAVE_RETRY_SECONDS = 5
 
@@ -196,6 +196,10 @@ class LiveMapping(_TypedReads):
     def _save(self, cache: _Cache) -> bool:
         with cache.mutex:
             with self._changed:
+                if self._forked_until:
+                    return (
+                        True  # The keys are from before the fork, and the parent may have saved newer ones.
+                    )
                 revision = self._revision
                 version = self._version
             return cache.save(_Keys(revision, version.snapshot()))
