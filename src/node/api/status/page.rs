@@ -64,6 +64,7 @@ fn modules() -> String {
         "base/links.js",
         "base/live.js",
         "base/overview.js",
+        "base/own_keys.js",
         "base/health.js",
         "keys/value.js",
         "history/diff.js",

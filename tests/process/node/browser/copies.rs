@@ -74,6 +74,9 @@ fn a_folder_and_a_key_are_renamed_with_their_types_and_times_to_live() {
     console.click("Rename");
     console.answer("Rename a/logo to icon?", "Rename 1 key");
     console.sees("Renamed 1 key");
+    console.go("key?key=a/b/x");
+    console.click("Undo");
+    console.sees("That write has also deleted a/b/logo, which stays deleted.");
     assert_eq!(client.ask("GET", "/v1/storage/key/icon", &[], b"").body, b"\xff");
     assert_eq!(header_of(&mut client, "icon", "content-type").as_deref(), Some("image/png"));
     assert!(header_of(&mut client, "icon", "keva-ttl").is_some());
@@ -85,8 +88,11 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
     let (cluster, mut client) = environments();
     put_many(&mut client, "many/", 1000, "v");
     put(&mut client, "many/more", "v");
+    put(&mut client, "apps/shop/same", "v");
     put(&mut client, "terraform/home/state", "{}");
     put(&mut client, "half/deep/a", "v");
+    put(&mut client, "pg/main/members/one?ttl=1d", r#"{"conn_url": "postgres://one"}"#);
+    put(&mut client, "pg/main/config", "{}");
     let mark = keva::common::mark::content_type(1);
     assert_eq!(client.ask("PUT", "/v1/storage/key/half/", &[("Content-Type", &mark)], b"").status, 200);
     let before = names(&mut client, "");
@@ -100,6 +106,7 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
         ("rename", "none/", "new/", "there is no key in none/"),
         ("rename", "many/", "new/", "stop its writers and run keva copy many/ new/"),
         ("rename", "terraform/home/", "new/", "Run keva rename terraform/home/ new/"),
+        ("rename", "pg/main/config", "new", "Run keva rename pg/main/config new"),
         ("rename", "half/", "new/", "half/ is in the middle of a large change"),
         ("copy", "half/deep/", "new/", "half/ is in the middle of a large change"),
         ("copy", "staging/", "prod/", "prod/DB_URL exists already"),
@@ -111,6 +118,10 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
     ] {
         check_refusal(&mut console, view, from, to, reason);
     }
+    console.go("copy?from=staging/&to=apps/");
+    console.click("Delete keys that the source lacks");
+    console.click("Copy");
+    console.sees("apps/ has none of the new keys, and the copy would empty apps/shop/");
     assert_eq!(names(&mut client, ""), before);
 }
 
@@ -118,6 +129,7 @@ fn a_rename_or_a_copy_that_is_refused_writes_nothing() {
 #[ignore = "needs a browser: apt-get install chromium"]
 fn two_folders_are_compared_and_one_is_promoted() {
     let (cluster, mut client) = environments();
+    put(&mut client, "prod/run?ttl=1d", &format!("once {HOLDER}"));
     let Some(mut console) = Console::open(&format!("{}#/keys?prefix=staging/", url(&cluster, 0))) else {
         return;
     };
@@ -149,10 +161,10 @@ fn two_folders_are_compared_and_one_is_promoted() {
 
     console.click("Copy");
     console.answer("Copy staging/ to prod/?", "Change 3 keys");
-    console.sees("Copied: revision");
+    console.sees("Changed 3 keys at revision");
     assert_eq!(
         names(&mut client, "prod/"),
-        ["prod/DB_URL", "prod/WORKERS", "prod/leader", "prod/mail/from", "prod/same"]
+        ["prod/DB_URL", "prod/WORKERS", "prod/leader", "prod/mail/from", "prod/run", "prod/same"]
     );
     assert_eq!([get(&mut client, "prod/DB_URL"), get(&mut client, "prod/WORKERS")], ["db-prod", "eight"]);
     console.go("compare?from=staging/&to=prod/&exclude=*_URL");
@@ -194,4 +206,34 @@ fn a_comparison_names_the_same_keys_as_keva_diff() {
             .run("[...document.querySelectorAll('.differences .name')].map((name) => name.textContent)");
         assert_eq!(shown, json!(expected), "{pattern}");
     }
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_rename_takes_along_what_is_written_just_before_its_transaction() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a/x", "old");
+    let Some(mut console) = Console::open(&format!("{}#/rename?from=a/&to=b/", url(&cluster, 0))) else {
+        return;
+    };
+
+    console.click("Rename");
+    console.browser.run("holdWritesAfter(0)");
+    console.answer("Rename a/ to b/?", "Rename 1 key");
+    console.browser.wait("'releaseWrite' in window");
+    put(&mut client, "a/x", "new");
+    console.browser.run("releaseWrite()");
+    console.sees("Renamed 1 key");
+    assert_eq!(get(&mut client, "b/x"), "new");
+}
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_users_key_in_the_folder_of_rollouts_is_compared() {
+    let cluster = Cluster::start(1);
+    put(&mut cluster.client(0), "rollout/flags/beta?ttl=1d", "on");
+    let address = format!("{}#/compare?from=rollout/flags/&to=b/", url(&cluster, 0));
+    let Some(mut console) = Console::open(&address) else { return };
+    console.sees("beta only in rollout/flags/");
 }

@@ -148,3 +148,21 @@ fn all_drafts_are_listed_and_none_is_dropped_for_another() {
     console.sees("This key was deleted while you were editing");
     console.has_value("Value", "mine");
 }
+
+#[test]
+#[ignore = "needs a browser: apt-get install chromium"]
+fn a_return_to_the_old_text_stays_a_draft_while_a_save_may_have_been_applied() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client(0);
+    put(&mut client, "a", "old");
+    let Some(mut console) = edit(&url(&cluster, 0)) else { return };
+
+    console.browser.run("answerWith('/v1/storage/key/a', 502, {})");
+    console.click("Save");
+    console.sees("Not known yet");
+    console.fill("Value", "old");
+    // A proxy that has lost its route knows nothing about the first attempt.
+    console.browser.run("answerWith('/v1/storage/key/a', 404, {})");
+    console.sees("a Possibly saved");
+    assert!(console.asks_before_leaving());
+}

@@ -48,7 +48,7 @@
         resolve(null);
       }
       addEventListener("hashchange", () => resolve(null), { once: true });
-      location.hash = hash;
+      location.assign(hash);
     });
   }
 

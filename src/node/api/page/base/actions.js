@@ -44,10 +44,12 @@ export class Action {
     this.id = `${outcome} ${subject}`;
     /** A sentence on how far the action has got, for the notice of an unknown outcome. */
     this.progress = "";
+    this.isShownAsBusy = false;
   }
 
   /** Replaces the notice of this action. @param {string} text @param {NoticeKind} kind @param {Child[]} extras */
   tell(text, kind, ...extras) {
+    this.isShownAsBusy = kind === "busy";
     tell(this, text, kind, ...extras);
   }
 
@@ -110,6 +112,8 @@ export async function act(outcome, subject, work) {
     if (text) {
       action.settle();
       action.tell(text, "good");
+    } else if (action.isShownAsBusy && doubtEnds.has(action.id)) {
+      action.tellFailure(new Refusal("you have cancelled it"));
     }
   } catch (error) {
     action.tellFailure(error);

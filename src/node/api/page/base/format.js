@@ -98,3 +98,8 @@ export function commonFolder(keys) {
   }
   return folder;
 }
+
+/** A remaining time to live, as a write takes it. @param {number | undefined} seconds */
+export function ttlText(seconds) {
+  return seconds === undefined ? undefined : `${Math.max(seconds, 1)}s`;
+}

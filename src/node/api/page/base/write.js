@@ -138,7 +138,8 @@ function throwIfFinal(error, reason) {
   if (error.code === "answer-gone") {
     throw new UnknownOutcome("the cluster has applied it, but no longer has its answer");
   }
-  if (FINAL_STATUSES.includes(error.status)) {
+  // The answer of a proxy has no code.
+  if (error.code && FINAL_STATUSES.includes(error.status)) {
     throw error;
   }
   if (error.status < 500 || error.code === "over-quota") {

@@ -18,18 +18,21 @@ import { checkTwoNames, commandLine } from "./plan.js";
 
 /** @typedef {{name: string, first: Stored | undefined, second: Stored | undefined}} Difference */
 
-/** "Show more" adds as many. */
+/** The rows at first, and those that "Show more" adds. */
 const DIFFERENCE_ROWS = 200;
 
-/** Reads a folder, unless it is unchanged since `known` was read. @param {string} name @param {Contents | undefined} known @param {string} command */
-async function readIfChanged(name, known, command) {
+/**
+ * Reads a folder, unless it is unchanged since `known` was read.
+ * @param {string} name @param {Contents | undefined} known @param {string} command @param {AbortSignal} signal
+ */
+async function readIfChanged(name, known, command, signal) {
   if (known) {
     const response = await ask(KEYS_PATH, { prefix: name, since: known.revision, wait: "1ms", limit: 1 });
     if (response.status === 304) {
       return known;
     }
   }
-  return readContents(name, command);
+  return readContents(name, command, signal);
 }
 
 /** @param {Stored | undefined} stored */
@@ -52,7 +55,8 @@ class Comparison {
     this.isTooLarge = false;
   }
 
-  async read() {
+  /** @param {AbortSignal} signal */
+  async read(signal) {
     const { from, to, sides } = this;
     if (!isFolderName(from) || !isFolderName(to)) {
       throw new Refusal("end both names with a slash");
@@ -60,7 +64,10 @@ class Comparison {
     checkTwoNames(from, to);
     const exclusions = parseExclusions(this.exclude);
     const command = commandLine("diff", from, to);
-    this.sides = [await readIfChanged(from, sides[0], command), await readIfChanged(to, sides[1], command)];
+    this.sides = [
+      await readIfChanged(from, sides[0], command, signal),
+      await readIfChanged(to, sides[1], command, signal),
+    ];
 
     const [first, second] = this.sides.map(settingsByName);
     const all = [...new Set([...first.keys(), ...second.keys()])].sort();
@@ -97,10 +104,10 @@ class Comparison {
     return make("li", { class: "card", "data-id": name }, head, values);
   }
 
-  /** @param {() => void} refresh @returns {Promise<(HTMLElement | false)[]>} */
-  async result(refresh) {
+  /** @param {() => void} refresh @param {AbortSignal} signal @returns {Promise<(HTMLElement | false)[]>} */
+  async result(refresh, signal) {
     const { from, to, exclude } = this;
-    const { count, differences } = await this.read();
+    const { count, differences } = await this.read(signal);
     if (differences.length === 0) {
       return [
         emptyState("No differences", `${from} and ${to} have the same values in ${counted(count, "key")}.`),
@@ -138,7 +145,7 @@ export function showCompare(view, parameters, viewSignal) {
     }
     const asked = comparison;
     const content = await asked
-      .result(() => refresh())
+      .result(() => refresh(), signal)
       .catch((error) => {
         const isRefused = error instanceof Refusal || (error instanceof ApiError && error.status === 403);
         if (!isRefused) {

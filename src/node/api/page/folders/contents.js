@@ -5,13 +5,13 @@ import { Refusal } from "../base/actions.js";
 import { ask, chunksOf, KEYS_PATH, keyPages, listKey, pages } from "../base/api.js";
 import { folderOf, sizeText } from "../base/format.js";
 import { serviceOf } from "../base/overview.js";
+import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_KEY } from "../base/own_keys.js";
 import { mayRead } from "../base/session.js";
-import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_FOLDER } from "../history/undo.js";
 
 /** @typedef {Listed & EncodedValue} Stored */
 /** @typedef {{name: string, revision: number, keys: Stored[]}} Contents The keys of a folder, or one key, at one revision. */
 
-/** As many as the condition of a transaction can cover. */
+/** The most keys that the condition of a transaction can cover. */
 const FOLDER_KEYS_MAX = 10_000;
 const FOLDER_BYTES_MAX = 32 << 20;
 const RUN_VALUE_START = "once ";
@@ -40,11 +40,14 @@ async function refuseMarksAbove(name) {
   }
 }
 
-/** All keys at one revision, which pages would not give. @param {string} prefix @param {string} command */
-async function streamFolder(prefix, command) {
+/**
+ * All keys at one revision, which pages would not give.
+ * @param {string} prefix @param {string} command @param {AbortSignal | null} signal
+ */
+async function streamFolder(prefix, command, signal) {
   const limits = `${FOLDER_KEYS_MAX.toLocaleString("en")} keys and ${sizeText(FOLDER_BYTES_MAX)}`;
   const tooLarge = new FolderTooLarge(`the console reads at most ${limits} of ${prefix}; run ${command}`);
-  const response = await ask(KEYS_PATH, { prefix, values: "", limit: "all" });
+  const response = await ask(KEYS_PATH, { prefix, values: "", limit: "all" }, { signal });
   const chunks = [];
   let bytes = 0;
   for await (const chunk of chunksOf(response)) {
@@ -60,7 +63,7 @@ async function streamFolder(prefix, command) {
   const keys = lines.map((line) => JSON.parse(line));
   const end = keys.pop();
   if (end?.count !== keys.length) {
-    throw new Refusal(`the listing of ${prefix} has ended early; try again`);
+    throw new Refusal(`the listing of ${prefix} ended early; try again`);
   }
   if (keys.length > FOLDER_KEYS_MAX) {
     throw tooLarge;
@@ -79,11 +82,13 @@ async function readOneKey(key) {
 /**
  * Never reads a node's own copy, which may be out of date.
  * @param {string} name A folder or a key. @param {string} command What to run for a folder that is too large.
- * @returns {Promise<Contents>}
+ * @param {AbortSignal | null} signal @returns {Promise<Contents>}
  */
-export async function readContents(name, command) {
+export async function readContents(name, command, signal = null) {
   await refuseMarksAbove(name);
-  const { revision, keys } = isFolderName(name) ? await streamFolder(name, command) : await readOneKey(name);
+  const { revision, keys } = isFolderName(name)
+    ? await streamFolder(name, command, signal)
+    : await readOneKey(name);
   keys.forEach(refuseMark);
   await refuseMarksAbove(name);
   return { name, revision, keys };
@@ -100,7 +105,7 @@ export function isSetting({ key, value = "", size, ttl }) {
   if (HELD_VALUE.test(value)) {
     return ttl === undefined && !key.endsWith(".running") && !key.includes(".mounted/");
   }
-  return ttl === undefined || (serviceOf(key) === undefined && !key.startsWith(ROLLOUT_FOLDER));
+  return ttl === undefined || (serviceOf(key) === undefined && !ROLLOUT_KEY.test(key));
 }
 
 /** The settings by their names below the folder. @param {Contents} contents */

@@ -5,7 +5,7 @@
 /** @import {Exclusion} from "./exclude.js" */
 /** @import {Plan, PlanStep} from "./plan.js" */
 import { Refusal } from "../base/actions.js";
-import { counted } from "../base/format.js";
+import { counted, folderOf } from "../base/format.js";
 import { hasSameValue } from "../keys/value.js";
 import { heldKeys, isFolderName, isSetting, readContents, renewedKeys, settingsByName } from "./contents.js";
 import { isExcluded } from "./exclude.js";
@@ -86,8 +86,26 @@ function copyVerb(wanted, found, deletes) {
 function refuseOverwriting(steps) {
   const existing = steps.filter(({ verb }) => verb === "overwrite");
   if (existing.length > 0) {
-    const others = existing.length > 1 ? `, and so do ${counted(existing.length - 1, "other key")}` : "";
+    const others = existing.length > 1 ? `, besides ${counted(existing.length - 1, "other key")}` : "";
     throw new Refusal(`${existing[0].key} exists already${others}; choose Overwrite, or another name`);
+  }
+}
+
+/**
+ * If the target has none of the new keys and would lose a folder, it is probably one level too high.
+ * @param {string} to @param {string[]} names Those that the copy writes. @param {Map<string, Stored>} found @param {PlanStep[]} steps
+ */
+function refuseLostFolders(to, names, found, steps) {
+  if (names.some((name) => found.has(name))) {
+    return;
+  }
+  for (const { verb, key } of steps) {
+    const folder = folderOf(key);
+    if (verb === "delete" && folder !== to && !names.some((name) => (to + name).startsWith(folder))) {
+      throw new Refusal(
+        `${to} has none of the new keys, and the copy would empty ${folder}; check the target`,
+      );
+    }
   }
 }
 
@@ -116,6 +134,8 @@ async function planCopy(request) {
       operations.push(original ? putOperation(key, original) : { delete: key });
     }
   }
+  const written = [...wanted.keys()].filter((name) => !isExcluded(exclusions, name));
+  refuseLostFolders(to, written, found, steps);
   if (!request.overwrites) {
     refuseOverwriting(steps);
   }
@@ -143,5 +163,5 @@ export async function copyKeys(action, request) {
     return undefined;
   }
   const { revision } = await writePlan(action, plan, () => planCopy(request));
-  return `Copied: revision ${revision} has changed ${keys}.`;
+  return `Changed ${keys} at revision ${revision}.`;
 }

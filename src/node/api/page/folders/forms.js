@@ -5,6 +5,7 @@
 import { act } from "../base/actions.js";
 import { emptyState, field, make, nameInput } from "../base/dom.js";
 import { addressOf, currentAddress } from "../base/links.js";
+import { clearRefusals } from "../base/notices.js";
 import { mayRead, mayWrite, viewer } from "../base/session.js";
 import { isFolderName } from "./contents.js";
 import { copyKeys } from "./copy.js";
@@ -34,7 +35,7 @@ export function pathInput(name, value) {
 export function exclusionsField(parameters) {
   const attributes = {
     rows: 2,
-    placeholder: "for example *_URL",
+    placeholder: "for example *_URL, or db/url",
     autocapitalize: "none",
     spellcheck: "false",
   };
@@ -43,7 +44,7 @@ export function exclusionsField(parameters) {
   return { input, element: field("Exclude (one pattern on each line)", input) };
 }
 
-/** It is not kept in the URL, so that no link can choose to destroy keys. @param {string} label */
+/** A checkbox that is not kept in the URL, so that no link can choose to destroy keys. @param {string} label */
 function riskyChoice(label) {
   const input = make("input", { type: "checkbox" });
   return { input, element: make("label", {}, input, ` ${label}`) };
@@ -70,10 +71,11 @@ export function folderForm(title, submit, ...fields) {
  * @param {(action: Action) => Promise<string | undefined>} work
  */
 function actAndOpen(outcome, { from, to }, viewSignal, work) {
+  clearRefusals();
   act(outcome, `${from} → ${to}`, async (action) => {
     const text = await work(action);
     if (text && !viewSignal.aborted) {
-      location.hash = isFolderName(to) ? addressOf("keys", { prefix: to }) : addressOf("key", { key: to });
+      location.assign(isFolderName(to) ? addressOf("keys", { prefix: to }) : addressOf("key", { key: to }));
     }
     return text;
   });

@@ -5,9 +5,9 @@
 import { Refusal } from "../base/actions.js";
 import { ApiError, isConflict, TRANSACTION_PATH } from "../base/api.js";
 import { code, make } from "../base/dom.js";
+import { counted, ttlText } from "../base/format.js";
 import { confirmAction } from "../base/notices.js";
 import { write } from "../base/write.js";
-import { ttlText } from "../history/undo.js";
 import { mayBeUsedByTool } from "../keys/tools.js";
 import { isFolderName } from "./contents.js";
 
@@ -15,7 +15,7 @@ import { isFolderName } from "./contents.js";
  * @typedef {object} PlanStep
  * @property {"create" | "overwrite" | "delete" | "skip" | "move"} verb
  * @property {string} key
- * @property {(number | undefined)[]} revisions Of the keys whose values the viewer's consent rests on.
+ * @property {(number | undefined)[]} revisions The versions of its source and its target that the viewer has agreed to.
  */
 /** @typedef {{steps: PlanStep[], conditions: object[], operations: object[], tooLarge: Refusal}} Plan */
 
@@ -34,7 +34,7 @@ export function commandLine(...words) {
 /** Both names must be keys, or both folders, and they must differ. @param {string} one @param {string} other */
 export function checkTwoNames(one, other) {
   if (isFolderName(one) !== isFolderName(other)) {
-    throw new Refusal("only one name ends with a slash; give two folders, or two whole keys");
+    throw new Refusal("only one name ends with a slash; end both with one for folders, or neither for keys");
   }
   if (one === other) {
     throw new Refusal("both names are the same");
@@ -83,7 +83,9 @@ export function confirmPlan(plan, question, label) {
   const hasSkipped = plan.steps.some(({ verb }) => verb === "skip");
   const note =
     hasSkipped && make("p", {}, "A skipped key is held or renewed by a client, and stays as it is.");
-  return confirmAction(question, label, list, note);
+  const deletions = plan.steps.filter(({ verb }) => verb === "delete").length;
+  const warning = deletions > 0 && make("p", {}, `This deletes ${counted(deletions, "key")}.`);
+  return confirmAction(question, label, warning, list, note);
 }
 
 /**

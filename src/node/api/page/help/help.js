@@ -77,7 +77,7 @@ function helpSearchForm(search) {
   const form = make("form", { role: "search", class: "toolbar" }, input, make("button", {}, "Search"));
   form.addEventListener("submit", (event) => {
     event.preventDefault();
-    location.hash = addressOf("help", { search: input.value.trim() || undefined });
+    location.assign(addressOf("help", { search: input.value.trim() || undefined }));
   });
   return form;
 }

@@ -274,7 +274,7 @@ export function showChanges(view, parameters, viewSignal) {
       content,
       hasMore && button("Show more", showMore, { class: "more" }),
       rows.length > 0 &&
-        make("p", { class: "quiet" }, "Keys with a time to live are neither listed nor counted."),
+        make("p", { class: "quiet" }, "Locks and most other keys with a time to live are left out."),
     );
     renew(writers, ...suggestionsOf(seen.map(({ writer }) => writer).sort()));
     return { prefix: "", revision };

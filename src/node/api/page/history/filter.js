@@ -4,7 +4,8 @@
 import { connection } from "../base/api.js";
 import { nameContains } from "../base/format.js";
 import { SERVICES_FOLDER, serviceOf } from "../base/overview.js";
-import { isRolloutStop, ROLLOUT_FOLDER } from "./undo.js";
+import { ROLLOUT_FOLDER } from "../base/own_keys.js";
+import { isRolloutStop } from "./undo.js";
 
 /** @typedef {{search: string, writer: string, sinceMs: number | null}} ChangeFilter An empty text selects all. */
 

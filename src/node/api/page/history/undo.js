@@ -13,9 +13,10 @@ import {
   TRANSACTION_PATH,
 } from "../base/api.js";
 import { button, code, make } from "../base/dom.js";
-import { commonFolder, counted, nameContains } from "../base/format.js";
+import { commonFolder, counted, nameContains, ttlText } from "../base/format.js";
 import { confirmAction } from "../base/notices.js";
 import { serviceOf } from "../base/overview.js";
+import { HELD_VALUE, MARK_TYPE_START, ROLLOUT_FOLDER } from "../base/own_keys.js";
 import { readableParts } from "../base/session.js";
 import { write } from "../base/write.js";
 import { looksSecret } from "../keys/previews.js";
@@ -25,13 +26,9 @@ import { countRestored } from "./restored.js";
 
 /** @typedef {{total: number, done: number}} UndoProgress The numbers of keys to write, and of written ones. */
 
-export const ROLLOUT_FOLDER = "rollout/";
 const BATCH_KEYS_MAX = 1000;
 /** A character takes at most three bytes, so a batch stays below the 1 MiB of transaction that every node takes. */
 const BATCH_CHARACTERS_MAX = 250_000;
-export const MARK_TYPE_START = "application/x-keva-mark;";
-/** The value of a lock begins with the name of its process. */
-export const HELD_VALUE = /^[^/: ]*:\d+:[\da-f]{32}(?: |$)/i;
 const NAMES_SHOWN_MAX = 8;
 const VALUE_SHOWN_LENGTH_MAX = 80;
 
@@ -75,11 +72,6 @@ export function canUndo(change) {
 /** What a step writes. `undefined` if it deletes its key. @param {Change} step */
 function oldValueOf({ previous }) {
   return previous?.expiring ?? previous ?? undefined;
-}
-
-/** @param {number | undefined} seconds */
-export function ttlText(seconds) {
-  return seconds === undefined ? undefined : `${Math.max(seconds, 1)}s`;
 }
 
 /** @param {Change[]} changes */
@@ -239,10 +231,31 @@ async function checkUndo({ steps, lacking }, revision) {
   }
 }
 
-/** @param {number} revision @param {{steps: Change[], unselected: number}} plan @param {UndoProgress} progress */
-function confirmUndo(revision, { steps, unselected }, { total, done }) {
+/**
+ * If a write has created a key and deleted another, as a rename does, the undo of only the new key leaves neither.
+ * @param {number} revision @param {Change} step @returns {Promise<string | false>}
+ */
+async function renameWarning(revision, { previous }) {
+  if (previous !== null) {
+    return false;
+  }
+  for await (const page of historyPages(KEYS_PATH, { rev: revision }, null)) {
+    const deletion = page.changes.find(({ event }) => event === "delete");
+    if (deletion) {
+      return `That write has also deleted ${deletion.key}, which stays deleted. To take back a rename, cancel, and choose Undo in the view Changes.`;
+    }
+  }
+  return false;
+}
+
+/**
+ * @param {number} revision @param {{steps: Change[], unselected: number}} plan @param {UndoProgress} progress
+ * @param {string | false} warning
+ */
+function confirmUndo(revision, { steps, unselected }, { total, done }, warning) {
   const leftAlone = total - done - steps.length;
   const notes = [
+    warning,
     done > 0 && `Already back: ${counted(done, "key")}.`,
     leftAlone > 0 && leftAloneText(leftAlone),
     unselected > 0 &&
@@ -265,7 +278,8 @@ export function undoWrite(revision, scope, refresh) {
       return `Already back: ${counted(restored, "key")}.`;
     }
     await checkUndo(plan, revision);
-    if (!(await confirmUndo(revision, plan, progress))) {
+    const warning = scope.key !== undefined && (await renameWarning(revision, plan.steps[0]));
+    if (!(await confirmUndo(revision, plan, progress, warning))) {
       return undefined;
     }
 

@@ -3,7 +3,7 @@
 // A draft stays based on the revision at which its edit began. Only a save or a discard ends it, or a key that already has
 // all of it.
 
-import { Action, Refusal } from "../base/actions.js";
+import { Action, Refusal, UnknownOutcome } from "../base/actions.js";
 import { conditionOn, keyPath } from "../base/api.js";
 import { fineDurationText } from "../base/format.js";
 import { explainConflict, write } from "../base/write.js";
@@ -28,7 +28,7 @@ export const DRAFTS_MAX = 50;
 
 /** The drafts that are edited, oldest first. They survive a visit to another view. @type {Set<Draft>} */
 export const drafts = new Set();
-/** It sends the event "change" after each change of a draft. */
+/** The source of the event "change" after each change of a draft. */
 export const draftEvents = new EventTarget();
 
 addEventListener("beforeunload", (event) => {
@@ -79,6 +79,8 @@ export class Draft {
     /** What the field of the time to live showed before its edit. */
     this.ttlBeforeEdit = "";
     this.isSaving = false;
+    /** Whether a save may have replaced `current`, and no read has shown that yet. */
+    this.isInDoubt = false;
     /** The revision of this draft's last save. An older read must not take that save back. */
     this.savedRevision = 0;
   }
@@ -158,6 +160,7 @@ export class Draft {
     this.key = this.base.key || this.folder;
     this.typedText = null;
     this.typedTtl = null;
+    this.isInDoubt = false;
     this.update();
   }
 
@@ -167,6 +170,9 @@ export class Draft {
       return;
     }
     const wasEdited = this.isEdited;
+    if (item.revision !== this.current.revision) {
+      this.isInDoubt = false;
+    }
     this.current = item;
     this.update();
     // A save with an unknown outcome has turned out to be applied.
@@ -178,7 +184,7 @@ export class Draft {
   /** Forgets each edit that changes nothing, and tells the views. */
   update() {
     // During a save, a return to the old text is an edit of the text that is being saved.
-    if (!this.isSaving) {
+    if (!this.isSaving && !this.isInDoubt) {
       const wasDeleted = this.current.revision === 0 && this.base.revision > 0;
       if (this.typedText === fieldText(this.current) && !wasDeleted) {
         this.typedText = null;
@@ -199,7 +205,7 @@ export class Draft {
 
   /** Writes the draft. What the viewer types meanwhile stays a draft. @param {Action} action @param {number} revision The one to replace. */
   async save(action, revision) {
-    const { key, bytes, storedType, typedTtl } = this;
+    const { key, bytes, storedType, typedText, typedTtl } = this;
     if (this.isNew && draftOfKey(key)) {
       throw new Refusal("you have another draft of this key; save or discard that first");
     }
@@ -215,15 +221,25 @@ export class Draft {
     try {
       const writing = write(action, keyPath(key), { ttl }, { method: "PUT", headers, body: bytes });
       const answer = await explainConflict(writing, conflict);
-      this.takeSaved({ ...this.current, key, bytes, storedType, revision: answer.revision }, typedTtl);
+      this.isInDoubt = false;
+      this.takeSaved(
+        { ...this.current, key, bytes, storedType, revision: answer.revision },
+        typedText,
+        typedTtl,
+      );
+    } catch (error) {
+      if (error instanceof UnknownOutcome && this.current.revision === revision) {
+        this.isInDoubt = true;
+      }
+      throw error;
     } finally {
       this.isSaving = false;
       this.update();
     }
   }
 
-  /** Bases the draft on what it has saved. @param {Item} saved @param {string | null} savedTtl */
-  takeSaved(saved, savedTtl) {
+  /** Bases the draft on what it has saved. @param {Item} saved @param {string | null} savedText @param {string | null} savedTtl */
+  takeSaved(saved, savedText, savedTtl) {
     // With another name, the form has become the draft of one more new key.
     if (this.key !== saved.key) {
       return;
@@ -236,7 +252,7 @@ export class Draft {
     if (this.current.revision < saved.revision) {
       this.current = saved;
     }
-    if (this.typedText === fieldText(saved)) {
+    if (this.typedText === savedText) {
       this.typedText = null;
     }
   }

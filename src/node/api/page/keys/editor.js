@@ -91,7 +91,7 @@ export class Editor {
     const title = "A name that does not end with a slash";
     this.name = nameInput({ required: true, maxlength: 1024, pattern: ".*[^\\/]", title, class: "wide" });
     this.text = make("textarea", { "aria-label": "Value", autocapitalize: "none", spellcheck: "false" });
-    this.ttl = nameInput({ pattern: TTL_PATTERN, placeholder: "none", title: "As in 30s, 5m or 7d" });
+    this.ttl = nameInput({ pattern: TTL_PATTERN, placeholder: "as in 7d", title: "As in 30s, 5m or 7d" });
     this.warning = make("div", { role: "alert" });
     this.check = make("p", { class: "check", role: "status" });
     this.indent = button("Indent JSON", () => draft.typeText(indented(draft.text)));

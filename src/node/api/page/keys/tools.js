@@ -7,6 +7,7 @@ import { mayRead, readableParts } from "../base/session.js";
 const { terraformPrefix = "", patroniPrefix = "" } = byId("view").dataset;
 /** A key of this form with a time to live shows that Patroni runs in the directory before it. */
 const PATRONI_MEMBER = /^(.*\/)members\/[^/]+$/s;
+const PATRONI_FIELD = /"(conn_url|api_url)"\s*:/;
 
 /** The locks of Terraform never expire. @param {AbortSignal} signal */
 export async function* terraformLocks(signal) {
@@ -17,14 +18,26 @@ export async function* terraformLocks(signal) {
   }
 }
 
+/** Outside its usual folder, only the value tells a member of Patroni from a user's key. @param {{key: string, value?: string}} member */
+function isOfPatroni({ key, value = "" }) {
+  return key.startsWith(patroniPrefix) || PATRONI_FIELD.test(value);
+}
+
 async function patroniDirectories() {
   const directories = [];
-  for (const prefix of readableParts(patroniPrefix)) {
-    for await (const page of keyPages({ prefix, contains: "members/", has_ttl: "" }, null)) {
-      directories.push(...page.keys.flatMap(({ key }) => PATRONI_MEMBER.exec(key)?.[1] ?? []));
+  for (const prefix of readableParts("")) {
+    for await (const page of keyPages({ prefix, contains: "members/", has_ttl: "", values: "" }, null)) {
+      const members = page.keys.filter(isOfPatroni);
+      directories.push(...members.flatMap(({ key }) => PATRONI_MEMBER.exec(key)?.[1] ?? []));
     }
   }
   return directories;
+}
+
+/** Whether the key is in Patroni's usual folder, and the viewer may not read its members. @param {string} key */
+function hidesMembers(key) {
+  const topDirectory = key.slice(0, key.indexOf("/", patroniPrefix.length) + 1);
+  return key.startsWith(patroniPrefix) && topDirectory !== "" && !mayRead(topDirectory);
 }
 
 /** If so, the console leaves an undo to `keva undo`, which also checks Terraform's lock. @param {string[]} keys */
@@ -32,15 +45,6 @@ export async function mayBeUsedByTool(keys) {
   if (keys.some((key) => key.startsWith(terraformPrefix))) {
     return true;
   }
-  const candidates = keys.filter((key) => key.startsWith(patroniPrefix));
-  if (candidates.length === 0) {
-    return false;
-  }
-
   const directories = await patroniDirectories();
-  return candidates.some((key) => {
-    const topDirectory = key.slice(0, key.indexOf("/", patroniPrefix.length) + 1);
-    const seesMembers = topDirectory === "" || mayRead(topDirectory);
-    return !seesMembers || directories.some((directory) => key.startsWith(directory));
-  });
+  return keys.some((key) => hidesMembers(key) || directories.some((directory) => key.startsWith(directory)));
 }
