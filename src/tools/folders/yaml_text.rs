@@ -47,8 +47,11 @@ fn append_scalar(text: &str, out: &mut String) {
 
 /// Appends a string in the double quotes that YAML and JSON share. It has no character that controls a terminal.
 pub(super) fn append_quoted(text: &str, out: &mut String) {
+    let is_special = |byte: u8| !matches!(byte, b' '..=b'~') || matches!(byte, b'"' | b'\\');
+    let (simple, rest) = text.split_at(text.bytes().position(is_special).unwrap_or(text.len()));
     out.push('"');
-    for character in text.chars() {
+    out.push_str(simple);
+    for character in rest.chars() {
         match character {
             '"' | '\\' => out.extend(['\\', character]),
             '\n' => out.push_str("\\n"),
