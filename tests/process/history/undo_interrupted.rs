@@ -109,18 +109,18 @@ fn delete_large_keys(cluster: &Cluster) -> String {
     delete_prefix(cluster, "large/").to_string()
 }
 
-/// Runs an undo through a proxy that takes one large value at a time, and calls `before_second` before it passes the
-/// second one on. If that returns an answer, the write gets it instead.
+/// Runs an undo through a proxy that takes one large value at a time, and calls `before_later` before it passes on
+/// each one after the first. Those come in any order. If that returns an answer, the write gets it instead.
 fn undo_key_by_key(
     cluster: &Cluster,
     revision: &str,
-    mut before_second: impl FnMut() -> Option<String>,
+    mut before_later: impl FnMut() -> Option<String>,
 ) -> (i32, String, String) {
     run_intercepted(cluster, &["undo", "--rev", revision], |request| {
         if request.len() > 400_000 {
             Some(String::from("HTTP/1.1 413 x\r\nContent-Length: 0\r\n\r\n"))
-        } else if request.len() > 200_000 && request.contains("large/1") {
-            before_second()
+        } else if request.len() > 200_000 && !request.contains("large/0") {
+            before_later()
         } else {
             None
         }
@@ -180,7 +180,7 @@ fn an_undo_that_runs_out_of_memory_saves_the_values_that_it_has_read() {
         let mut client = cluster.client(0);
         let filler = "x".repeat(150_000);
         let is_refused = |number| put(&mut client, &format!("filler/{number}"), &filler).status == 507;
-        assert!((0..200).any(is_refused));
+        assert!((0..250).any(is_refused));
         None
     });
     assert!(
