@@ -170,7 +170,7 @@ impl Walk {
             6..11 => self.save(random.bool()),
             11..14 => self.visit(random.usize(0..KEYS.len())),
             14..16 => {
-                put(&mut self.other_user, KEYS[random.usize(0..KEYS.len())], &format!("theirs-{number}"))
+                put(&mut self.other_user, KEYS[random.usize(0..KEYS.len())], &format!("theirs-{number}"));
             }
             16 => self.cut(random.bool()),
             17 => drop(self.console.browser.run("click('Stop asking')")),
