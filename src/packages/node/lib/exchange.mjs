@@ -146,7 +146,7 @@ export class Exchange {
       if (open.every((attempt) => now() >= this.cutOffAt(attempt))) {
         throw this.error();
       }
-    } else if (now() >= state.dueAt() && open.every((attempt) => attempt.stage !== "receiving")) {
+    } else if (this.isDue(state) && open.every((attempt) => attempt.stage !== "receiving")) {
       this.startAttempt({ isFirst: false });
       return;
     }
@@ -157,6 +157,12 @@ export class Exchange {
       state.probe = new Attempt(this.session, state.attempt.node, call, {}, 1.5 * PROBE_MS);
       this.start(state.probe);
     }
+  }
+
+  /** @param {Pausing | Asking} state */
+  isDue(state) {
+    const isInBurst = state instanceof Asking && this.call.queues && this.session.shared.queue.isBusy();
+    return now() >= state.dueAt() && !isInBurst;
   }
 
   /**

@@ -8,6 +8,7 @@ import { KevaError } from "./errors.mjs";
 
 const TIMER_MS_MAX = 2 ** 31 - 1; // A longer timer fires at once.
 const CALLS_AT_ONCE_MAX = 20; // Further calls of a client queue, except those of locks, waits and watches.
+const BUSY_MS = 1000; // Under load, the answers of a burst can be this far apart.
 
 /** Admits the short calls of a client in their order. */
 export class CallQueue {
@@ -69,6 +70,11 @@ export class CallQueue {
       this.waiting.add(end);
       expireWhenDue();
     });
+  }
+
+  /** Whether a burst of calls is getting answers. Further attempts would then only add to the load. */
+  isBusy() {
+    return this.running > CALLS_AT_ONCE_MAX / 2 && now() < this.answeredAt + BUSY_MS;
   }
 
   passTurn() {

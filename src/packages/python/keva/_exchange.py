@@ -123,13 +123,17 @@ class _Exchange:
         if isinstance(state, _Ending) or now >= self.deadline:
             if all(now >= self.cut_off_at(attempt) for attempt in self.open):
                 self.give_up()
-        elif now >= self.due_at(state) and all(attempt.stage != _Stage.RECEIVING for attempt in self.open):
+        elif self.is_due(state) and all(attempt.stage != _Stage.RECEIVING for attempt in self.open):
             return self.start_attempt()
         # A node is silent while a request waits, so only another request shows that it is alive.
         if isinstance(state, _Asking) and state.probe is None and now >= state.probe_at:
             state.probe_at = now + PROBE_SECONDS
             state.probe = _Attempt(self.keva, state.attempt.node, 1.5 * PROBE_SECONDS)
             state.probe.start(self.finished, _Request("GET", "/readyz", b"", {}))
+
+    def is_due(self, state: _Pausing | _Asking) -> bool:
+        is_in_burst = isinstance(state, _Asking) and self.call.queues and self.keva._own_pool().is_busy()
+        return _now() >= self.due_at(state) and not is_in_burst
 
     def due_at(self, state: _Pausing | _Asking) -> float:
         if isinstance(state, _Pausing):

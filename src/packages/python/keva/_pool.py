@@ -14,6 +14,7 @@ from ._limits import CALLS_AT_ONCE_MAX
 from ._shared import _process
 
 IDLE_CONNECTIONS_MAX = 24
+BUSY_SECONDS = 1  # Under load, the answers of a burst can be this far apart.
 
 
 class _Pool:
@@ -26,6 +27,10 @@ class _Pool:
         self.running: set[int] = set()
         self.waiting: dict[int, threading.Event] = {}  # In order.
         self.answered_at = -math.inf  # When a node last gave one of these calls its final answer.
+
+    def is_busy(self) -> bool:
+        """Whether a burst of calls is getting answers. Further attempts would then only add to the load."""
+        return len(self.running) > CALLS_AT_ONCE_MAX / 2 and _now() < self.answered_at + BUSY_SECONDS
 
     def deadline(self, call: _Call, queued_at: float) -> float:
         """When a queued call times out. An answer to a call ahead restarts the client's timeout."""
