@@ -10,7 +10,7 @@ use crate::tokens::{tokens_with_literals, without_tests};
 const MODULE: &str = "src/common/os/";
 const LINUX_BACK_END: &str = "src/common/os/linux/";
 /// It sets the `cfg`.
-const BUILD_SCRIPT: &str = "src/build.rs";
+const BUILD_SCRIPT: &str = "src/build/mod.rs";
 
 const LINUX_NAMES: &str = "linux fadvise FallocateFlags fallocate IFlags ioctl_getflags ioctl_setflags MemfdFlags \
     memfd_create statx renameat2 renameat_with openat2 syncfs inotify TMPFILE NO_AUTOMOUNT NOATIME DIRECT UCLEAN \

@@ -1,7 +1,7 @@
 //! The help pages in `src/help`, shown by `keva help` and at `/help` on every node. The tests execute their
 //! examples.
 //!
-//! `build.rs` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
+//! `src/build` renders each page as HTML and as plain text. Only the line breaks for a terminal are computed
 //! at run time. `commands.md` and `settings.md` are generated: see `tests/process/command_line/generated_pages.rs`.
 //! `README.md` is the page of contents for readers of the repository.
 
@@ -27,7 +27,7 @@ pub(crate) struct HelpPage {
 }
 
 impl HelpPage {
-    /// Plain text: see `to_cells` in `build.rs`.
+    /// Plain text: see `to_cells` in `src/build`.
     fn cells(&self) -> &str {
         self.form(0)
     }
@@ -42,7 +42,7 @@ impl HelpPage {
     }
 
     fn form(&self, number: usize) -> &str {
-        self.forms.get().split('\0').nth(number).expect("build.rs writes each form")
+        self.forms.get().split('\0').nth(number).expect("the build script writes each form")
     }
 }
 

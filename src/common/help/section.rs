@@ -26,7 +26,7 @@ impl Section {
         heading.trim_start_matches(['#', ' ']).replace('`', "")
     }
 
-    /// The ID that `build.rs` gives the heading in HTML.
+    /// The ID that `src/build` gives the heading in HTML.
     pub(crate) fn anchor(&self) -> String {
         let mut anchor = self.title().to_lowercase().replace(' ', "-");
         anchor.retain(|character| character.is_alphanumeric() || matches!(character, '-' | '_'));

@@ -1,4 +1,4 @@
-//! Fits plain text to the width of a terminal. See `to_cells` in `build.rs` for the form of that text.
+//! Fits plain text to the width of a terminal. See `to_cells` in `src/build` for the form of that text.
 
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter, wrap};

@@ -1,4 +1,4 @@
-//! Texts that `build.rs` has compressed, to keep the program small.
+//! Texts that `src/build` has compressed, to keep the program small.
 
 use std::sync::OnceLock;
 
@@ -15,7 +15,7 @@ pub(crate) struct CompressedText {
     text: OnceLock<Box<str>>,
 }
 
-/// The [`CompressedText`] that `build.rs` has written under a name, which may be given in parts.
+/// The [`CompressedText`] that `src/build` has written under a name, which may be given in parts.
 macro_rules! compressed_text {
     ($($name:literal),+) => {
         $crate::common::util::compressed::CompressedText::new(include_bytes!(concat!(
@@ -42,6 +42,6 @@ impl CompressedText {
     pub(crate) fn decompress(&self) -> String {
         let bytes = decompress_to_vec_with_limit(self.deflated, TEXT_BYTES_MAX);
         let bytes = bytes.expect("the tests read each text, so none is too long");
-        String::from_utf8(bytes).expect("build.rs compresses only text")
+        String::from_utf8(bytes).expect("the build script compresses only text")
     }
 }

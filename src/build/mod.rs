@@ -1,7 +1,6 @@
 //! Sets the program's version, renders the help pages, so that the program needs no Markdown parser,
 //! and compresses the long texts.
 
-#[path = "build/join.rs"]
 mod join;
 
 use std::ffi::OsStr;
@@ -20,8 +19,7 @@ const PLAIN: &str = "\x1b[0m";
 const COMPRESSION_LEVEL: u8 = 9;
 
 fn main() -> io::Result<()> {
-    for path in ["src/build.rs", "src/help", "src/packages", "src/node/api/page", "src/node/api/openapi.json"]
-    {
+    for path in ["src/build", "src/help", "src/packages", "src/node/api/page", "src/node/api/openapi.json"] {
         println!("cargo:rerun-if-changed={path}");
     }
     let version = version();
